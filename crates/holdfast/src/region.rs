@@ -190,7 +190,7 @@ fn status(status: &SiteStatus) -> String {
         }
         problems.push((&site.site, &site.problem));
         for group in &site.groups {
-            table.row(start.iter().cloned().chain(cells(group)));
+            table.row(start.iter().cloned().chain(cells(&site.site, group)));
             problems.extend([
                 (&site.site, &group.problem),
                 (&site.site, &group.protection.problem),
@@ -210,12 +210,19 @@ fn status(status: &SiteStatus) -> String {
                     site.site
                 );
             }
+            for what in &group.missing_past {
+                text += &format!("{}: {}", site.site, missing_past(what));
+            }
             for name in &group.incomplete {
                 text += &format!("{}: {}", site.site, incomplete(name));
             }
         }
     }
     text
+}
+
+fn missing_past(what: &str) -> String {
+    format!("it lacks {what}, so some restores need another site\n")
 }
 
 fn incomplete(collection: &str) -> String {
@@ -225,7 +232,7 @@ fn incomplete(collection: &str) -> String {
     )
 }
 
-fn cells(group: &GroupStatus) -> [String; 5] {
+fn cells(site: &str, group: &GroupStatus) -> [String; 5] {
     let role = match &*group.phase {
         "active" | "fenced" => group.role.name().to_owned(),
         phase => format!("{} ({phase})", group.role.name()),
@@ -234,11 +241,13 @@ fn cells(group: &GroupStatus) -> [String; 5] {
         Role::Standby => format!("{:.2} s, {}", group.lag_seconds, ByteSize(group.lag_bytes)),
         Role::Primary | Role::Fenced => String::new(),
     };
-    let mode = match group.protection.is_synchronous {
+    let partner = &group.protection.partner;
+    let is_paired = group.role == Role::Primary || partner.is_empty() || partner == site;
+    let mode = match is_paired && group.protection.is_synchronous {
         true => "synchronous",
         false => "asynchronous",
     };
-    let protection = match group.protection.automatic_failover {
+    let protection = match is_paired && group.protection.automatic_failover {
         true => format!("{mode}, automatic failover"),
         false => mode.to_owned(),
     };
@@ -262,6 +271,7 @@ fn role_change(change: &RoleChange) -> String {
             "it has all writes up to {time}; `holdfast region salvage` lists later ones when {previous} is back\n"
         );
     }
+    text.extend(change.missing_past.iter().map(|what| missing_past(what)));
     text.extend(change.incomplete.iter().map(|name| incomplete(name)));
     text
 }

@@ -324,6 +324,7 @@ impl Process<'_> {
         )
         .with_limits(config.limits.clone(), reporter.members.clone());
         let region = Region {
+            window: config.recovery.window,
             has_archive: config.stream_node.archive,
             options: config.region.clone(),
             link: Arc::clone(&self.site.link),

@@ -10,21 +10,30 @@ mod keys;
 mod limit;
 mod objects;
 
-use std::sync::{Arc, atomic::AtomicU64};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::AtomicU64},
+};
 
 use futures::{StreamExt, stream::BoxStream};
-use holdfast_meta::{Catalog, MetaStore, topology::Topology};
+use holdfast_meta::{
+    Catalog, FormatLevel, MetaStore,
+    topology::{Site, Topology},
+};
 use holdfast_proto::admin::{
     self as pb, follow_message::Body, replication_client::ReplicationClient,
 };
 use holdfast_sites::{Connection, Link, Options, failure_of};
-use holdfast_storage::{Manifests, Store};
+use holdfast_storage::{Manifests, ObjectPath, Store};
 use holdfast_types::{Code, Failure};
 use prost::Message;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use self::limit::Limit;
-pub(crate) use self::{keys::Keys, objects::Fetched};
+pub(crate) use self::{
+    keys::{Keys, is_definition},
+    objects::Fetched,
+};
 
 /// Objects that are copied concurrently. Each takes up to 16 MiB of memory.
 const OBJECTS: usize = 8;
@@ -46,6 +55,12 @@ pub(crate) struct Copier {
     /// The connection for objects, which records never wait for.
     for_objects: parking_lot::Mutex<Option<Connection>>,
     transfers: Semaphore,
+    /// The same for files that records wait for.
+    urgent_transfers: Semaphore,
+    /// The objects that are on their way.
+    in_flight: watch::Sender<BTreeSet<ObjectPath>>,
+    /// Changes of definitions before this timestamp could not be copied.
+    pub(crate) history_missed: AtomicU64,
     /// The timestamp up to which the changes of definitions were copied from the history of the primary.
     pub(crate) history_copied: AtomicU64,
 }
@@ -71,9 +86,28 @@ impl Copier {
                     format!("no other site is known as the primary of group {group}"),
                 )
             })?;
-        Ok(Self {
+        Ok(Self::from_site(
+            primary,
+            group,
+            (options, link),
+            meta,
+            catalog,
+            store,
+        ))
+    }
+
+    /// A copier from any other site. One that is not the primary gives only files and archived records.
+    pub(crate) fn from_site(
+        site: &Site,
+        group: &str,
+        (options, link): (&Options, &Arc<Link>),
+        meta: &Arc<dyn MetaStore>,
+        catalog: &Arc<Catalog>,
+        store: &Arc<Store>,
+    ) -> Self {
+        Self {
             group: group.to_owned(),
-            address: primary.address.clone(),
+            address: site.address.clone(),
             link: Arc::clone(link),
             meta: Arc::clone(meta),
             catalog: Arc::clone(catalog),
@@ -81,8 +115,11 @@ impl Copier {
             limit: Arc::new(Limit::new(options.bandwidth_max)),
             for_objects: parking_lot::Mutex::default(),
             transfers: Semaphore::new(OBJECTS),
+            urgent_transfers: Semaphore::new(OBJECTS),
+            in_flight: watch::Sender::default(),
+            history_missed: AtomicU64::new(0),
             history_copied: AtomicU64::new(0),
-        })
+        }
     }
 
     pub(crate) fn store(&self) -> &Arc<Store> {
@@ -90,17 +127,12 @@ impl Copier {
     }
 
     /// Asks the primary for the group's keys and records.
-    pub(crate) async fn messages(
-        &self,
-        after: Vec<pb::ReplicatedEnd>,
-        is_seeding: bool,
-    ) -> Result<Messages, Failure> {
+    pub(crate) async fn messages(&self, request: pb::FollowRequest) -> Result<Messages, Failure> {
         let request = pb::FollowRequest {
             topology: topology(&self.catalog)?.to_bytes(),
             group: self.group.clone(),
-            after,
-            is_seeding,
-            only_compares: false,
+            newest_level: FormatLevel::NEWEST.number(),
+            ..request
         };
         let address = self.address.clone();
         let mut client = client(self.link.connect_separately(&address)?);

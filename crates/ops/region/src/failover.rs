@@ -69,6 +69,7 @@ impl Region {
         Ok(RoleChange {
             complete_until: (followed.term == before.term).then(|| complete_until.to_utc()),
             incomplete: incomplete.into_iter().map(|it| it.name).collect(),
+            missing_past: self.missing_past(&followed),
             ..RoleChange::new(&topology, before, after.term)
         })
     }

@@ -25,7 +25,8 @@ use holdfast_meta::{
 };
 use holdfast_runtime::{Clock, Shutdown};
 use holdfast_sites::{Link, Options};
-use holdfast_types::Failure;
+use holdfast_storage::mirror::Position;
+use holdfast_types::{Code, Failure, Timestamp};
 use tokio::sync::watch;
 
 use self::later_terms::Contacts;
@@ -56,6 +57,15 @@ pub struct Fence {
     /// By group.
     leases: watch::Sender<BTreeMap<String, Leases>>,
     contacts: Contacts,
+    started: OnceLock<Started>,
+}
+
+/// What a process notes at its start, because it needs it while the metadata store is down.
+#[derive(Clone, Copy)]
+pub(crate) struct Started {
+    /// Of the metadata. Processes restart when it changes.
+    pub(crate) era: u64,
+    pub(crate) at: Timestamp,
 }
 
 impl Fence {
@@ -80,6 +90,7 @@ impl Fence {
             catalog: OnceLock::new(),
             leases: watch::Sender::default(),
             contacts: Contacts::new(options),
+            started: OnceLock::new(),
         }))
     }
 
@@ -100,6 +111,9 @@ impl Fence {
         shutdown: &Shutdown,
     ) -> Result<(), Failure> {
         self.catalog.get_or_init(|| Arc::downgrade(catalog));
+        let era = Position::of(&*self.meta).await?.era;
+        let at = Timestamp::from_unix_ms(self.clock.unix_ms());
+        self.started.get_or_init(|| Started { era, at });
         let known = catalog.snapshot().topology().cloned();
         if let Some(topology) = known.filter(|it| it.groups.iter().any(|group| it.is_home(group))) {
             let asking =
@@ -157,6 +171,11 @@ impl Fence {
                 self.note_term(topology, group, (value.term, value.primary));
             }
         }
+    }
+
+    pub(crate) fn started(&self) -> Result<Started, Failure> {
+        let starting = || Failure::new(Code::Unavailable, "this process is starting");
+        self.started.get().copied().ok_or_else(starting)
     }
 
     fn catalog(&self) -> Option<Arc<Catalog>> {

@@ -9,7 +9,9 @@
 //! | `manifests` | installs a pointer once its objects and records are here   |
 //! | `restored`  | keeps restored collections closed until their rows are here |
 //! | `prefetch`  | copies the files of an import ahead of its record          |
+//! | `waiting`   | holds a channel's records back if those files come late    |
 //! | `backfill`  | copies the files and records that only the past needs      |
+//! | `promoted`  | finishes that after this site has taken over               |
 //! | `memory`    | asks the primary to flush when memory is short here        |
 //! | `progress`  | how far it is, and whether reads are stale                 |
 
@@ -18,8 +20,10 @@ mod manifests;
 mod memory;
 mod prefetch;
 mod progress;
+mod promoted;
 mod receive;
 mod restored;
+mod waiting;
 
 use std::{
     collections::BTreeMap,
@@ -97,16 +101,7 @@ impl Region {
                 // It fails only if the topology has changed again.
                 if let Ok(copier) = Copier::new(group, link, &self.meta, &self.catalog, &self.store)
                 {
-                    let follower = Arc::new(Follower {
-                        region: self.clone(),
-                        copier,
-                        term: *term,
-                        progress: watch::Sender::new(Progress::new()),
-                        pending: Pending::default(),
-                        backfill: Backfill::default(),
-                        has_all_keys: AtomicBool::new(false),
-                    });
-                    followers.spawn(follower.run());
+                    followers.spawn(Arc::new(Follower::new(self, copier, *term)).run());
                 }
             }
             let changed = self
@@ -121,6 +116,18 @@ impl Region {
 }
 
 impl Follower {
+    fn new(region: &Region, copier: Copier, term: u64) -> Self {
+        Self {
+            region: region.clone(),
+            copier,
+            term,
+            progress: watch::Sender::new(Progress::new()),
+            pending: Pending::default(),
+            backfill: Backfill::default(),
+            has_all_keys: AtomicBool::new(false),
+        }
+    }
+
     async fn run(self: Arc<Self>) -> Infallible {
         let (group, primary) = (&self.copier.group, &self.copier.address);
         tracing::info!(group, primary, term = self.term, "following the primary");
@@ -157,7 +164,7 @@ impl Follower {
         updating.await.map(drop)
     }
 
-    async fn keep_receiving(&self) -> Infallible {
+    async fn keep_receiving(self: &Arc<Self>) -> Infallible {
         let (group, mut backoff) = (&self.copier.group, Backoff::new(PAUSE_MIN, PAUSE_MAX));
         loop {
             let Err(mut failure) = self.receive().await;

@@ -2,8 +2,11 @@
 //! tell.
 
 use bytes::Bytes;
-use holdfast_meta::{MetaError, envelope};
-use holdfast_proto::persisted::topology as pb;
+use holdfast_meta::{MetaError, MetaStore, Txn, envelope};
+use holdfast_proto::{
+    admin::{DefinitionsWatermark, FollowRequest, ReplicatedEnd},
+    persisted::topology as pb,
+};
 use holdfast_types::{Failure, Timestamp};
 use prost::Message;
 
@@ -30,6 +33,12 @@ pub struct Followed {
     pub lacks_window: bool,
     /// Whether files of snapshots are still being copied.
     pub lacks_snapshots: bool,
+    /// Whether a stream from the primary is open, however far behind it is.
+    pub is_connected: bool,
+    /// The era and the revision at which the primary noted that it sent the last definition.
+    pub watermark: (u64, u64),
+    /// Changes of definitions before this timestamp were missed, and could not be copied.
+    pub missed_history: Timestamp,
 }
 
 impl Followed {
@@ -52,6 +61,10 @@ impl Followed {
             problem: self.problem.clone(),
             lacks_window: self.lacks_window,
             lacks_snapshots: self.lacks_snapshots,
+            is_connected: self.is_connected,
+            watermark_era: self.watermark.0,
+            watermark_revision: self.watermark.1,
+            missed_history: self.missed_history.0,
         };
         envelope::seal(key, &wire.encode_to_vec())
     }
@@ -76,7 +89,28 @@ impl Followed {
             problem: wire.problem,
             lacks_window: wire.lacks_window,
             lacks_snapshots: wire.lacks_snapshots,
+            is_connected: wire.is_connected,
+            watermark: (wire.watermark_era, wire.watermark_revision),
+            missed_history: Timestamp(wire.missed_history),
         })
+    }
+
+    pub(crate) async fn store(&self, meta: &dyn MetaStore, group: &str) -> Result<(), Failure> {
+        let key = Self::key(group);
+        let value = self.encode(&key);
+        Ok(meta.txn(Txn::new().put(key, value)).await.map(drop)?)
+    }
+
+    /// Tells the primary of a term what this site has. Revisions of another term mean nothing to it.
+    pub(crate) fn request(&self, term: u64, after: Vec<ReplicatedEnd>) -> FollowRequest {
+        let (is_of_term, (era, revision)) = (self.term == term, self.watermark);
+        FollowRequest {
+            after,
+            revision: if is_of_term { self.revision } else { 0 },
+            closed: self.closed.0,
+            watermark: is_of_term.then_some(DefinitionsWatermark { era, revision }),
+            ..FollowRequest::default()
+        }
     }
 }
 

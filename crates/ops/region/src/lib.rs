@@ -13,6 +13,7 @@
 //! | `follow`   | keeps it one                                            |
 //! | `past`     | the recovery window and snapshots at a standby site     |
 //! | `followed` | how far a standby site is                               |
+//! | `watermark` | notices that a primary has lost definitions            |
 //! | `incomplete` | restored collections that lack rows at this site      |
 //! | `forwarding` | what the proxy needs to forward calls                 |
 //! | `holding`  | a switchover waits for the calls that have begun        |
@@ -56,6 +57,7 @@ mod switchover;
 mod terms;
 mod upgrade;
 mod verify;
+mod watermark;
 mod witness;
 
 pub use commands::{COMMANDS, Command};

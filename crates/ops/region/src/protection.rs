@@ -19,6 +19,9 @@ pub struct Protection {
     pub is_synchronous: bool,
     /// Whether a standby site would take over by itself.
     pub automatic_failover: bool,
+    /// The one standby site that both of these mean; empty if the primary is not paired.
+    #[serde(default)]
+    pub partner: String,
     /// Of the primary: `alone`, `joining`, `paired` or `leaving`. `unknown` if it does not answer.
     pub state: String,
     /// Why it is less protected than the settings ask for; empty if it is not.
@@ -38,6 +41,7 @@ impl Region {
             synchronous: policy.synchronous,
             is_synchronous: false,
             automatic_failover: false,
+            partner: String::new(),
             state: "unknown".to_owned(),
             problem: String::new(),
         };
@@ -52,6 +56,9 @@ impl Region {
         };
         let is_paired = failover.pairing == Pairing::Paired;
         protection.is_synchronous = is_paired && failover.is_synchronous;
+        if let Some(partner) = topology.site(failover.partner).filter(|_| is_paired) {
+            protection.partner.clone_from(&partner.name);
+        }
         let state = match failover.pairing {
             Pairing::Alone => "alone",
             Pairing::Joining | Pairing::CatchingUp => "joining",

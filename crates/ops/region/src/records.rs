@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures::stream::BoxStream;
 use holdfast_history::Reader;
 use holdfast_node_api::stream_node::ChannelPoint;
-use holdfast_storage::{archive::Archive, mirror::Position};
+use holdfast_storage::archive::Archive;
 use holdfast_stream_node::PrimarySite;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 use holdfast_wal::WalEntry;
@@ -67,9 +67,8 @@ impl Region {
         channel: ChannelId,
         from: Lsn,
     ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
-        let (meta, store) = (Arc::clone(&self.meta), Arc::clone(&self.store));
+        let (era, store) = (self.fence.started()?.era, Arc::clone(&self.store));
         let reader = Reader::new(&self.wal, channel, from, async move {
-            let era = Position::of(&*meta).await?.era;
             let archive = Archive::new(store, era, channel);
             Ok(match only {
                 Some(id) => archive.for_collections([(id, Lsn(from.0.saturating_sub(1)))]),

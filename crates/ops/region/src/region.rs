@@ -1,6 +1,6 @@
 //! The parts of a running process that replication needs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_meta::{
     Catalog, Channels, MetaStore,
@@ -43,6 +43,8 @@ pub struct Region {
     pub wal: Arc<dyn Wal>,
     /// Whether the logs are archived.
     pub has_archive: bool,
+    /// The length of the recovery window.
+    pub window: Duration,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The stream-nodes, as one service.
@@ -67,6 +69,9 @@ impl Region {
         let region = self.clone();
         let seeding = async move { region.reseed_groups().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(seeding)));
+        let region = self.clone();
+        let completing = async move { region.complete_pasts().await };
+        drop(term.spawn(term.token().run_until_cancelled_owned(completing)));
         drop(term.spawn(self.clone().report(term.clone())));
     }
 

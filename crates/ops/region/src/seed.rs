@@ -26,7 +26,7 @@ use std::{
 };
 
 use holdfast_meta::{
-    Catalog, DEFAULT_DATABASE, MetaStore, Sessions, campaign, keys,
+    Catalog, DEFAULT_DATABASE, FormatLevel, MetaStore, Sessions, campaign, keys,
     topology::{Freshness, Group, Phase, SiteId, Topology},
 };
 use holdfast_proto::admin as pb;
@@ -39,7 +39,10 @@ use tokio::time::sleep;
 
 pub(crate) use self::stage::Base;
 use self::stage::{Seed, is_damage, stage};
-use crate::copy::{Copier, client, topology};
+use crate::{
+    copy::{Copier, client, topology},
+    upgrade::sent_level,
+};
 
 /// Pauses after failures.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
@@ -237,6 +240,7 @@ impl Seeder<'_> {
             cluster: self.cluster.to_owned(),
             address: self.address.to_owned(),
             primary_address: primary.clone(),
+            format_level: self.catalog.snapshot().format_level().number(),
         };
         let mut client = client(self.link.connect(primary)?);
         let reply = client.join(request).await;
@@ -255,6 +259,9 @@ impl Seeder<'_> {
         for group in &mut ours.groups {
             group.phase = Phase::Seeding;
         }
+        // This site may become the primary of one that runs the older release.
+        let level = FormatLevel::from_number(sent_level(reply.format_level))?;
+        self.catalog.adopt_format_level(level).await?;
         self.catalog.skip_ids_of_primary(reply.next_id).await?;
         self.catalog.update_topology(|_| Ok(ours.clone())).await?;
         // Ids that this process has taken before are not of this site's stripe.

@@ -10,7 +10,7 @@ use holdfast_types::{Failure, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::{Protection, Region};
+use crate::{Followed, Protection, Region};
 
 /// How long another site may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -82,6 +82,9 @@ pub struct GroupStatus {
     /// Restored collections whose files were lost with a former primary.
     #[serde(default)]
     pub incomplete: Vec<String>,
+    /// What this site can't restore, and the site that it copies or has copied from can.
+    #[serde(default)]
+    pub missing_past: Vec<String>,
     /// Why this site does not follow; empty if it does.
     pub problem: String,
     /// Synchronous mode and automatic failover.
@@ -165,6 +168,7 @@ impl Region {
             lag_bytes: 0,
             arriving: Vec::new(),
             incomplete: Vec::new(),
+            missing_past: Vec::new(),
             problem: String::new(),
             protection: self.protection(&group.name).await?,
         };
@@ -188,12 +192,33 @@ impl Region {
             let lag = self.clock.unix_ms().saturating_sub(closed.unix_ms());
             status.lag_seconds = Duration::from_millis(lag).as_secs_f64();
             status.lag_bytes = followed.pending_bytes;
+            status.missing_past = self.missing_past(&followed);
             status.problem = followed.problem;
+        } else if group.term > 1
+            // A primary has a status without its metadata store too.
+            && let Ok(Ok(Some(followed))) = timeout(ANSWER_MAX / 2, self.followed(&group.name)).await
+        {
+            status.missing_past = self.missing_past(&followed);
         }
         if group.failover.is_reseeding {
             "seeding".clone_into(&mut status.phase);
         }
         Ok(status)
+    }
+
+    /// The parts of the past that have not arrived, in words.
+    pub(crate) fn missing_past(&self, followed: &Followed) -> Vec<String> {
+        let (mut missing, missed) = (Vec::new(), followed.missed_history);
+        if followed.lacks_window {
+            missing.push("files or records of the recovery window".to_owned());
+        }
+        if followed.lacks_snapshots {
+            missing.push("files of snapshots".to_owned());
+        }
+        if missed.unix_ms() > self.clock.unix_ms_ago(self.window) {
+            missing.push(format!("the history before {}", missed.to_utc()));
+        }
+        missing
     }
 
     /// The timestamp up to which all channels of a group can be read; zero if one does not say.

@@ -41,6 +41,9 @@ pub struct RoleChange {
     /// After a failover: the restored collections whose files had not arrived.
     #[serde(default)]
     pub incomplete: Vec<String>,
+    /// After a failover: the parts of the past that had not arrived.
+    #[serde(default)]
+    pub missing_past: Vec<String>,
 }
 
 impl RoleChange {
@@ -54,6 +57,7 @@ impl RoleChange {
             term,
             complete_until: None,
             incomplete: Vec::new(),
+            missing_past: Vec::new(),
         }
     }
 }

@@ -18,7 +18,26 @@ enum Call {
     Finish,
 }
 
+/// The format level in a message of another site. The first release with sites sends none.
+pub(crate) fn sent_level(number: u32) -> u32 {
+    match number {
+        0 => FormatLevel::V2.number(),
+        number => number,
+    }
+}
+
 impl Region {
+    /// Refuses a standby site that would misread what this one writes.
+    pub(crate) fn check_level(&self, theirs: u32, remedy: &str) -> Result<(), Failure> {
+        let (ours, theirs) = (self.catalog.snapshot().format_level(), sent_level(theirs));
+        match theirs >= ours.number() {
+            true => Ok(()),
+            false => Err(Failure::invalid(format!(
+                "the primary writes format level {ours}, and the standby is at level {theirs}: {remedy}"
+            ))),
+        }
+    }
+
     /// The other sites that are below the newest format level.
     ///
     /// # Errors

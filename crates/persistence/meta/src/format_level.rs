@@ -26,7 +26,7 @@ pub const CLUSTER_ID_BYTES: usize = 16;
 /// What the stored definition of an analyzer with a version begins with: see `holdfast_text::version`.
 const VERSIONED_ANALYZER: &str = r#"{"analyzer_version":"#;
 
-/// Which formats may be written to a store. It only ever rises.
+/// Which formats may be written to a store. Once that has data, it only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FormatLevel {
     /// What release 383e80d7 reads. A store that names no level has this one.

@@ -25,7 +25,7 @@ pub trait WriteGuard: Send + Sync {
     async fn acknowledge(&self, channel: ChannelId, term: u64, lsn: Lsn) -> Result<(), Failure>;
 
     /// Waits while standby sites copy the files of these segments, which a record is about to name.
-    /// A site that is away or far behind is not waited for. Cancel safe.
+    /// A site that is away or makes no progress is not waited for. Cancel safe.
     async fn send_ahead(&self, channel: ChannelId, segments: &[Bytes]);
 
     /// Makes sure that no other site has taken the channel over by itself.

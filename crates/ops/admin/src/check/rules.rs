@@ -122,6 +122,17 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
             "start the former primary, then: holdfast region salvage apply",
         ));
     }
+    for group in &facts.site.groups {
+        if group.role == Role::Primary && !group.missing_past.is_empty() {
+            gaps.push(gap(
+                format!(
+                    "this site took over without {}",
+                    group.missing_past.join(", and ")
+                ),
+                "start the former primary, or give it up with: holdfast region remove",
+            ));
+        }
+    }
     if let Some(first) = facts.status.damage.first() {
         gaps.push(gap(
             format!(
@@ -440,6 +451,8 @@ fn why_not_following(group: &GroupStatus) -> Option<String> {
         Some(format!("it lacks the files of {}", names(&group.arriving)))
     } else if group.lag_seconds > LAG_SECONDS_MAX as f64 {
         Some(format!("it is {:.0} s behind", group.lag_seconds))
+    } else if !group.missing_past.is_empty() {
+        Some(format!("it lacks {}", group.missing_past.join(", and ")))
     } else {
         None
     }

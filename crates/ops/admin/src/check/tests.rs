@@ -28,6 +28,7 @@ fn site(name: &str, role: Role) -> SiteStatus {
             lag_bytes: 0,
             arriving: Vec::new(),
             incomplete: Vec::new(),
+            missing_past: Vec::new(),
             problem: String::new(),
             protection: Protection {
                 is_synchronous: true,

@@ -10,7 +10,7 @@ use holdfast_meta::{
     Definition, Txn, TxnOutcome,
     catalog::{inventory::RecordedChange, recording::decode_timestamp},
     channels, keys,
-    topology::{Group, Phase, Topology, for_this_site, group_of_key},
+    topology::{Group, Phase, Topology, for_this_site, group_of_key, is_followed},
 };
 use holdfast_proto::admin as pb;
 use holdfast_storage::{
@@ -23,6 +23,11 @@ use super::{Copier, topology};
 
 /// Keys with their new values; `None` for one that is deleted.
 pub(crate) type Keys = BTreeMap<String, Option<Bytes>>;
+
+/// Whether a client waits for the changes of this key. Pointers only say again what the log has.
+pub(crate) fn is_definition(key: &str) -> bool {
+    is_followed(key) && !key.starts_with(keys::MANIFESTS)
+}
 
 impl Copier {
     /// Adds those of the primary's keys that belong to the group.

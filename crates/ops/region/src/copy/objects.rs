@@ -10,10 +10,11 @@ use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use holdfast_proto::admin as pb;
 use holdfast_sites::failure_of;
 use holdfast_storage::{
-    Manifest, ObjectInfo, StorageError, decode_manifest, imported,
+    Manifest, ObjectInfo, ObjectPath, StorageError, decode_manifest, imported,
     transfer::{self, Destination},
 };
 use holdfast_types::{Code, Failure};
+use tokio::sync::Semaphore;
 use tonic::Streaming;
 
 use super::{Copier, OBJECTS, client, received};
@@ -71,6 +72,36 @@ impl Drop for Missing<'_> {
 struct Download<'c> {
     copier: &'c Copier,
     all: &'c AtomicU64,
+    turns: &'c Semaphore,
+}
+
+/// Keeps an object from being copied twice at once: both a record and a manifest name the files of an
+/// import.
+struct InFlight<'c> {
+    copier: &'c Copier,
+    path: &'c ObjectPath,
+}
+
+impl<'c> InFlight<'c> {
+    async fn begin(copier: &'c Copier, path: &'c ObjectPath) -> Self {
+        let mut changes = copier.in_flight.subscribe();
+        while !copier
+            .in_flight
+            .send_if_modified(|all| all.insert(path.clone()))
+        {
+            // This can't fail: `copier` holds the sender.
+            drop(changes.changed().await);
+        }
+        Self { copier, path }
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.copier
+            .in_flight
+            .send_if_modified(|all| all.remove(self.path));
+    }
 }
 
 impl Destination for Download<'_> {
@@ -82,7 +113,11 @@ impl Destination for Download<'_> {
     fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
         let mut missing = Missing::new(self.all, object.size);
         Box::pin(async move {
-            let _turn = self.copier.transfers.acquire().await;
+            let _turn = self.turns.acquire().await;
+            let _in_flight = InFlight::begin(self.copier, &object.path).await;
+            if self.has(object).await? {
+                return Ok(());
+            }
             let parts = self.copier.download(object);
             let parts = parts.inspect_ok(|part| missing.arrived(part.len() as u64));
             self.copier.store().receive(object, parts.boxed()).await
@@ -131,7 +166,20 @@ impl Copier {
         objects: &[ObjectInfo],
         all: &AtomicU64,
     ) -> Result<bool, Failure> {
-        transfer::copy_lacking(objects, &Download { copier: self, all }, OBJECTS).await
+        let (copier, turns) = (self, &self.transfers);
+        transfer::copy_lacking(objects, &Download { copier, all, turns }, OBJECTS).await
+    }
+
+    /// Copies files that records wait for, ahead of all that are queued.
+    pub(crate) async fn copy_urgently(
+        &self,
+        objects: &[ObjectInfo],
+        all: &AtomicU64,
+    ) -> Result<(), Failure> {
+        let (copier, turns) = (self, &self.urgent_transfers);
+        transfer::copy_lacking(objects, &Download { copier, all, turns }, OBJECTS)
+            .await
+            .map(drop)
     }
 
     /// The bytes of an object of the primary.

@@ -11,7 +11,7 @@ use holdfast_meta::{
 use holdfast_proto::admin::{PrefetchReply, PrefetchRequest};
 use holdfast_runtime::Backoff;
 use holdfast_sites::failure_of;
-use holdfast_types::{ChannelId, Failure, Timestamp};
+use holdfast_types::{ChannelId, Failure};
 
 use super::Fence;
 use crate::{
@@ -23,8 +23,8 @@ use crate::{
 const POLLS: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 /// A site that has begun to copy is given up after this many failures in a row.
 const FAILURES_MAX: u32 = 8;
-/// No import waits for a site whose records are further behind.
-const LAG_MAX: Duration = Duration::from_secs(30);
+/// No import waits for a site that has received neither records nor files for this long.
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 impl Fence {
     /// Waits until the partner has the pointers below `prefix`, if acknowledgements wait for it. That
@@ -84,15 +84,20 @@ impl Fence {
             is_poll: false,
         };
         let (mut polls, mut failures) = (POLLS, 0);
+        let (mut reached, mut advanced) = (None, self.clock.monotonic());
         let why = loop {
             match self.ask_to_prefetch(site, request.clone()).await {
                 Ok(reply) if reply.is_done => return,
-                Ok(reply)
-                    if Timestamp(reply.closed).unix_ms() < self.clock.unix_ms_ago(LAG_MAX) =>
-                {
-                    break "it is far behind".to_owned();
+                Ok(reply) => {
+                    let (now, progress) =
+                        (self.clock.monotonic(), (reply.closed, reply.pending_bytes));
+                    if reached.replace(progress) != Some(progress) {
+                        advanced = now;
+                    } else if now > advanced + STALL_MAX {
+                        break "it makes no progress".to_owned();
+                    }
+                    (request.is_poll, failures) = (true, 0);
                 }
-                Ok(_) => (request.is_poll, failures) = (true, 0),
                 Err(_) if request.is_poll && failures < FAILURES_MAX => failures += 1,
                 Err(failure) => break failure.message,
             }

@@ -315,6 +315,7 @@ mod tests {
             catalog: OnceLock::from(Arc::downgrade(&catalog)),
             leases: watch::Sender::default(),
             contacts: Contacts::default(),
+            started: OnceLock::new(),
         };
         fence.leases.send_modify(|all| {
             let leases = all.entry(topology.groups[0].name.clone()).or_default();

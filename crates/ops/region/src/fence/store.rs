@@ -11,7 +11,7 @@ use holdfast_meta::{
 use parking_lot::Mutex;
 
 use super::Fence;
-use crate::{salvage::with_tombstones, terms::peer::Wanted};
+use crate::{copy::is_definition, salvage::with_tombstones, terms::peer::Wanted};
 
 struct FencedStore {
     fence: Arc<Fence>,
@@ -28,11 +28,6 @@ impl Fence {
             pending: Mutex::default(),
         })
     }
-}
-
-/// Whether a client waits for the changes of this key. Pointers only say again what the log has.
-fn is_definition(key: &str) -> bool {
-    is_followed(key) && !key.starts_with(keys::MANIFESTS)
 }
 
 fn changes_any(txn: &Txn, is_it: fn(&str) -> bool) -> bool {

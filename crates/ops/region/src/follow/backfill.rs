@@ -99,6 +99,12 @@ impl Follower {
         }
     }
 
+    /// Copies all that this site lacks and the other has.
+    pub(super) async fn backfill_once(&self) -> Result<(), Failure> {
+        self.copy_snapshots().await?;
+        self.copy_window(&mut Copied::default()).await
+    }
+
     async fn end_pass(
         &self,
         work: &Work,

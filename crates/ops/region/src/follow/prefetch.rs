@@ -33,7 +33,8 @@ impl Region {
     ) -> Result<PrefetchReply, Failure> {
         let (topology, group) = known_group(&self.catalog, &request.group)?;
         let followed = self.followed(&group.name).await?.unwrap_or_default();
-        if !topology.follows(&group) || group.term != request.term || !followed.problem.is_empty() {
+        let is_away = !followed.is_connected && !followed.problem.is_empty();
+        if !topology.follows(&group) || group.term != request.term || is_away {
             return Err(Failure::new(Code::Unavailable, "it does not follow"));
         }
         let mut checks = Vec::new();
@@ -43,6 +44,7 @@ impl Region {
         Ok(PrefetchReply {
             is_done: !try_join_all(checks).await?.contains(&true),
             closed: followed.closed.0,
+            pending_bytes: followed.pending_bytes,
         })
     }
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_meta::{Txn, topology::Freshness};
+use holdfast_meta::topology::Freshness;
 use holdfast_proto::admin as pb;
 use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
@@ -52,6 +52,11 @@ pub(super) struct Progress {
     problem: String,
     /// As in [`Followed`], once that was read.
     has_caught_up: bool,
+    /// As in [`Followed`].
+    is_connected: bool,
+    watermark: Option<(u64, u64)>,
+    /// The channels whose records wait for the files of an import.
+    waiting: Vec<u32>,
 }
 
 impl Progress {
@@ -63,6 +68,9 @@ impl Progress {
             advanced: Instant::now(),
             problem: String::new(),
             has_caught_up: false,
+            is_connected: false,
+            watermark: None,
+            waiting: Vec::new(),
         }
     }
 
@@ -85,9 +93,25 @@ impl Progress {
     }
 
     /// The keys up to this revision are stored.
-    pub(super) fn stored(&mut self, revision: u64) {
+    pub(super) fn stored(&mut self, revision: u64, watermark: Option<pb::DefinitionsWatermark>) {
         self.revision = Some(revision);
+        self.watermark = watermark.map(|it| (it.era, it.revision)).or(self.watermark);
+        self.is_connected = true;
         self.events += 1;
+    }
+
+    /// Brings up to date what was stored about the definitions of this term.
+    pub(super) fn update_definitions(&self, term: u64, followed: &mut Followed) {
+        if let Some(revision) = self.revision {
+            let stored = (followed.term == term).then_some(followed.watermark);
+            followed.watermark = self.watermark.or(stored).unwrap_or_default();
+            (followed.term, followed.revision) = (term, revision);
+        }
+    }
+
+    /// The records of these channels wait for the files of an import.
+    pub(super) fn set_waiting(&mut self, channels: Vec<u32>) {
+        self.waiting = channels;
     }
 
     pub(super) fn installed(&mut self) {
@@ -97,11 +121,15 @@ impl Progress {
     /// The link broke. Returns the problem before.
     pub(super) fn broke(&mut self, failure: &Failure) -> String {
         self.events += u64::from(self.problem.is_empty());
+        self.is_connected = false;
+        self.waiting.clear();
         std::mem::replace(&mut self.problem, failure.message.clone())
     }
 
     pub(super) fn reported(&mut self, report: &pb::ReplicationProgress) {
-        self.revision = Some(report.revision);
+        // A primary without its metadata store reports before it has sent a base.
+        self.revision = self.revision.map(|_| report.revision);
+        self.is_connected = true;
         self.problem.clear();
         for point in &report.points {
             let log = self.logs.entry(ChannelId(point.channel)).or_default();
@@ -212,35 +240,36 @@ impl Follower {
             let progress = self.progress.borrow();
             // After the revision: a pointer is pending before its revision counts.
             let pending_manifests = self.pending.count();
-            let problem = match &*progress.problem {
-                "" if progress.is_cut_off() => format!("{} is silent", self.copier.address),
-                problem => problem.to_owned(),
+            let problem = match (&*progress.problem, progress.waiting.first()) {
+                ("", _) if !progress.is_cut_off() => String::new(),
+                ("", Some(channel)) => format!(
+                    "it copies the files of an import, and the later writes of channel {channel} come after them"
+                ),
+                ("", None) => format!("{} is silent", self.copier.address),
+                (problem, _) => problem.to_owned(),
             };
+            let missed = Timestamp(self.copier.history_missed.load(Ordering::Relaxed));
             let mut now = Followed {
+                is_connected: progress.is_connected,
+                missed_history: missed.max(before.missed_history),
                 closed: progress.closed().max(before.closed),
                 has_caught_up: progress.has_caught_up,
                 problem,
                 ..before.clone()
             };
-            if let Some(revision) = progress.revision {
+            progress.update_definitions(self.term, &mut now);
+            if progress.has_base() {
                 now.lacks_window = self.backfill.window.is_pending();
                 now.lacks_snapshots = self.backfill.snapshots.is_pending();
                 let objects =
                     self.pending.missing.load(Ordering::Relaxed) + self.backfill.missing_bytes();
-                (now.term, now.revision, now.pending_manifests) =
-                    (self.term, revision, pending_manifests);
+                now.pending_manifests = pending_manifests;
                 now.pending_bytes = progress.missing_bytes().saturating_add(objects);
             }
             (now, progress.freshness(known, pending_manifests))
         };
         if now != before {
-            let key = Followed::key(name);
-            let value = now.encode(&key);
-            region
-                .meta
-                .txn(Txn::new().put(key, value))
-                .await
-                .map(drop)?;
+            now.store(&*region.meta, name).await?;
         }
         *last = Some(now);
         if freshness != known {

@@ -1,7 +1,12 @@
 //! Hands the primary's keys to the metadata store, and its records to the owners of the channels.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::atomic::Ordering};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering},
+};
 
+use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt, future::try_join_all};
 use holdfast_meta::{catalog::recording::decode_timestamp, keys, topology::Topology};
 use holdfast_node_api::stream_node::FollowedRecords;
@@ -9,11 +14,18 @@ use holdfast_proto::{
     admin::{self as pb, follow_message::Body},
     internal::node::ChannelPoint,
 };
-use holdfast_storage::replica;
+use holdfast_storage::{imported, replica};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn};
+use tokio::task::JoinSet;
 
-use super::Follower;
-use crate::{copy::Keys, past::OwnSnapshots};
+use super::{
+    Follower,
+    waiting::{Step, Waiting},
+};
+use crate::{
+    copy::{Keys, Messages, is_definition},
+    past::OwnSnapshots,
+};
 
 /// Records that have arrived are appended together, up to about this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
@@ -25,60 +37,143 @@ struct Batch {
     bytes: usize,
 }
 
+enum Event {
+    Message(Body),
+    /// The files that this channel waits for are here.
+    Copied(u32),
+}
+
+async fn next_event(
+    messages: &mut Messages,
+    copies: &mut JoinSet<Result<u32, Failure>>,
+    is_full: bool,
+) -> Result<Event, Failure> {
+    tokio::select! {
+        biased;
+        Some(copied) = copies.join_next() => {
+            copied.map_err(|ended| Failure::internal(ended.to_string()))?.map(Event::Copied)
+        }
+        // Records wait only while a copy runs.
+        body = messages.try_next(), if !is_full => {
+            let stopping = || Failure::new(Code::Unavailable, "the primary is stopping");
+            body?.map(Event::Message).ok_or_else(stopping)
+        }
+    }
+}
+
 impl Follower {
     /// Connects to the primary, and follows it until that fails.
-    pub(super) async fn receive(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn receive(self: &Arc<Self>) -> Result<Infallible, Failure> {
         let after = self.log_ends().await?;
-        let mut messages = self.copier.messages(after, false).await?;
+        let mut followed = self
+            .region
+            .followed(&self.copier.group)
+            .await?
+            .unwrap_or_default();
+        self.progress
+            .borrow()
+            .update_definitions(self.term, &mut followed);
+        let mut messages = self
+            .copier
+            .messages(followed.request(self.term, after))
+            .await?;
         let (mut base, mut batch) = (Keys::new(), Batch::default());
+        let (mut waiting, mut copies) = (Waiting::default(), JoinSet::new());
         loop {
-            let next = match messages.try_next().now_or_never() {
-                Some(Ok(next)) if next.is_some() => Ok(next),
+            let mut next = Box::pin(next_event(&mut messages, &mut copies, waiting.is_full()));
+            let event = match (&mut next).now_or_never() {
+                Some(Ok(event)) => event,
                 arrived => {
                     self.append(&mut batch).await?;
                     match arrived {
-                        Some(arrived) => arrived,
-                        None => messages.try_next().await,
+                        Some(arrived) => arrived?,
+                        None => (&mut next).await?,
                     }
                 }
             };
-            let stopping = || Failure::new(Code::Unavailable, "the primary is stopping");
-            match next?.ok_or_else(stopping)? {
-                Body::Topology(theirs) => {
-                    self.append(&mut batch).await?;
-                    let theirs = Topology::from_bytes(&theirs)?;
-                    self.region.heard(&theirs).await?;
-                    self.inherit_losses(&theirs).await?;
+            drop(next);
+            let steps = match event {
+                Event::Copied(channel) => waiting.copied(channel),
+                Event::Message(body) => {
+                    let records = self.take_message(body, &mut base, &mut batch).await?;
+                    records.map(|it| waiting.add(it)).unwrap_or_default()
                 }
-                Body::Base(part) => self.copier.select(part.keys, &mut base)?,
-                Body::BaseEnd(end) => {
-                    self.store_base(std::mem::take(&mut base), end.has_snapshots)
-                        .await?;
-                    self.progress
-                        .send_modify(|progress| progress.stored(end.revision));
-                }
-                Body::Change(change) => {
-                    // Records that came first may be of a collection that this drops.
-                    self.append(&mut batch).await?;
-                    let mut changes = Keys::new();
-                    self.copier.select(change.keys, &mut changes)?;
-                    let _in_turn = self.pending.storing.lock().await;
-                    self.store_changes(changes).await?;
-                    self.progress
-                        .send_modify(|progress| progress.stored(change.revision));
-                }
-                Body::Records(records) => self.add_records(&mut batch, records).await?,
-                Body::Progress(report) => {
-                    for point in &report.points {
-                        let (lsn, ts) = (point.lsn, point.ts);
-                        self.entry(&mut batch, point.channel).closed =
-                            Some(ChannelPoint { lsn, ts });
+            };
+            for step in steps {
+                match step {
+                    Step::Append {
+                        channel,
+                        lsn,
+                        payload,
+                    } => {
+                        self.add_record(&mut batch, channel, lsn, payload).await?;
                     }
-                    self.progress
-                        .send_modify(|progress| progress.reported(&report));
+                    Step::Copy { channel, payload } => {
+                        let (follower, files) = (Arc::clone(self), imported::objects(&payload)?);
+                        copies.spawn(async move {
+                            let missing = &follower.pending.missing;
+                            follower
+                                .copier
+                                .copy_urgently(&files, missing)
+                                .await
+                                .map(|()| channel)
+                        });
+                    }
                 }
             }
+            self.progress.send_if_modified(|progress| {
+                progress.set_waiting(waiting.channels());
+                // The next report has it.
+                false
+            });
         }
+    }
+
+    /// Stores what a message has, except its records, which it returns.
+    async fn take_message(
+        &self,
+        body: Body,
+        base: &mut Keys,
+        batch: &mut Batch,
+    ) -> Result<Option<pb::ReplicatedRecords>, Failure> {
+        match body {
+            Body::Topology(theirs) => {
+                self.append(batch).await?;
+                let theirs = Topology::from_bytes(&theirs)?;
+                self.region.heard(&theirs).await?;
+                self.inherit_losses(&theirs).await?;
+            }
+            Body::Base(part) => self.copier.select(part.keys, base)?,
+            Body::BaseEnd(end) => {
+                self.append(batch).await?;
+                let is_redefined = self
+                    .store_base(std::mem::take(base), end.has_snapshots)
+                    .await?;
+                let watermark = end.watermark.filter(|_| is_redefined);
+                self.progress
+                    .send_modify(|progress| progress.stored(end.revision, watermark));
+            }
+            Body::Change(change) => {
+                // Records that came first may be of a collection that this drops.
+                self.append(batch).await?;
+                let mut changes = Keys::new();
+                self.copier.select(change.keys, &mut changes)?;
+                let _in_turn = self.pending.storing.lock().await;
+                self.store_changes(changes).await?;
+                self.progress
+                    .send_modify(|progress| progress.stored(change.revision, change.watermark));
+            }
+            Body::Records(records) => return Ok(Some(records)),
+            Body::Progress(report) => {
+                for point in &report.points {
+                    let (lsn, ts) = (point.lsn, point.ts);
+                    self.entry(batch, point.channel).closed = Some(ChannelPoint { lsn, ts });
+                }
+                self.progress
+                    .send_modify(|progress| progress.reported(&report));
+            }
+        }
+        Ok(None)
     }
 
     /// The last record of each channel here.
@@ -112,34 +207,27 @@ impl Follower {
             })
     }
 
-    async fn add_records(
+    async fn add_record(
         &self,
         batch: &mut Batch,
-        records: pb::ReplicatedRecords,
+        channel: u32,
+        lsn: u64,
+        payload: Bytes,
     ) -> Result<(), Failure> {
-        let bytes: usize = records.payloads.iter().map(bytes::Bytes::len).sum();
-        if batch.bytes + bytes > BATCH_BYTES {
+        if batch.bytes + payload.len() > BATCH_BYTES {
             self.append(batch).await?;
         }
-        for payload in &records.payloads {
-            self.copier
-                .copy_imported(payload, &self.pending.missing)
-                .await?;
-        }
-        batch.bytes += bytes;
-        let entry = self.entry(batch, records.channel);
+        batch.bytes += payload.len();
+        let entry = self.entry(batch, channel);
         if entry.payloads.is_empty() {
-            entry.first = records.first;
+            entry.first = lsn;
         }
-        let is_next = entry.first.checked_add(entry.payloads.len() as u64) == Some(records.first);
-        if !is_next || records.payloads.iter().any(bytes::Bytes::is_empty) {
-            let problem = format!(
-                "the primary has sent invalid records for channel {}",
-                records.channel
-            );
+        let is_next = entry.first.checked_add(entry.payloads.len() as u64) == Some(lsn);
+        if !is_next || payload.is_empty() {
+            let problem = format!("the primary has sent invalid records for channel {channel}");
             return Err(Failure::new(Code::Corrupt, problem));
         }
-        entry.payloads.extend(records.payloads);
+        entry.payloads.push(payload);
         Ok(())
     }
 
@@ -159,7 +247,8 @@ impl Follower {
         try_join_all(appends).await.map(drop)
     }
 
-    async fn store_base(&self, mut base: Keys, has_snapshots: bool) -> Result<(), Failure> {
+    /// Returns whether a definition has changed.
+    async fn store_base(&self, mut base: Keys, has_snapshots: bool) -> Result<bool, Failure> {
         let (region, group) = (&self.region, &self.copier.group);
         let _in_turn = self.pending.storing.lock().await;
         self.has_all_keys.store(false, Ordering::Relaxed);
@@ -181,11 +270,12 @@ impl Follower {
         changes.extend(dated.map(|value| (keys::LAST_CHANGE.to_owned(), value)));
         self.pending
             .retain(|key| changes.get(key).is_some_and(Option::is_some));
+        let is_redefined = changes.keys().any(|key| is_definition(key));
         self.store_changes(changes).await?;
         self.has_all_keys.store(true, Ordering::Relaxed);
         self.backfill.window.request();
         self.backfill.snapshots.request();
-        Ok(())
+        Ok(is_redefined)
     }
 
     /// Stores all keys but new pointers, which wait for their objects.

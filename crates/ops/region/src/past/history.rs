@@ -67,6 +67,7 @@ impl Copier {
                     before = until.to_utc(),
                     "changes that this site has missed can't be copied, so it can't restore earlier moments"
                 );
+                self.history_missed.store(until.next().0, Ordering::Relaxed);
                 return Ok(history.note_missed(Some(until.next())).await?);
             }
         };
@@ -174,7 +175,15 @@ impl Copier {
         };
         // A site that was started from an older copy of its disks has other records before the fork.
         match self.read_archive(channel, last..=last).await {
-            Ok(theirs) if theirs.payloads.first() == Some(&ours[0].payload) => Ok(last),
+            // A primary that lacks the record has yet to get the past from this site.
+            Ok(theirs)
+                if theirs
+                    .payloads
+                    .first()
+                    .is_none_or(|it| *it == ours[0].payload) =>
+            {
+                Ok(last)
+            }
             Err(failure) if failure.code == Code::Unavailable => Err(failure),
             Ok(_) | Err(_) => Ok(Lsn(0)),
         }

@@ -160,10 +160,12 @@ impl Seeder<'_> {
 
     /// Lets the roles start. This site lacks exactly what the primary lacked.
     async fn finish(&self, name: &str, primary: &Topology) -> Result<(), Failure> {
-        self.meta
-            .txn(Txn::new().delete(Followed::key(name)))
-            .await
-            .map(drop)?;
+        let followed = Followed {
+            lacks_window: true,
+            lacks_snapshots: true,
+            ..Followed::default()
+        };
+        followed.store(&**self.meta, name).await?;
         let known = topology(self.catalog)?;
         let finishing = self.catalog.update_topology(|now| {
             let mut now = now.unwrap_or(&known).clone();

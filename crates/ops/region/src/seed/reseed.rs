@@ -8,10 +8,7 @@ use std::{
 };
 
 use futures::FutureExt;
-use holdfast_meta::{
-    Txn,
-    topology::{Freshness, Group, Phase, Topology},
-};
+use holdfast_meta::topology::{Freshness, Group, Phase, Topology};
 use holdfast_storage::staging::Staging;
 use holdfast_types::{Code, Failure};
 use tokio::time::sleep;
@@ -123,11 +120,10 @@ impl Region {
             let now = Followed {
                 problem: format!("it is being seeded again: {what}"),
                 pending_bytes: missing_bytes.unwrap_or(before.pending_bytes),
+                is_connected: false,
                 ..before
             };
-            let key = Followed::key(name);
-            let value = now.encode(&key);
-            Ok::<_, Failure>(self.meta.txn(Txn::new().put(key, value)).await?)
+            now.store(&*self.meta, name).await
         };
         if let Err(error) = storing.await {
             tracing::debug!(%error, "the progress of seeding can't be stored");

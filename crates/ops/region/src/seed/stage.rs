@@ -44,7 +44,11 @@ pub(super) struct Seed {
 impl Base {
     /// Asks the primary. Its records are in the messages that are left.
     pub(crate) async fn read(copier: &Copier) -> Result<(Self, Messages), Failure> {
-        let mut messages = copier.messages(Vec::new(), true).await?;
+        let request = pb::FollowRequest {
+            is_seeding: true,
+            ..pb::FollowRequest::default()
+        };
+        let mut messages = copier.messages(request).await?;
         let (mut topology, mut keys) = (None, Keys::new());
         loop {
             match messages.try_next().await?.ok_or_else(ended)? {

@@ -2,6 +2,7 @@
 //! that need it. A standby site would otherwise take them for those of a dropped collection.
 
 mod definitions;
+mod outage;
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
@@ -16,6 +17,7 @@ use holdfast_meta::{
     topology::{Group, is_followed},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_proxy::Sites;
 use holdfast_sites::status_of;
 use holdfast_storage::Digest;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
@@ -25,7 +27,7 @@ use tonic::Status;
 
 use self::definitions::Watch;
 use super::{Answers, not_primary};
-use crate::Region;
+use crate::{Region, watermark::Watermark};
 
 /// Time between two reports of progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -71,6 +73,7 @@ impl Feed {
     async fn run(&self, request: pb::FollowRequest) -> Result<(), Failure> {
         let region = &self.region;
         let theirs = region.greet(&request.topology).await?;
+        region.check_level(request.newest_level, "start it with the primary's release")?;
         let term = theirs.group(&request.group).map_or(0, |group| group.term);
         let primary = region.as_primary(&request.group, term).await;
         // Also before a refusal, so that the caller learns where the primary is.
@@ -83,15 +86,19 @@ impl Feed {
         if request.is_seeding {
             return self.send_seed(group).await;
         }
+        let watermark = Watermark::new(region, group, theirs.me)?;
         let sent = match request.only_compares {
-            true => Box::pin(self.compare(group, &request.after)).await,
-            false => Box::pin(self.send_all(group, &request.after)).await,
+            true => Box::pin(self.compare(group, &request, &watermark)).await,
+            false => Box::pin(self.send_all(group, &request, watermark)).await,
         };
         if sent
             .as_ref()
             .is_err_and(|failure| failure.code == Code::SnapshotTooOld)
         {
             // The standby site would let itself be seeded, and might discard the only copy.
+            Watermark::new(region, group, theirs.me)?
+                .check(&request)
+                .await?;
             let channels = region.channels_of(group);
             for end in &request.after {
                 let channel = ChannelId(end.channel);
@@ -104,38 +111,49 @@ impl Feed {
         sent
     }
 
-    /// Checks that the logs here continue after these records, and sends the present revision.
-    async fn compare(&self, group: &Group, after: &[pb::ReplicatedEnd]) -> Result<(), Failure> {
-        let revision = self.region.meta.range(keys::CLUSTER_ID).await?.revision;
-        let mut checks = Vec::new();
-        for channel in self.region.channels_of(group) {
-            let end = after.iter().find(|end| end.channel == channel.0);
-            checks.push(self.open_log(channel, end));
-        }
-        try_join_all(checks).await?;
-        let logs = Vec::new();
+    /// Checks that this site has all that the caller has, and sends a new revision.
+    async fn compare(
+        &self,
+        group: &Group,
+        request: &pb::FollowRequest,
+        watermark: &Watermark,
+    ) -> Result<(), Failure> {
+        self.open_logs(group, &request.after, &mut Logs::default())
+            .await?;
+        watermark.check(request).await?;
         self.send(Body::BaseEnd(pb::ReplicatedBaseEnd {
-            has_snapshots: true,
-            revision,
-            logs,
+            revision: self.region.revision().await?,
+            is_barrier: true,
+            ..pb::ReplicatedBaseEnd::default()
         }))
         .await
     }
 
-    /// Sends a base, and all that comes after these records.
-    async fn send_all(&self, group: &Group, after: &[pb::ReplicatedEnd]) -> Result<(), Failure> {
-        let region = &self.region;
-        // Before the base, which would drop collections that only the standby site still has.
-        let mut logs = Logs::default();
+    /// Sends a base, and all that comes after the caller's records.
+    async fn send_all(
+        &self,
+        group: &Group,
+        request: &pb::FollowRequest,
+        watermark: Watermark,
+    ) -> Result<(), Failure> {
+        let (after, mut logs) = (&request.after, Logs::default());
+        // Both checks come before the base, which would drop what only the standby site still has.
         self.open_logs(group, after, &mut logs).await?;
+        Box::pin(self.bridge_outage(group, request, &mut logs)).await?;
+        watermark.check(request).await?;
         let revision = self.send_base().await?;
         let end = pb::ReplicatedBaseEnd {
             has_snapshots: true,
             revision,
-            logs: Vec::new(),
+            watermark: watermark.advance().await,
+            ..pb::ReplicatedBaseEnd::default()
         };
         self.send(Body::BaseEnd(end)).await?;
-        let watch = Watch::new(region.meta.watch("", revision).await?, revision);
+        let watch = Watch::new(
+            self.region.meta.watch("", revision).await?,
+            revision,
+            watermark,
+        );
         // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
         let (closing, closed) = watch::channel(Vec::new());
         tokio::select! {
@@ -167,13 +185,21 @@ impl Feed {
             keys.push(pb::ReplicatedKey { key, value });
             if bytes >= MESSAGE_BYTES {
                 let keys = std::mem::take(&mut keys);
-                self.send(Body::Base(pb::ReplicatedKeys { revision, keys }))
-                    .await?;
+                self.send(Body::Base(pb::ReplicatedKeys {
+                    revision,
+                    keys,
+                    watermark: None,
+                }))
+                .await?;
                 bytes = 0;
             }
         }
-        self.send(Body::Base(pb::ReplicatedKeys { revision, keys }))
-            .await?;
+        self.send(Body::Base(pb::ReplicatedKeys {
+            revision,
+            keys,
+            watermark: None,
+        }))
+        .await?;
         Ok(revision)
     }
 
@@ -208,6 +234,7 @@ impl Feed {
             has_snapshots: true,
             revision,
             logs: logs.clone(),
+            ..pb::ReplicatedBaseEnd::default()
         };
         self.send(Body::BaseEnd(end)).await?;
         for log in logs.into_iter().filter(|log| log.before < log.last) {
@@ -276,14 +303,15 @@ impl Feed {
         after: &[pb::ReplicatedEnd],
         logs: &mut Logs,
     ) -> Result<(), Failure> {
+        let mut opening = Vec::new();
         for channel in self.region.channels_of(group) {
             if !logs.open.contains(&channel) {
                 let end = after.iter().find(|end| end.channel == channel.0);
-                let batches = self.open_log(channel, end).await?;
-                logs.batches.push(batches);
+                opening.push(self.open_log(channel, end));
                 logs.open.push(channel);
             }
         }
+        logs.batches.extend(try_join_all(opening).await?);
         Ok(())
     }
 

@@ -36,6 +36,10 @@ impl Region {
                 "standby_of names the server itself, or a copy of its data: a standby starts with none",
             ));
         }
+        self.check_level(
+            request.format_level,
+            "start it with the primary's release and empty data",
+        )?;
         let or = |set: &str, default: &str| if set.is_empty() { default } else { set }.to_owned();
         let first = Topology::alone(Site {
             id: SiteId(0),
@@ -61,6 +65,7 @@ impl Region {
         Ok(pb::JoinReply {
             topology: topology.to_bytes(),
             site: joining.id.0,
+            format_level: self.catalog.snapshot().format_level().number(),
             next_id: self.catalog.next_id().await?,
         })
     }

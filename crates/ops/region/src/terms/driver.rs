@@ -128,6 +128,9 @@ impl Driver<'_> {
         if let Some(diverged) = &group.failover.diverged
             && !group.failover.is_reseeding
         {
+            if Box::pin(region.correct_fork(&topology, &group, diverged)).await? {
+                return Ok(());
+            }
             return region.salvage(&topology, &group, diverged).await;
         }
         // Such a group may still be given up, so the witness must not have a value for it.

@@ -1,13 +1,32 @@
 //! Checks that the primary has all that this site has. One that was started from an earlier copy of
 //! its disks gives the same positions and revisions to other changes, in the same term.
 
-use futures::future::try_join_all;
-use holdfast_proto::admin::{self as pb, follow_message::Body};
-use holdfast_sites::failure_of;
-use holdfast_types::{ChannelId, Code, Failure};
+use std::time::Duration;
 
-use super::known_group;
-use crate::{Followed, Region, copy::client};
+use futures::future::try_join_all;
+use holdfast_meta::{
+    FormatLevel,
+    topology::{Fork, Group, Topology},
+};
+use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_runtime::Backoff;
+use holdfast_sites::failure_of;
+use holdfast_storage::Digest;
+use holdfast_types::{ChannelId, Code, Failure, Lsn};
+
+use super::{
+    known_group,
+    machine::HOLD_MAX,
+    peer::Peer,
+    store,
+    transitions::{UNKNOWN_REVISION, changed},
+    within,
+};
+use crate::{Followed, Region, copy::client, watermark::Watermark};
+
+/// How long a comparison waits for the stream, and the pauses between two looks at it.
+const BARRIER_MAX: Duration = Duration::from_secs(5);
+const POLLS: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 impl Region {
     /// The position and the hash of the last record of a channel that this site follows.
@@ -41,9 +60,9 @@ impl Region {
         let request = pb::FollowRequest {
             topology: topology.to_bytes(),
             group: name.to_owned(),
-            after,
-            is_seeding: false,
             only_compares: true,
+            newest_level: FormatLevel::NEWEST.number(),
+            ..followed.request(group.term, after)
         };
         let address = self.fence.peer(&topology, group.primary)?.site.address;
         let failed = |status: tonic::Status| failure_of(&address, &status);
@@ -51,10 +70,92 @@ impl Region {
         let mut messages = client.follow(request).await.map_err(failed)?.into_inner();
         while let Some(message) = messages.message().await.map_err(failed)? {
             if let Some(Body::BaseEnd(end)) = message.body {
-                return check_revision(&followed, group.term, end.revision);
+                if !end.is_barrier {
+                    return check_revision(&followed, group.term, end.revision);
+                }
+                check_revision(&followed, group.term, end.revision.saturating_sub(1))?;
+                let arriving = self.wait_for_barrier(&group, end.revision);
+                return within(BARRIER_MAX, "its stream", arriving).await;
             }
         }
         Err(Failure::new(Code::Unavailable, "the primary is stopping"))
+    }
+
+    /// Waits until a new revision has arrived. Before that, the one that is stored here may be from
+    /// before a rollback, and would confirm definitions that were never sent.
+    async fn wait_for_barrier(&self, group: &Group, revision: u64) -> Result<(), Failure> {
+        let mut polls = POLLS;
+        loop {
+            let now = self.followed(&group.name).await?.unwrap_or_default();
+            if now.is_connected && now.term == group.term && now.revision >= revision {
+                return Ok(());
+            }
+            polls.wait().await;
+        }
+    }
+
+    /// Moves the fork of a fenced site back to the last changes that its primary has too, so that all
+    /// others are salvaged. Returns whether it has moved.
+    pub(super) async fn correct_fork(
+        &self,
+        topology: &Topology,
+        group: &Group,
+        diverged: &Fork,
+    ) -> Result<bool, Failure> {
+        let (primary, mut fork) = (self.fence.peer(topology, group.primary)?, diverged.clone());
+        for channel in self.channels_of(group) {
+            let Some(position) = fork.positions.get_mut(&channel) else {
+                continue;
+            };
+            let (mut same, mut other) = (0_u64, self.log_end(channel).await?.0.min(position.0));
+            if !self.differs(&primary, channel, other).await? {
+                continue;
+            }
+            while other - same > 1 {
+                let middle = same.midpoint(other);
+                match self.differs(&primary, channel, middle).await? {
+                    true => other = middle,
+                    false => same = middle,
+                }
+            }
+            *position = Lsn(same);
+        }
+        if fork.revision != UNKNOWN_REVISION {
+            let watermark = Watermark::new(self, group, fork.primary)?;
+            fork.revision = watermark.shared(fork.revision).await?;
+        }
+        if fork == *diverged {
+            return Ok(false);
+        }
+        tracing::warn!(?fork, "the sites differ from before the failover");
+        let next = changed(group, |next| next.failover.diverged = Some(fork));
+        store(&self.catalog, group, next).await.map(|_| true)
+    }
+
+    /// Whether both sites still have a record at this position, and not the same one.
+    async fn differs(&self, peer: &Peer, channel: ChannelId, lsn: u64) -> Result<bool, Failure> {
+        let comparing = async {
+            let Some(ours) = self.digest_of_record(channel, Lsn(lsn)).await? else {
+                return Ok(false);
+            };
+            let request = pb::ReadRecordsRequest {
+                channel: channel.0,
+                first: lsn,
+                last: lsn,
+            };
+            let mut client = peer.client();
+            let theirs = peer.answer(HOLD_MAX, client.read_records(request)).await?;
+            Ok::<_, Failure>(
+                theirs
+                    .payloads
+                    .first()
+                    .is_some_and(|it| Digest::of(it) != ours),
+            )
+        };
+        match comparing.await {
+            Err(gone) if matches!(gone.code, Code::SnapshotTooOld | Code::Corrupt) => Ok(false),
+            compared => compared,
+        }
     }
 }
 

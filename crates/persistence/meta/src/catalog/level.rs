@@ -5,7 +5,7 @@ use holdfast_types::{Code, Failure};
 
 use super::Catalog;
 use crate::{
-    FormatLevel, MetaError, Txn,
+    Expect, FormatLevel, MetaError, Txn,
     format_level::{cluster_id_in, processes::member_levels},
     keys,
 };
@@ -44,6 +44,21 @@ impl Catalog {
             txn = txn.put(keys::CLUSTER_ID, FormatLevel::NEWEST.cluster_id_value(id));
         }
         self.commit(txn).await
+    }
+
+    /// Gives the empty store of a new standby site the lower level of its primary.
+    ///
+    /// # Errors
+    /// The level allows no second site, or the store fails.
+    pub async fn adopt_format_level(&self, level: FormatLevel) -> Result<(), Failure> {
+        level.require(FormatLevel::V2, "a second region")?;
+        let _ddl = self.take_turn(&self.ddl).await?;
+        if level < self.snapshot().format_level() {
+            let txn = Txn::new().expect(keys::TOPOLOGY, Expect::Absent);
+            self.commit(txn.put(keys::FORMAT_LEVEL, level.encode()))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Refuses a new band of ids while a process of level 1 runs: it would keep handing out the ids

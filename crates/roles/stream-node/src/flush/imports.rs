@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
+use bytes::Bytes;
 use holdfast_meta::{CollectionMeta, FormatLevel};
 use holdfast_node_api::write::{WriteAck, WriteRequest};
 use holdfast_runtime::MemoryKind;
@@ -67,7 +68,12 @@ impl Flusher {
             let storing = self.store_part(&attempt, meta, (shard.id, partition), rows, after);
             parts.push(storing.await?);
         }
-        self.send_ahead(&parts, abandoned).await;
+        let segments: Vec<_> = parts.iter().flat_map(|it| it.segments.clone()).collect();
+        // Writes would be refused if this shard could not be flushed while it holds their memory.
+        let must_flush = || channel.memory_is_short() && shard.unflushed_bytes() > 0;
+        let is_sent = self
+            .send_ahead(&segments, || abandoned.is_cancelled() || must_flush())
+            .await;
         // Storing takes seconds, and the rows of a cancelled import must not appear that much later.
         if abandoned.is_cancelled() {
             let problem = "the import was stopped before its rows were logged";
@@ -94,25 +100,28 @@ impl Flusher {
                 "imported rows are durable, but stay in memory until the next flush"
             );
         }
+        if !is_sent {
+            // So that a standby site never lacks more than this chunk.
+            self.send_ahead(&segments, || abandoned.is_cancelled())
+                .await;
+        }
         Ok(ack)
     }
 
-    /// Waits until standby sites have the files. They can't append the record without them, so all
-    /// later records would wait too. The shard can't be flushed meanwhile, so a shortage of memory
-    /// ends the wait.
-    async fn send_ahead(&self, parts: &[ImportPart], abandoned: &Cancel) {
+    /// Waits until standby sites have the files, without which they can't append the record. False if
+    /// `gives_up` has ended the wait.
+    async fn send_ahead(&self, segments: &[Bytes], gives_up: impl Fn() -> bool + Send) -> bool {
         let Some(guard) = self.channel.guard() else {
-            return;
+            return true;
         };
-        let segments: Vec<_> = parts.iter().flat_map(|it| it.segments.clone()).collect();
-        let given_up = async {
-            while !abandoned.is_cancelled() && !self.channel.memory_is_short() {
+        let given_up = async move {
+            while !gives_up() {
                 tokio::time::sleep(CHECK_PERIOD).await;
             }
         };
         tokio::select! {
-            () = guard.send_ahead(self.channel.id, &segments) => {}
-            () = given_up => {}
+            () = guard.send_ahead(self.channel.id, segments) => true,
+            () = given_up => false,
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Feed, is_sent};
+use super::{Feed, Watermark, is_sent};
 use crate::forwarding::BARRIER;
 
 /// How long records wait for the metadata store before the owner is asked.
@@ -30,14 +30,16 @@ pub(super) struct Watch {
     pub(super) revision: u64,
     /// The metadata store has failed to answer, and has sent no change since.
     is_store_down: bool,
+    watermark: Watermark,
 }
 
 impl Watch {
-    pub(super) fn new(changes: WatchStream, revision: u64) -> Self {
+    pub(super) fn new(changes: WatchStream, revision: u64, watermark: Watermark) -> Self {
         Self {
             changes: read_ahead(changes),
             revision,
             is_store_down: false,
+            watermark,
         }
     }
 }
@@ -63,15 +65,20 @@ impl Feed {
             }
         }
         if is_awaited || !keys.is_empty() {
-            self.send(Body::Change(pb::ReplicatedKeys { revision, keys }))
-                .await?;
+            let watermark = watch.watermark.advance_for(&keys).await;
+            self.send(Body::Change(pb::ReplicatedKeys {
+                revision,
+                keys,
+                watermark,
+            }))
+            .await?;
         }
         (watch.revision, watch.is_store_down) = (revision, false);
         Ok(())
     }
 
     /// Sends every definition that the records of a channel have needed so far. It does not give up,
-    /// because no new stream can begin without the metadata store.
+    /// because a new stream could send none without the metadata store.
     pub(super) async fn send_definitions(
         &self,
         watch: &mut Watch,

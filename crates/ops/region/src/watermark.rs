@@ -1,0 +1,109 @@
+//! Notices that this primary has lost definitions which a standby site has, because it was started
+//! from an earlier copy of its disks.
+//!
+//! Revisions don't tell that: the metadata reach them again with other changes. So a key is written
+//! before definitions are sent, and its revision goes with them. Nothing else writes that key, so after
+//! a rollback it stays behind.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_meta::{
+    Txn, TxnOutcome,
+    topology::{Group, SiteId, group_of_key},
+};
+use holdfast_proto::admin as pb;
+use holdfast_types::{Code, Failure};
+
+use crate::{Region, copy::is_definition, terms::within};
+
+/// How long definitions wait for the key to be written.
+const WRITE_MAX: Duration = Duration::from_secs(3);
+
+/// The key for one group and one standby site.
+pub(crate) struct Watermark {
+    region: Region,
+    group: String,
+    key: String,
+    era: u64,
+}
+
+impl Watermark {
+    pub(crate) fn new(region: &Region, group: &Group, site: SiteId) -> Result<Self, Failure> {
+        Ok(Self {
+            region: region.clone(),
+            group: group.name.clone(),
+            key: format!("coordinator/sent/{}/{}", group.name, site.0),
+            era: region.fence.started()?.era,
+        })
+    }
+
+    /// Refuses a site that has a later one. A bootstrap begins an era without the key, and a gap in
+    /// its logs tells whether it has lost anything.
+    pub(crate) async fn check(&self, request: &pb::FollowRequest) -> Result<(), Failure> {
+        let ours = (self.era, self.stored().await?.unwrap_or(0));
+        if request
+            .watermark
+            .is_none_or(|theirs| (theirs.era, theirs.revision) <= ours)
+        {
+            return Ok(());
+        }
+        let problem = "the standby has definitions that the primary lacks: fail over to it, or start it with empty data";
+        Err(Failure::new(Code::Corrupt, problem))
+    }
+
+    /// The revision up to which the site has all definitions, if it says `claimed`. It is lower if this
+    /// site has used revisions again for definitions that it never sent.
+    pub(crate) async fn shared(&self, claimed: u64) -> Result<u64, Failure> {
+        let Some(sent) = self.stored().await? else {
+            return Ok(claimed);
+        };
+        let mut all = self.region.meta.range("").await?.items.into_iter();
+        match all.any(|it| (sent + 1..=claimed).contains(&it.mod_revision) && self.covers(&it.key))
+        {
+            true => Ok(sent),
+            false => Ok(claimed),
+        }
+    }
+
+    async fn stored(&self) -> Result<Option<u64>, Failure> {
+        // Listed, because `get` may wait for the object store.
+        let mut listed = self.region.meta.range(&self.key).await?.items.into_iter();
+        Ok(listed
+            .find(|it| it.key == self.key)
+            .map(|it| it.mod_revision))
+    }
+
+    fn covers(&self, key: &str) -> bool {
+        is_definition(key)
+            && self.region.topology().is_ok_and(|topology| {
+                group_of_key(&topology, key).is_some_and(|it| it.name == self.group)
+            })
+    }
+
+    /// Advances it if one of these keys is a definition of the group.
+    pub(crate) async fn advance_for(
+        &self,
+        keys: &[pb::ReplicatedKey],
+    ) -> Option<pb::DefinitionsWatermark> {
+        match keys.iter().any(|it| self.covers(&it.key)) {
+            true => self.advance().await,
+            false => None,
+        }
+    }
+
+    /// `None` if the key can't be written. A primary in that state is about to be replaced, so the
+    /// definitions must be sent all the same.
+    pub(crate) async fn advance(&self) -> Option<pb::DefinitionsWatermark> {
+        let (era, put) = (self.era, Txn::new().put(self.key.clone(), Bytes::new()));
+        let writing = async { Ok(self.region.meta.txn(put).await?) };
+        match within(WRITE_MAX, "the metadata store", writing).await {
+            Ok(TxnOutcome::Done { revision }) => Some(pb::DefinitionsWatermark { era, revision }),
+            Ok(TxnOutcome::Failed) => None,
+            Err(error) => {
+                tracing::warn!(%error, "definitions are sent to a standby site without a watermark");
+                None
+            }
+        }
+    }
+}
