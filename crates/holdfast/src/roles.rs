@@ -12,7 +12,7 @@ use holdfast_coordinator::CoordinatorService;
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_meta::{Catalog, Channels, MetaStore, claim_from};
 use holdfast_models::ModelServers;
-use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
+use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker, replica::Replicas};
 use holdfast_node_rpc::Services;
 use holdfast_process::http::Endpoints;
 use holdfast_proxy::{Proxy, audit::AuditLog};
@@ -67,6 +67,7 @@ pub(crate) struct Backends {
 pub(crate) struct Nodes {
     pub(crate) streams: Arc<dyn StreamNode>,
     pub(crate) queries: Arc<dyn QueryNode>,
+    pub(crate) replicas: Option<Arc<dyn Replicas>>,
     pub(crate) worker: Arc<dyn Worker>,
 }
 
@@ -161,25 +162,29 @@ impl Process<'_> {
         };
         let (mut streams, mut queries) = (None, None);
 
+        let components = holdfast_stream_node::Components {
+            dead_rows_retention: coordinates.then_some(config.coordinator.dead_rows_retention),
+            meta: Arc::clone(meta),
+            catalog: Arc::clone(&catalog),
+            wal: Arc::clone(&wal),
+            store: Arc::clone(&store),
+            manifests: Arc::clone(&manifests),
+            clock: Arc::clone(&clock),
+            pool: Arc::clone(&pool),
+            budget: Arc::clone(&budget),
+        };
+        let (name, options) = (config.name(), &config.stream_node);
+        let is_replica = cluster.is_some() && config.has(ConfiguredRole::QueryNode);
+        let follower = || {
+            StreamNodeService::new(name, options, &components, shutdown).with_replica(is_replica)
+        };
         if config.has(ConfiguredRole::StreamNode) {
-            let components = holdfast_stream_node::Components {
-                dead_rows_retention: coordinates.then_some(config.coordinator.dead_rows_retention),
-                meta: Arc::clone(meta),
-                catalog: Arc::clone(&catalog),
-                wal: Arc::clone(&wal),
-                store: Arc::clone(&store),
-                manifests: Arc::clone(&manifests),
-                clock: Arc::clone(&clock),
-                pool: Arc::clone(&pool),
-                budget: Arc::clone(&budget),
-            };
-            let (name, options) = (config.name(), &config.stream_node);
             let first = channels.now();
             let service = Arc::new(match cluster {
                 None => {
                     StreamNodeService::open(&first, name, options, &components, shutdown).await?
                 }
-                Some(_) => StreamNodeService::new(name, options, &components, shutdown),
+                Some(_) => follower(),
             });
             service.set_guard(self.fence.clone());
             service.set_primary_site(Arc::new(Primaries {
@@ -206,6 +211,9 @@ impl Process<'_> {
             }
             services.stream_node = Some(service.clone());
             streams = Some(service);
+        } else if is_replica {
+            // It is not listed as a stream-node, so it is given no channel and only answers reads.
+            services.stream_node = Some(Arc::new(follower()));
         }
         if config.has(ConfiguredRole::QueryNode) {
             let components = holdfast_query_node::Components {
@@ -230,6 +238,9 @@ impl Process<'_> {
                     )
                 }
             });
+            if let Some(follower) = services.stream_node.clone().filter(|_| is_replica) {
+                service.set_fresh_rows(follower);
+            }
             services.query_node = Some(service.clone());
             queries = Some(service);
         }
@@ -322,6 +333,7 @@ impl Process<'_> {
                 files: config.locations().import_files(&config.import),
             },
         )
+        .with_replicas(nodes.replicas)
         .with_limits(config.limits.clone(), reporter.members.clone());
         let region = Region {
             window: config.recovery.window,
@@ -424,6 +436,7 @@ impl Nodes {
         Some(Self {
             streams: services.stream_node.clone()?,
             queries: services.query_node.clone()?,
+            replicas: None,
             worker: services.worker.clone()?,
         })
     }

@@ -7,6 +7,7 @@
 //! |-----------------|-------------------------------------------------------------|
 //! | [`write`]       | what a proxy sends to the owner of a channel to change rows |
 //! | [`read`]        | the point in time of a read, and its parts on each node     |
+//! | [`replica`]     | reads that one replica answers without the stream-nodes     |
 //! | [`placement`]   | which query-node answers for which flushed segment          |
 //! | [`stream_node`] | the owner of a channel: writes, fresh rows, flush           |
 //! | [`query_node`]  | the server of flushed segments                              |
@@ -24,6 +25,7 @@ pub mod fake;
 pub mod placement;
 pub mod query_node;
 pub mod read;
+pub mod replica;
 #[doc(hidden)]
 pub mod signatures;
 pub mod stream_node;

@@ -43,6 +43,8 @@ pub struct ShardPoint {
     pub oldest: ManifestVersion,
     /// The newest manifest version.
     pub newest: ManifestVersion,
+    /// From this version on, manifests have all rows of the point. `None` if some may be in none.
+    pub flushed_in: Option<ManifestVersion>,
 }
 
 /// A point in time that satisfies a guarantee, in every shard that was asked for.

@@ -18,6 +18,7 @@ pub use crate::{
         Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
         PartialGroups, ReadPoint, RowSet, SortedRows, TermStatistics,
     },
+    replica::{ReplicaHits, ReplicaSearch},
     stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
     write::{WriteAck, WriteRequest},

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 pub use holdfast_proto::internal::node::{
     ChannelCheck, ChannelHealth, FlushChannelRequest, FlushedChannel, FollowedEnd, FollowedRecords,
-    LaterTerm, PositionsReply, PositionsRequest,
+    LaterTerm, PositionsReply, PositionsRequest, ReadReport,
 };
 use holdfast_types::{CollectionId, Lsn, PartitionId, SegmentId, Timestamp};
 

@@ -13,6 +13,7 @@
 //! | `vectors`       | query vectors, metrics, and the bounds of distances       |
 //! | `ttl`           | the rows that have expired                                |
 //! | `hits`          | the hits of a search                                      |
+//! | `replica`       | a search that one node answers alone                      |
 //! | `groups`        | how a search groups its hits, and the values of groups    |
 //! | `summary`       | sorted rows and aggregates                                |
 //! | `explained`     | the work of a search in each segment                      |
@@ -29,6 +30,7 @@ mod groups;
 mod hits;
 mod query_node;
 mod read;
+mod replica;
 mod rows;
 mod stream_node;
 mod summary;

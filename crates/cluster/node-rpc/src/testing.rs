@@ -8,6 +8,7 @@ use holdfast_node_api::{
         Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
         PartialGroups, ReadPoint, SortedRows, TermStatistics,
     },
+    replica::{ReplicaHits, ReplicaSearch},
     stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
     write::WriteRequest,
@@ -83,4 +84,6 @@ pub const DECODERS: &[fn(&[u8]) -> bool] = &[
     read::<SortedRows>,
     read::<NodeAggregate>,
     read::<PartialGroups>,
+    read::<ReplicaSearch>,
+    read::<ReplicaHits>,
 ];

@@ -25,5 +25,5 @@ pub mod workers;
 pub use coordinator::{CoordinatorRouter, LocalCoordinator};
 pub use queries::QueryRouter;
 pub use retry::RetryTimeout;
-pub use streams::StreamRouter;
+pub use streams::{ReplicaRouter, StreamRouter};
 pub use workers::WorkerRouter;

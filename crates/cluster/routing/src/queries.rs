@@ -1,38 +1,27 @@
 //! Routes reads of flushed rows to query-nodes.
 //!
-//! A pure function of the segment (`holdfast_node_api::placement`) divides each request among them.
+//! A request goes to the best replica ([`ranking`]), and there to the nodes that keep a segment which it
+//! needs ([`segment_lists`]).
 //! If a node fails, or answers later than usual, the next node that has the same segments open is
 //! asked as well; if there is none, another node opens them.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
-    sync::{
-        Arc,
-        atomic::{AtomicU32, AtomicUsize, Ordering},
-    },
+    sync::{Arc, OnceLock, atomic::AtomicU32},
     time::Duration,
 };
 
-use arrow_array::RecordBatch;
 use async_trait::async_trait;
-use futures::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, join_all},
-    stream::FuturesUnordered,
-};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use holdfast_members::{Member, MemberRole, Members, available_query_nodes, placement};
 use holdfast_meta::Catalog;
 use holdfast_node_api::{
-    NodeClients, QueryNode, Reader, Topology,
-    placement::{Candidate, Placement, SegmentFilter},
+    NodeClients, QueryNode, Topology,
+    placement::Placement,
     query_node::{DamagedObject, LoadProgress, LoadedSegment},
-    read::{
-        HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
-        PartialGroups, RowSet, SortedRows, TermStatistics,
-    },
+    replica::{ListSegmentsRequest, ReplicaHits, ReplicaInfo, ReplicaSearch, SegmentList},
 };
 use holdfast_runtime::Shutdown;
-use holdfast_segment::{RowRef, merge_fetched, merge_hit_lists, merge_rows};
 use holdfast_types::{Code, CollectionId, Failure, FieldId, ManifestVersion, SegmentId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -40,7 +29,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::retry::{Retries, RetryTimeout};
 
 use self::{
-    fan_out::{Call, FanOut},
     health::{Health, HedgeBudget},
     node_states::NodeStates,
 };
@@ -49,9 +37,15 @@ mod division;
 mod fan_out;
 mod health;
 mod node_states;
+mod ranking;
+mod reads;
+mod segment_lists;
 
 /// Pause between two polls of what nodes serve.
 const POLL_EVERY: Duration = Duration::from_millis(500);
+/// A collection that was not read for this long is only in one of [`QUIET_POLLS`] polls.
+const QUIET_AFTER: Duration = Duration::from_secs(3);
+const QUIET_POLLS: u32 = 10;
 /// How long a node may take to say what it serves, or to acknowledge a load.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Once one node has said which versions it serves, how long to wait for the others.
@@ -62,6 +56,7 @@ const POLL_AFTER_READ_MAX: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// All query-nodes, behind the interface of one.
+#[derive(Clone)]
 pub struct QueryRouter(Arc<RouterState>);
 
 struct RouterState {
@@ -72,7 +67,12 @@ struct RouterState {
     retry_timeout: RetryTimeout,
     hedge_budget: Mutex<HedgeBudget>,
     node_states: Mutex<HashMap<CollectionId, NodeStates>>,
+    /// The process of this router.
+    origin: OnceLock<Member>,
+    /// Counts all requests.
     turn: AtomicU32,
+    /// Counts searches, so that they take turns evenly whatever requests lie between them.
+    searches: AtomicU32,
 }
 
 impl QueryRouter {
@@ -93,7 +93,9 @@ impl QueryRouter {
             retry_timeout,
             hedge_budget: Mutex::default(),
             node_states: Mutex::default(),
+            origin: OnceLock::new(),
             turn: AtomicU32::new(0),
+            searches: AtomicU32::new(0),
         });
         let (polling, stopping) = (Arc::clone(&state), shutdown.clone());
         drop(shutdown.spawn(async move {
@@ -103,6 +105,12 @@ impl QueryRouter {
             }
         }));
         Self(state)
+    }
+
+    /// Sets the process of this router: reads prefer its own query-node, and then its zone. Only the
+    /// first call counts.
+    pub fn set_origin(&self, me: &Member) {
+        self.0.origin.get_or_init(|| me.clone());
     }
 }
 
@@ -141,13 +149,16 @@ impl RouterState {
 
     /// Keeps what is known of the nodes up to date, for collections that are being read.
     async fn poll_nodes(&self) {
-        loop {
+        for poll in (0..QUIET_POLLS).cycle() {
             tokio::time::sleep(POLL_EVERY).await;
             let now = Instant::now();
             let read: Vec<CollectionId> = {
                 let mut states = self.node_states.lock();
                 states.retain(|_, states| now - states.last_read < POLL_AFTER_READ_MAX);
-                states.keys().copied().collect()
+                let due = states
+                    .iter()
+                    .filter(|(_, it)| poll == 0 || now - it.last_read < QUIET_AFTER);
+                due.map(|(id, _)| *id).collect()
             };
             let nodes = self.members.of(MemberRole::QueryNode);
             let names: HashSet<&Arc<str>> = nodes.iter().map(|node| &node.node).collect();
@@ -165,9 +176,38 @@ impl RouterState {
                         return;
                     }
                 }
+                if !read.is_empty() {
+                    self.describe(node).await;
+                }
             });
             join_all(polls).await;
         }
+    }
+
+    /// Asks each process once what it offers. One of an earlier release does not answer.
+    async fn describe(&self, node: &Member) {
+        if self.is_replica(node) {
+            return;
+        }
+        let service = self.clients.query_node(&node.address);
+        if let Ok(Ok(info)) = timeout(NODE_TIMEOUT, service.describe_replica()).await {
+            self.with_health(&node.node, |health, _| {
+                health.described = Some(node.incarnation);
+                health.threads = info.threads.max(1);
+            });
+        }
+    }
+
+    /// Whether a node is known to have the calls of a replica.
+    fn is_replica(&self, node: &Member) -> bool {
+        self.with_health(&node.node, |health, _| {
+            health.described == Some(node.incarnation)
+        })
+    }
+
+    fn with_health<R>(&self, node: &Arc<str>, with: impl FnOnce(&mut Health, Instant) -> R) -> R {
+        let mut health = self.health.lock();
+        with(health.entry(Arc::clone(node)).or_default(), Instant::now())
     }
 
     async fn poll_node(&self, collection: CollectionId, node: &Member) -> Result<(), Failure> {
@@ -191,67 +231,6 @@ impl RouterState {
             });
         }
         Ok(())
-    }
-
-    /// Asks for every segment exactly once, from whichever nodes answer. If none does, retries for
-    /// a while. `call` returns `None` if there is nothing to ask a node for.
-    async fn ask<T: Send>(
-        &self,
-        collection: CollectionId,
-        call: impl Fn(
-            Arc<dyn QueryNode>,
-            SegmentFilter,
-        ) -> Option<BoxFuture<'static, Result<T, Failure>>>
-        + Send
-        + Sync,
-    ) -> Result<Vec<T>, Failure> {
-        let mut retries = Retries::new(self.retry_timeout);
-        let mut members = self.members.clone();
-        loop {
-            members.mark_seen();
-            let answers = timeout(CALL_TIMEOUT, self.ask_once(collection, &call));
-            let failure = match answers.await {
-                Ok(Ok(answers)) => return Ok(answers),
-                Ok(Err(failure)) => failure,
-                Err(_) => return Err(timed_out()),
-            };
-            if failure.code == Code::Conflict {
-                self.with_states(collection, |states, now| states.version_refused(now));
-            }
-            if !self.is_transient(collection, &failure) {
-                return Err(failure);
-            }
-            retries.wait(failure, members.changed()).await?;
-        }
-    }
-
-    async fn ask_once<T: Send>(
-        &self,
-        collection: CollectionId,
-        call: Call<'_, T>,
-    ) -> Result<Vec<T>, Failure> {
-        let nodes = self.nodes()?;
-        let wanted = self.placement(collection, &nodes);
-        let (placement, cold) = self.with_states(collection, |states, now| {
-            states.last_read = now;
-            let cold = nodes.iter().filter(|node| states.is_cold(node));
-            let cold: Vec<Arc<str>> = cold.map(|node| Arc::clone(&node.node)).collect();
-            (states.placement(&nodes, wanted, now), cold)
-        });
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let fan_out = FanOut {
-            router: self,
-            addresses: nodes
-                .iter()
-                .map(|node| (Arc::clone(&node.node), Arc::clone(&node.address)))
-                .collect(),
-            all_nodes: nodes.iter().map(Candidate::from).collect(),
-            call,
-            excluded: Mutex::default(),
-            calls_left: AtomicUsize::new(8 * nodes.len() + 64),
-        };
-        let division = fan_out.divide(placement, turn, &cold);
-        fan_out.ask_all(division).await
     }
 
     /// Whether nodes that all failed in this way may answer soon.
@@ -476,6 +455,18 @@ impl QueryNode for QueryRouter {
         }
     }
 
+    async fn describe_replica(&self) -> Result<ReplicaInfo, Failure> {
+        Err(not_routed())
+    }
+
+    async fn list_segments(&self, _: &ListSegmentsRequest) -> Result<SegmentList, Failure> {
+        Err(not_routed())
+    }
+
+    async fn search_replica(&self, _: ReplicaSearch) -> Result<ReplicaHits, Failure> {
+        Err(not_routed())
+    }
+
     async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
         let nodes = self.0.nodes()?;
         let answers = nodes.iter().map(|node| async {
@@ -521,94 +512,8 @@ impl QueryNode for QueryRouter {
     }
 }
 
-#[async_trait]
-impl Reader for QueryRouter {
-    async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        let found = self.0.ask(search.view.collection, |node, segment_filter| {
-            let search = NodeSearch {
-                segment_filter,
-                ..search.clone()
-            };
-            Some(async move { node.search(search).await }.boxed())
-        });
-        Ok(merge_hit_lists(found.await?, &search.spec))
-    }
-
-    async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
-        let found = self.0.ask(query.view.collection, |node, segment_filter| {
-            let query = NodeQuery {
-                segment_filter,
-                ..query.clone()
-            };
-            Some(async move { node.query(query).await }.boxed())
-        });
-        merge_rows(found.await?, query.spec.limit).map_err(Failure::from)
-    }
-
-    async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
-        let counts = self.0.ask(query.view.collection, |node, segment_filter| {
-            let query = NodeQuery {
-                segment_filter,
-                ..query.clone()
-            };
-            Some(async move { node.count(query).await }.boxed())
-        });
-        Ok(counts.await?.into_iter().sum())
-    }
-
-    async fn sort(&self, sort: NodeSort) -> Result<SortedRows, Failure> {
-        let collection = sort.query.view.collection;
-        let found = self.0.ask(collection, |node, segment_filter| {
-            let mut sort = sort.clone();
-            sort.query.segment_filter = segment_filter;
-            Some(async move { node.sort(sort).await }.boxed())
-        });
-        Ok(found.await?.into_iter().flatten().collect())
-    }
-
-    async fn aggregate(&self, aggregate: NodeAggregate) -> Result<PartialGroups, Failure> {
-        let collection = aggregate.query.view.collection;
-        let found = self.0.ask(collection, |node, segment_filter| {
-            let mut aggregate = aggregate.clone();
-            aggregate.query.segment_filter = segment_filter;
-            Some(async move { node.aggregate(aggregate).await }.boxed())
-        });
-        Ok(found.await?.into_iter().flatten().collect())
-    }
-
-    async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
-        let counted = self.0.ask(terms.view.collection, |node, segment_filter| {
-            let terms = NodeTerms {
-                segment_filter,
-                ..terms.clone()
-            };
-            Some(async move { node.term_statistics(terms).await }.boxed())
-        });
-        terms.add_up(counted.await?)
-    }
-
-    async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        let mut places: BTreeMap<SegmentId, Vec<usize>> = BTreeMap::new();
-        for (place, row) in fetch.rows.iter().enumerate() {
-            places.entry(row.segment).or_default().push(place);
-        }
-        let parts = self.0.ask(fetch.view.collection, |node, segment_filter| {
-            let selected = segment_filter.prepare();
-            let mine = places.iter().filter(|(id, _)| selected.contains(**id));
-            let mine: Vec<usize> = mine.flat_map(|(_, places)| places).copied().collect();
-            // A request without rows is still sent, because its answer has the columns.
-            if mine.is_empty() && !fetch.rows.is_empty() {
-                return None;
-            }
-            let rows: Vec<RowRef> = mine.iter().map(|place| fetch.rows[*place]).collect();
-            let fetch = NodeFetch {
-                rows,
-                ..fetch.clone()
-            };
-            Some(async move { Ok((mine, node.fetch(fetch).await?)) }.boxed())
-        });
-        merge_fetched(&parts.await?).map_err(Failure::from)
-    }
+fn not_routed() -> Failure {
+    Failure::internal("only a single query node answers this call")
 }
 
 fn timed_out() -> Failure {

@@ -1,4 +1,4 @@
-//! Routes reads and writes to the owners of channels, and some [`reads`] to their standbys.
+//! Routes reads and writes to the owners of channels, and some [`reads`] to replicas and standbys.
 //!
 //! Which node owns a channel is known from the claims in the metadata store. They are only hints: a
 //! node that is no longer the owner says so, and one that has failed does not answer. Then the
@@ -26,7 +26,7 @@ use holdfast_node_api::{
     stream_node::{
         ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, FlushChannelRequest, Flushed,
         FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
-        PositionsRequest, Shards,
+        PositionsRequest, ReadReport, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -35,11 +35,17 @@ use holdfast_segment::{Hit, Holder, merge_hit_lists, merge_rows};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, PkList, Timestamp};
 use tokio::time::Instant;
 
-use self::standbys::Standbys;
-use crate::retry::{Retries, RetryTimeout};
+pub use self::replicas::ReplicaRouter;
+use self::{shared_points::SharedPoints, standbys::Standbys};
+use crate::{
+    QueryRouter,
+    retry::{Retries, RetryTimeout},
+};
 
 mod fetching;
 mod reads;
+mod replicas;
+mod shared_points;
 mod standbys;
 
 /// How long a former owner may still take to answer earlier calls: it decides the writes that are
@@ -58,6 +64,9 @@ pub struct StreamRouter {
     retry_timeout: RetryTimeout,
     clock: Arc<dyn Clock>,
     standbys: Arc<Standbys>,
+    shared_points: SharedPoints,
+    /// Knows the query-nodes that answer for fresh rows.
+    replicas: Option<QueryRouter>,
 }
 
 impl StreamRouter {
@@ -79,6 +88,8 @@ impl StreamRouter {
             retry_timeout,
             clock,
             standbys: Arc::default(),
+            shared_points: SharedPoints::default(),
+            replicas: None,
         }
     }
 
@@ -294,49 +305,12 @@ impl StreamRouter {
         let snapshot = self.catalog.snapshot();
         let meta = snapshot.collection(request.collection);
         if let Some(channel) = meta.and_then(|meta| meta.shards.get(first.shard as usize)) {
-            self.standbys.written(*channel, ack.ts);
+            let exists = |id| snapshot.collection(id).is_some();
+            self.standbys
+                .written(*channel, request.collection, ack.ts, exists);
         }
+        self.shared_points.forget(request.collection);
         Ok(ack)
-    }
-
-    async fn point_of_owners(
-        &self,
-        wanted: &Shards,
-        guarantee: Guarantee,
-    ) -> Result<ReadPoint, Failure> {
-        let mut points = self.points(wanted, guarantee).await?;
-        let latest = points.iter().map(|point| point.ts).max();
-        let mut ts = latest.unwrap_or(Timestamp::ZERO);
-        if let Guarantee::Exactly(exactly) = guarantee {
-            ts = exactly;
-        } else if points.len() > 1
-            && matches!(guarantee, Guarantee::AtLeast(_))
-            && self.is_followed(wanted.collection)
-        {
-            let meta = self.meta(wanted.collection)?;
-            ts = self
-                .catalog
-                .snapshot()
-                .followed_timestamp(&meta, points.iter().map(|point| point.ts));
-        } else if points.len() > 1 {
-            // Brings all owners to one timestamp, so that nothing at or before it can still appear
-            // anywhere.
-            points = self.points(wanted, Guarantee::Issued(ts)).await?;
-        }
-        let mut shards: Vec<_> = points.into_iter().flat_map(|point| point.shards).collect();
-        shards.sort_unstable_by_key(|point| point.shard);
-        Ok(ReadPoint { ts, shards })
-    }
-
-    async fn points(
-        &self,
-        wanted: &Shards,
-        guarantee: Guarantee,
-    ) -> Result<Vec<ReadPoint>, Failure> {
-        self.call_owners_of(wanted, Idempotency::NoSideEffects, |node, shards| {
-            async move { node.read_point(shards, guarantee).await }.boxed()
-        })
-        .await
     }
 }
 
@@ -402,12 +376,16 @@ impl StreamNode for StreamRouter {
             Guarantee::AtLeast(ts) if !self.is_followed(wanted.collection) => {
                 self.point_at_least(&wanted, guarantee, ts).await
             }
-            _ => self.point_of_owners(&wanted, guarantee).await,
+            _ => self.point_of_owners(&wanted, guarantee, None).await,
         }
     }
 
     async fn applied_point(&self, _: Shards) -> Result<ReadPoint, Failure> {
         Err(Failure::internal("only a single node has an applied point"))
+    }
+
+    async fn report_read(&self, _: &ReadReport) -> Result<(), Failure> {
+        Err(Failure::internal("a router reports its reads by itself"))
     }
 
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
@@ -553,6 +531,7 @@ impl StreamNode for StreamRouter {
 #[async_trait]
 impl Reader for StreamRouter {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
+        self.report_to_owners(&search.view, true);
         let found = self.read_in_view(&search.view, |node, view| {
             let search = NodeSearch {
                 view,

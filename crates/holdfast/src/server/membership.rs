@@ -18,7 +18,8 @@ use holdfast_recovery::{
     cluster::Metadata,
 };
 use holdfast_routing::{
-    CoordinatorRouter, LocalCoordinator, QueryRouter, RetryTimeout, StreamRouter, WorkerRouter,
+    CoordinatorRouter, LocalCoordinator, QueryRouter, ReplicaRouter, RetryTimeout, StreamRouter,
+    WorkerRouter,
     election::{ElectionParticipant, OpenCoordinator},
 };
 use holdfast_runtime::{Clock, Shutdown};
@@ -67,8 +68,11 @@ impl Cluster {
         let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
         let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry, clock);
         let queries = QueryRouter::new(catalog.clone(), members(), reach(), retry, shutdown);
+        queries.set_origin(&self.me);
+        let replicas = ReplicaRouter::new(streams, queries.clone());
         Nodes {
-            streams: Arc::new(streams),
+            streams: replicas.streams(),
+            replicas: Some(Arc::new(replicas)),
             queries: Arc::new(queries),
             worker: Arc::new(WorkerRouter::new(members(), reach())),
         }

@@ -72,6 +72,10 @@ async fn find(proxy: &Proxy, id: u64) -> Result<Job, Failure> {
 async fn get(proxy: &Proxy, id: u64) -> Result<pb::JobInfo, Failure> {
     let job = find(proxy, id).await?;
     let mut info = info(&job);
+    if let Work::Import(import) = &job.work {
+        // This acknowledges rows that another process has written.
+        proxy.forget_points(import.collection);
+    }
     if let Work::Backup(task, _) = &job.work {
         info.task = Some(backup::task_to_wire(task.clone()));
         info.backup = proxy

@@ -22,6 +22,7 @@
 //! | `order_by`    | `order_by_fields`, and the order that it gives hits                |
 //! | `buckets`     | aggregations of searches                                           |
 //! | `results`     | the answer of a search                                             |
+//! | `prefetch`    | output fields that arrive with the hits                            |
 //! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
 //! | `hybrid`      | several searches, ranked together                                  |
@@ -64,6 +65,7 @@ mod order_by;
 pub(crate) mod output;
 pub(crate) mod plan;
 pub(crate) mod plan_cache;
+mod prefetch;
 pub(crate) mod protect;
 pub(crate) mod query;
 pub(crate) mod rank;

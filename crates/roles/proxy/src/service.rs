@@ -8,11 +8,11 @@ use std::sync::{
 use holdfast_access::Gate;
 use holdfast_meta::{Catalog, CatalogSnapshot};
 use holdfast_models::ModelServers;
-use holdfast_node_api::{Coordinator, QueryNode, StreamNode};
+use holdfast_node_api::{Coordinator, QueryNode, StreamNode, replica::Replicas};
 use holdfast_proto::milvus::milvus::milvus_service_server::MilvusServiceServer;
 use holdfast_row_files::Files;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget};
-use holdfast_types::Timestamp;
+use holdfast_types::{CollectionId, Timestamp};
 use tonic::codec::CompressionEncoding;
 
 use crate::{
@@ -65,6 +65,8 @@ pub struct Proxy {
     pub(crate) coordinator: Arc<dyn Coordinator>,
     pub(crate) streams: Arc<dyn StreamNode>,
     pub(crate) queries: Arc<dyn QueryNode>,
+    /// Absent in a standalone server, where a call to a node costs nothing.
+    pub(crate) replicas: Option<Arc<dyn Replicas>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pool: Arc<CpuPool>,
     pub(crate) budget: Arc<MemoryBudget>,
@@ -124,6 +126,7 @@ impl Proxy {
             entrance: Entrance { gate, audit },
             models,
             files,
+            replicas: None,
             sites: None,
             running: Arc::default(),
             limiter: Arc::default(),
@@ -134,6 +137,19 @@ impl Proxy {
             next_client: Arc::new(AtomicI64::new(first)),
             writer: uuid::Uuid::new_v4().as_u64_pair().0,
             next_write: Arc::new(AtomicU64::new(0)),
+        }
+    }
+
+    /// Sets how reads reach the replicas of a cluster.
+    #[must_use]
+    pub fn with_replicas(self, replicas: Option<Arc<dyn Replicas>>) -> Self {
+        Self { replicas, ..self }
+    }
+
+    /// Makes the next read of a collection see all that was written until now, through any process.
+    pub(crate) fn forget_points(&self, collection: CollectionId) {
+        if let Some(replicas) = &self.replicas {
+            replicas.forget_points(collection);
         }
     }
 

@@ -7,6 +7,7 @@
 //! |----------------|----------------------------------------------------------------------|
 //! | [`options`]    | settings                                                             |
 //! | [`service`]    | the calls of other roles                                             |
+//! | [`replica`]    | searches that this node answers alone, with fresh rows and fields    |
 //! | [`node`]       | which collections are served                                         |
 //! | [`idle`]       | collections that are loaded, and cost nothing until they are read    |
 //! | [`changes`]    | which shards a changed definition, manifest or member concerns       |
@@ -47,6 +48,7 @@ mod options;
 mod policy;
 mod reading;
 mod records;
+mod replica;
 mod room;
 mod service;
 mod shard;

@@ -18,6 +18,7 @@ use holdfast_node_api::{
         HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
         PartialGroups, ReadView, RowSet, ShardView, SortedRows, TermStatistics,
     },
+    replica::{ListSegmentsRequest, ReplicaHits, ReplicaInfo, ReplicaSearch, SegmentList},
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown};
 use holdfast_scan::Summarizer;
@@ -64,7 +65,7 @@ pub struct Components {
 }
 
 /// The query-node role.
-pub struct QueryNodeService(Arc<Node>);
+pub struct QueryNodeService(pub(crate) Arc<Node>);
 
 impl QueryNodeService {
     /// The only query-node. It serves what it is told to [load](QueryNode::load), and nothing at
@@ -437,6 +438,19 @@ impl QueryNode for QueryNodeService {
             versions.push(self.0.wait_for_version(shard, *wanted).await?);
         }
         Ok(versions)
+    }
+
+    async fn describe_replica(&self) -> Result<ReplicaInfo, Failure> {
+        let threads = u32::try_from(self.0.components.pool.threads()).unwrap_or(u32::MAX);
+        Ok(ReplicaInfo { threads })
+    }
+
+    async fn list_segments(&self, request: &ListSegmentsRequest) -> Result<SegmentList, Failure> {
+        self.0.list_segments(request)
+    }
+
+    async fn search_replica(&self, request: ReplicaSearch) -> Result<ReplicaHits, Failure> {
+        self.search_alone(request).await
     }
 
     async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {

@@ -17,6 +17,7 @@
 //! | [`reconcile`]     | carrying the plan out as members and owners change                       |
 //! | [`follow`]        | what a standby does                                                      |
 //! | [`standby_reads`] | reads that a standby answers                                             |
+//! | [`replica`]       | following a channel only for reads, beside a query-node                  |
 //! | [`take_over`]     | claim the channel, recover its log, apply the rest, open it              |
 //! | [`channel`]       | an owned log: timestamps, appending, applying in order, read points      |
 //! | [`guard`]         | what else a write waits for at a server with several regions             |
@@ -54,6 +55,7 @@ mod options;
 mod plan;
 mod recent_keys;
 mod reconcile;
+mod replica;
 mod service;
 mod shard;
 mod standby_reads;

@@ -60,6 +60,8 @@ pub struct StreamNodeService {
     replayed: u64,
     /// Whether it is part of a standalone server.
     is_alone: bool,
+    /// Whether it follows any channel that it is asked to read.
+    is_replica: bool,
     shutdown: Shutdown,
 }
 
@@ -78,8 +80,15 @@ impl StreamNodeService {
             supervisors: RwLock::default(),
             replayed: 0,
             is_alone: false,
+            is_replica: false,
             shutdown: shutdown.clone(),
         }
+    }
+
+    /// Sets whether this process has a query-node, for which it follows the channels that are read.
+    #[must_use]
+    pub fn with_replica(self, is_replica: bool) -> Self {
+        Self { is_replica, ..self }
     }
 
     /// Takes the channels over, replays their logs and opens them for writes. This is the start of
@@ -336,6 +345,13 @@ impl StreamNodeService {
     ) -> Result<Vec<Arc<MemorySegment>>, Failure> {
         let meta = self.meta(view.collection, |_| true).await?;
         let now = self.node.components.clock.monotonic();
+        if self.is_replica && view.allows_standby {
+            for part in view.shards.iter() {
+                if let Some(id) = meta.shards.get(part.shard as usize) {
+                    self.supervisor(*id, None).demand.record();
+                }
+            }
+        }
         let mut segments = Vec::new();
         for part in view.shards.iter() {
             let (state, owned) = match self.channel_of(&meta, part.shard) {

@@ -17,6 +17,7 @@
 //! merged into.
 
 mod import;
+mod point;
 mod segment;
 
 use std::{

@@ -1,7 +1,7 @@
-//! Reads that a standby answers.
+//! Reads that a standby or a [replica](crate::replica) answers.
 //!
 //! A view names the position of the log that it needs, and a standby that has applied that much has
-//! the same rows as the owner. It never waits for long and never asks a store: when it lacks
+//! the same rows as the owner. It never waits for long: when it lacks
 //! something, it answers `NotOwner`, and the owner is asked.
 
 use std::{sync::Arc, time::Duration};
@@ -10,7 +10,7 @@ use holdfast_node_api::read::ShardView;
 use holdfast_types::{Code, CollectionId, Failure, Lsn, ManifestVersion, ShardId, Timestamp};
 use tokio::time::timeout;
 
-use crate::{channel_state::ChannelState, supervisor::ChannelSupervisor};
+use crate::{channel_state::ChannelState, flush, supervisor::ChannelSupervisor};
 
 /// How long a read waits for a record that the owner has applied.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -61,12 +61,23 @@ impl ChannelSupervisor {
         if lsn < part.lsn {
             return Err(self.refuse(&format!("is at record {lsn}, not yet at {}", part.lsn)));
         }
-        let shard = state.shard(ShardId {
+        let id = ShardId {
             collection,
             index: part.shard,
-        });
-        let newest = shard.map_or(ManifestVersion(0), |shard| shard.versions().1);
-        if newest < part.version {
+        };
+        let newest = || {
+            state
+                .shard(id)
+                .map_or(ManifestVersion(0), |shard| shard.versions().1)
+        };
+        if newest() < part.version && self.demand.is_recent() {
+            // The query-node of this process has read it. The first manifest of a restored collection
+            // is learnt in no other way: it was committed before the collection existed.
+            let (shard, parts) = (state.shard_or_empty(id), &state.node.components);
+            let learning = flush::learn(&parts.manifests, &shard, part.version, &*parts.clock);
+            drop(timeout(WAIT_MAX, Box::pin(learning)).await);
+        }
+        if newest() < part.version {
             return Err(self.refuse(&format!("has not read manifest {} yet", part.version)));
         }
         Ok(state)

@@ -34,6 +34,7 @@ use crate::{
     flush::Flusher,
     follow::follow,
     node::Node,
+    replica::Demand,
     standby_reads::Followed,
     take_over::{Opened, TakeOverFailure, take_over},
 };
@@ -155,8 +156,10 @@ pub(crate) struct ChannelSupervisor {
     may_take_over: AtomicBool,
     /// Position up to which the log was last followed.
     followed: AtomicU64,
-    /// What reads get while this node is the standby, and while it takes over.
+    /// What reads get while this node is the standby or a replica, and while it takes over.
     pub(crate) readable: watch::Sender<Option<Followed>>,
+    /// Whether this node is read as a replica.
+    pub(crate) demand: Demand,
     /// This is the only stream-node: no other could own the channel, or tell this one to.
     is_only_node: bool,
 }
@@ -184,6 +187,7 @@ impl ChannelSupervisor {
             may_take_over: AtomicBool::new(false),
             followed: AtomicU64::new(0),
             readable: watch::Sender::new(None),
+            demand: Demand::default(),
             is_only_node,
         })
     }
@@ -279,12 +283,9 @@ impl ChannelSupervisor {
         while !shutdown.is_triggered() {
             let done = match self.target() {
                 Target::Nothing => {
-                    held = None;
-                    self.readable.send_replace(None);
                     self.status.send_replace(Status::Cold);
-                    self.until(&shutdown, |target| target != Target::Nothing)
-                        .await;
-                    Ok(())
+                    let has_role = self.until(&shutdown, |target| target != Target::Nothing);
+                    Box::pin(self.follow_on_demand(&self.node, &mut held, has_role)).await
                 }
                 Target::Standby => self.follow(&mut held, &shutdown).await,
                 Target::Owner => self.own(&mut held, &shutdown).await,

@@ -8,6 +8,9 @@ use holdfast_types::{Failure, Pk, PkList, RowIdx, SegmentId};
 
 use super::{Malformed, WireMessage, present};
 
+/// In place of the shard of a flushed row, in a list that also has fresh ones.
+const FLUSHED: u32 = u32::MAX;
+
 impl WireMessage for RecordBatch {
     type Wire = pb::Rows;
 
@@ -107,13 +110,13 @@ impl WireMessage for Vec<RowRef> {
 
     fn into_wire(self) -> Result<pb::RowRefs, Failure> {
         let shard = |row: &RowRef| match row.holder {
-            Holder::StreamNode { shard } => Some(shard),
-            Holder::QueryNode => None,
+            Holder::StreamNode { shard } => shard,
+            Holder::QueryNode => FLUSHED,
         };
-        let shards: Vec<u32> = self.iter().filter_map(shard).collect();
-        if !shards.is_empty() && shards.len() != self.len() {
-            return Err(Failure::internal("rows of two kinds of node"));
-        }
+        let shards = match self.iter().all(|row| row.holder == Holder::QueryNode) {
+            true => Vec::new(),
+            false => self.iter().map(shard).collect(),
+        };
         Ok(pb::RowRefs {
             segments: self.iter().map(|r| r.segment.0).collect(),
             rows: self.iter().map(|r| r.row.0).collect(),
@@ -135,7 +138,10 @@ impl WireMessage for Vec<RowRef> {
         }
         let holders = shards
             .into_iter()
-            .map(|shard| Holder::StreamNode { shard })
+            .map(|shard| match shard {
+                FLUSHED => Holder::QueryNode,
+                shard => Holder::StreamNode { shard },
+            })
             .chain(std::iter::repeat(Holder::QueryNode));
         let refs = segments.into_iter().zip(rows).zip(holders);
         Ok(refs

@@ -172,12 +172,14 @@ impl WireMessage for ReadPoint {
                 lsn,
                 oldest,
                 newest,
+                flushed_in,
             } = point;
             pb::ShardPoint {
                 shard,
                 lsn: lsn.0,
                 oldest: oldest.0,
                 newest: newest.0,
+                flushed_in: flushed_in.map(|version| version.0),
             }
         };
         Ok(pb::ReadPointReply {
@@ -194,12 +196,14 @@ impl WireMessage for ReadPoint {
                 lsn,
                 oldest,
                 newest,
+                flushed_in,
             } = point;
             ShardPoint {
                 shard,
                 lsn: Lsn(lsn),
                 oldest: ManifestVersion(oldest),
                 newest: ManifestVersion(newest),
+                flushed_in: flushed_in.map(ManifestVersion),
             }
         };
         Ok(Self {

@@ -203,6 +203,7 @@ pub(super) fn read_point() -> ReadPoint {
         lsn: Lsn(1),
         oldest: ManifestVersion(2),
         newest: ManifestVersion(3),
+        flushed_in: None,
     };
     ReadPoint {
         ts: Timestamp(4),

@@ -1,13 +1,14 @@
 //! Divides the segments of a request among nodes, and the segments of a node that does not answer
 //! among the others.
 //!
-//! Segments are never listed: a [`SegmentFilter`] selects them by a pure function. As long as another node
+//! A [`SegmentFilter`] selects segments by a pure function. As long as another node
 //! keeps the same segments open, the next one in their order is asked. After that, the remaining
 //! nodes are asked, and open what they lack.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use holdfast_node_api::placement::{Candidate, Choice, Placement, SegmentFilter};
+use holdfast_types::SegmentId;
 
 /// Nodes that are not asked.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +35,10 @@ pub(crate) struct Division {
     asked: Vec<Arc<str>>,
     /// Whether avoided nodes are asked as well.
     asks_avoided: bool,
+    /// The segments, if they are known.
+    needed: Option<Vec<SegmentId>>,
+    /// How many the whole request needs.
+    needed_in_all: usize,
 }
 
 impl Division {
@@ -48,7 +53,28 @@ impl Division {
             all_nodes,
             asked: Vec::new(),
             asks_avoided: false,
+            needed: None,
+            needed_in_all: 0,
         }
+    }
+
+    /// Leaves out the nodes that have none of these segments. The request must read no others.
+    pub(crate) fn needing(self, needed: Option<Vec<SegmentId>>) -> Self {
+        Self {
+            needed_in_all: needed.as_ref().map_or(0, Vec::len),
+            needed,
+            ..self
+        }
+    }
+
+    /// Each needed segment, with the index of the candidate that answers for it.
+    fn assigned(&self) -> Option<impl Iterator<Item = (SegmentId, usize)>> {
+        let (needed, prepared) = (self.needed.as_ref()?, self.placement.prepare());
+        Some(needed.iter().filter_map(move |id| {
+            let holders = prepared.holders(*id);
+            let turn = (self.turn as usize).checked_rem(holders.len())?;
+            Some((*id, holders[turn]))
+        }))
     }
 
     /// Whether a node's part should go to others without asking it.
@@ -67,6 +93,18 @@ impl Division {
             }
             (Arc::clone(&candidate.node), SegmentFilter { choices })
         };
+        if let Some(assigned) = self.assigned() {
+            let mut counts = vec![0; self.placement.candidates.len()];
+            assigned.for_each(|(_, candidate)| counts[candidate] += 1);
+            let counted = self.placement.candidates.iter().zip(counts);
+            let shares = counted
+                .filter(|(_, count)| *count > 0)
+                .map(|(candidate, count)| match count == self.needed_in_all {
+                    true => (Arc::clone(&candidate.node), SegmentFilter::default()),
+                    false => segment_filter(candidate),
+                });
+            return shares.collect();
+        }
         let asked = self.placement.candidates.iter().filter(|candidate| {
             // Nodes of this placement that did not answer hold the same segments at other turns. They
             // are left out.
@@ -87,6 +125,10 @@ impl Division {
         excluded: &Excluded,
     ) -> Option<Self> {
         let mut next = self.clone();
+        next.needed = self.assigned().map(|assigned| {
+            let own = assigned.filter(|(_, at)| self.placement.candidates[*at].node == *node);
+            own.map(|(id, _)| id).collect()
+        });
         next.choices.push(self.choice(node));
         next.asked.extend(was_asked.then(|| Arc::clone(node)));
         next.holders_passed += 1;
@@ -132,7 +174,6 @@ impl Division {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::SegmentId;
     use proptest::prelude::*;
 
     use super::*;
@@ -185,6 +226,7 @@ mod tests {
             dead in prop::collection::btree_set(0..6_usize, 0..5),
             avoided in prop::collection::btree_set(0..6_usize, 0..3),
             is_known in any::<bool>(),
+            listed in prop::option::of(1..8_i64),
             first in 1..1_000_000_i64,
             placed_on in 1..6_usize,
             placed in prop::collection::btree_map(0..60_i64, prop::collection::vec(0..6_usize, 1..4), 0..9),
@@ -204,10 +246,11 @@ mod tests {
                 (SegmentId(first + segment), nodes.collect())
             });
             placement.placed = Arc::new(placed.collect());
-            let division = Division::new(placement.clone(), turn, all);
+            let segments = (first..first + listed.unwrap_or(60)).map(SegmentId);
+            let division = Division::new(placement.clone(), turn, all).needing(listed.map(|_| segments.clone().collect()));
             let answers = answers(&division, &dead, &excluded);
             prop_assert_eq!(answers.is_some(), someone_is_left);
-            for segment in (first..first + 60).map(SegmentId) {
+            for segment in segments {
                 let Some(answers) = &answers else { break };
                 let by: Vec<_> = answers.iter().filter(|(_, segment_filter)| segment_filter.contains(segment)).collect();
                 prop_assert_eq!(by.len(), 1, "{} is answered by {:?}", segment, by);

@@ -1,18 +1,16 @@
-//! One request to all query-nodes: each part goes to its node, and to others when that node fails
+//! One request to the query-nodes: each part goes to its node, and to others when that node fails
 //! or is late.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
 };
 
 use futures::{
     FutureExt,
     future::{BoxFuture, try_join_all},
 };
+use holdfast_members::Member;
 use holdfast_node_api::{
     QueryNode,
     placement::{Candidate, Placement, SegmentFilter},
@@ -25,21 +23,23 @@ use tokio::time::{Instant, timeout};
 use super::{
     RouterState,
     division::{Division, Excluded},
-    health::Health,
 };
 
 pub(super) type Call<'c, T> = &'c (
-        dyn Fn(Arc<dyn QueryNode>, SegmentFilter) -> Option<BoxFuture<'static, Result<T, Failure>>>
+        dyn Fn(
+    Arc<dyn QueryNode>,
+    &Member,
+    SegmentFilter,
+) -> Option<BoxFuture<'static, Result<T, Failure>>>
             + Send
             + Sync
     );
 
-/// One request to all query-nodes.
+/// One request to the query-nodes.
 pub(super) struct FanOut<'c, T> {
     pub(super) router: &'c RouterState,
-    pub(super) addresses: BTreeMap<Arc<str>, Arc<str>>,
     /// All nodes, including those that are not ready or about to leave.
-    pub(super) all_nodes: Arc<[Candidate]>,
+    pub(super) nodes: &'c [Member],
     pub(super) call: Call<'c, T>,
     pub(super) excluded: Mutex<Excluded>,
     /// How many more calls may be made: an upper limit, whatever fails.
@@ -55,8 +55,8 @@ impl<T: Send> FanOut<'_, T> {
         cold: &[Arc<str>],
     ) -> Division {
         let now = Instant::now();
-        let all_nodes = Arc::clone(&self.all_nodes);
-        let is_known = |candidate: &&Candidate| self.addresses.contains_key(&candidate.node);
+        let all_nodes = self.nodes.iter().map(Candidate::from).collect();
+        let is_known = |candidate: &&Candidate| self.member(&candidate.node).is_some();
         let mut excluded = Excluded::default();
         {
             let mut health = self.router.health.lock();
@@ -99,6 +99,12 @@ impl<T: Send> FanOut<'_, T> {
             let shares = division.shares().into_iter();
             let answers =
                 shares.map(|(node, segment_filter)| self.ask_one(&division, node, segment_filter));
+            if answers.len() == 0 {
+                return Err(Failure::new(
+                    Code::Unavailable,
+                    "no query node serves the collection",
+                ));
+            }
             let answers = try_join_all(answers).await?;
             Ok(answers.into_iter().flatten().collect())
         }
@@ -117,11 +123,11 @@ impl<T: Send> FanOut<'_, T> {
         if is_skipped && let Some(rest) = rest(&node, false) {
             return self.ask_all(rest).await;
         }
-        let Some(address) = self.addresses.get(&node) else {
+        let Some(member) = self.member(&node) else {
             return Err(self.unserved(&node));
         };
-        let service = self.router.clients.query_node(address);
-        let Some(mut call) = (self.call)(service, segment_filter) else {
+        let service = self.router.clients.query_node(&member.address);
+        let Some(call) = (self.call)(service, member, segment_filter) else {
             return Ok(Vec::new());
         };
         let spent = self
@@ -136,6 +142,11 @@ impl<T: Send> FanOut<'_, T> {
             ));
         }
         self.router.hedge_budget.lock().earn();
+        let counted = InFlight::begin(self.router, &member.node);
+        let mut call = std::pin::pin!(async move {
+            let _counted = counted;
+            call.await
+        });
         let began = Instant::now();
         let (hedge_after, timeout_after) = {
             let health = self.router.health.lock();
@@ -169,7 +180,7 @@ impl<T: Send> FanOut<'_, T> {
                         },
                         answers = &mut others => match answers {
                             Ok(answers) => {
-                                self.with_health(&node, |health, now| health.was_late(now - began, now));
+                                self.router.with_health(&node, |health, now| health.was_late(now - began, now));
                                 return Ok(answers);
                             }
                             Err(_) => match self.check_answer(&node, began, call.await) {
@@ -201,14 +212,15 @@ impl<T: Send> FanOut<'_, T> {
     ) -> Result<Result<T, Failure>, Failure> {
         let failure = match answer {
             Ok(answer) => {
-                self.with_health(node, |health, now| health.answered(now - began));
+                self.router
+                    .with_health(node, |health, now| health.answered(now - began));
                 return Ok(Ok(answer));
             }
             Err(failure) => failure,
         };
         match failure.code {
             Code::Unavailable | Code::OutcomeUnknown => {
-                let is_first = !self.with_health(node, |health, now| {
+                let is_first = !self.router.with_health(node, |health, now| {
                     let known = health.is_avoided(now);
                     health.failed(now);
                     known
@@ -226,9 +238,8 @@ impl<T: Send> FanOut<'_, T> {
         Err(failure)
     }
 
-    fn with_health<R>(&self, node: &Arc<str>, with: impl FnOnce(&mut Health, Instant) -> R) -> R {
-        let mut health = self.router.health.lock();
-        with(health.entry(Arc::clone(node)).or_default(), Instant::now())
+    fn member(&self, node: &str) -> Option<&Member> {
+        self.nodes.iter().find(|member| &*member.node == node)
     }
 
     fn unserved(&self, node: &str) -> Failure {
@@ -236,5 +247,24 @@ impl<T: Send> FanOut<'_, T> {
             Code::Unavailable,
             format!("query node {node} has failed, and no other can serve its segments"),
         )
+    }
+}
+
+/// Counts a request as load of its node.
+struct InFlight<'r>(&'r RouterState, &'r Arc<str>);
+
+impl<'r> InFlight<'r> {
+    fn begin(router: &'r RouterState, node: &'r Arc<str>) -> Self {
+        router.with_health(node, |health, _| health.in_flight += 1);
+        Self(router, node)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        // A node that has left the cluster meanwhile is counted from 0 again.
+        self.0.with_health(self.1, |health, _| {
+            health.in_flight = health.in_flight.saturating_sub(1)
+        });
     }
 }

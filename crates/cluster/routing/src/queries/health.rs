@@ -24,6 +24,12 @@ const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
 /// A node that answers within this time never counts as dead.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
+/// How long others are preferred after a node was late. Each further time in a row doubles that.
+const SLOW_MIN: Duration = Duration::from_millis(50);
+const SLOW_MAX: Duration = Duration::from_secs(5);
+/// How long a node's report of its load counts.
+const REPORT_VALID_MAX: Duration = Duration::from_millis(100);
+
 /// What is known of one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
@@ -33,6 +39,18 @@ pub(crate) struct Health {
     avoided_until: Option<Instant>,
     /// Estimated 95th percentile of its latency, in seconds.
     latency_p95: f64,
+    /// How often it was late since it last answered in time.
+    times_late: u32,
+    /// Others are preferred before this time.
+    slow_until: Option<Instant>,
+    /// How many searches it was running for all routers, and when.
+    reported: Option<(u32, Instant)>,
+    /// Requests of this router that it has not answered yet.
+    pub(crate) in_flight: u32,
+    /// The incarnation that has described itself as a replica.
+    pub(crate) described: Option<u64>,
+    /// How many reads it can compute at once; at least 1.
+    pub(crate) threads: u32,
 }
 
 impl Default for Health {
@@ -41,6 +59,12 @@ impl Default for Health {
             failures: 0,
             avoided_until: None,
             latency_p95: LATENCY_AT_FIRST.as_secs_f64(),
+            times_late: 0,
+            slow_until: None,
+            reported: None,
+            in_flight: 0,
+            described: None,
+            threads: 1,
         }
     }
 }
@@ -64,8 +88,35 @@ impl Health {
         self.avoided_until.is_some_and(|until| until > now)
     }
 
+    /// Whether it has not answered since its last failure.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Whether another node has overtaken it recently.
+    pub(crate) fn is_slow(&self, now: Instant) -> bool {
+        self.slow_until.is_some_and(|until| until > now)
+    }
+
+    /// 0 while it has a free thread, and one more whenever its queue doubles.
+    pub(crate) fn congestion(&self, now: Instant) -> u32 {
+        let reported = self.reported.filter(|(_, at)| now - *at < REPORT_VALID_MAX);
+        let running = self
+            .in_flight
+            .max(reported.map_or(0, |(searches, _)| searches));
+        (running / self.threads).saturating_add(1).ilog2()
+    }
+
+    /// The node said how many searches it is running.
+    pub(crate) fn report(&mut self, searches: u32, now: Instant) {
+        self.reported = Some((searches, now));
+    }
+
     /// The node answered after this time.
     pub(crate) fn answered(&mut self, took: Duration) {
+        if took <= self.hedge_after() {
+            self.times_late = 0;
+        }
         self.failures = 0;
         self.avoided_until = None;
         self.record_latency(took);
@@ -76,6 +127,8 @@ impl Health {
         // Checked first: afterwards this latency is part of the estimate.
         let is_dead = took >= self.timeout();
         self.record_latency(took);
+        self.slow_until = Some(now + Backoff::new(SLOW_MIN, SLOW_MAX).pause_after(self.times_late));
+        self.times_late = self.times_late.saturating_add(1);
         if is_dead {
             self.failed(now);
         }

@@ -17,6 +17,8 @@ use holdfast_node_api::{placement::Placement, query_node::LoadProgress};
 use holdfast_types::ManifestVersion;
 use tokio::time::Instant;
 
+use super::segment_lists::SegmentLists;
+
 /// How long a node's report of its versions is used. Less than the time for which it keeps serving
 /// replaced versions.
 const REPORT_VALID_MAX: Duration = Duration::from_secs(2);
@@ -54,6 +56,7 @@ struct CurrentPlacement {
 pub(crate) struct NodeStates {
     /// When the collection was last read.
     pub(crate) last_read: Instant,
+    pub(super) lists: SegmentLists,
     nodes: BTreeMap<Arc<str>, NodeState>,
     /// For each shard, its latest versions in ascending order, each with the time when the first
     /// node served it. Only versions at which reads may still wait for slower nodes are kept.
@@ -70,6 +73,7 @@ impl NodeStates {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             last_read: now,
+            lists: SegmentLists::default(),
             nodes: BTreeMap::new(),
             newest: Vec::new(),
             version_min: Vec::new(),
@@ -214,6 +218,11 @@ impl NodeStates {
             return wanted;
         }
         current.placement.clone()
+    }
+
+    /// The placement by which the last read was divided.
+    pub(crate) fn current(&self) -> Option<&Placement> {
+        self.current.as_ref().map(|current| &current.placement)
     }
 
     /// Whether a node has restarted and has not opened its segments yet.

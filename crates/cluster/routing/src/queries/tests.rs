@@ -1,19 +1,23 @@
 //! Reads while query-nodes fail, hang, are late or join.
 
-use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use arrow_array::{ArrayRef, Int64Array};
+use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 use holdfast_meta::{DEFAULT_DATABASE, LoadSpec, MemoryStore, NewCollection};
 use holdfast_node_api::{
-    Coordinator, StreamNode, Worker, fake,
-    read::{ReadView, ShardView},
+    Coordinator, Reader, StreamNode, Worker, fake,
+    placement::SegmentFilter,
+    read::{NodeFetch, NodeQuery, ReadView, ShardView},
+    replica::ListedSegment,
 };
-use holdfast_segment::{Holder, QuerySpec};
-use holdfast_types::{ChannelId, FieldId, Lsn, RowIdx, Timestamp};
+use holdfast_segment::{Holder, QuerySpec, RowRef};
+use holdfast_types::{ChannelId, FieldId, Lsn, PartitionId, RowIdx, Timestamp};
 use tokio::sync::watch;
 
 use super::*;
 use crate::testing::{advance_clock, schema};
+
+mod replicas;
 
 const SEGMENTS: i64 = 200;
 const RETRY_TIMEOUT: RetryTimeout = RetryTimeout(Duration::from_secs(3));
@@ -32,6 +36,8 @@ enum Behavior {
 struct Node {
     behavior: Mutex<Behavior>,
     asked: AtomicUsize,
+    /// Whether its release lists segments. Each is a partition of the same number.
+    lists: AtomicBool,
     version: Mutex<ManifestVersion>,
     progress: Mutex<LoadProgress>,
     /// Collections with a file that it can't open.
@@ -91,9 +97,25 @@ impl fake::QueryNode for Node {
         Ok(vec![*self.version.lock(); at_least.len()])
     }
 
+    async fn list_segments(&self, _: &ListSegmentsRequest) -> Result<SegmentList, Failure> {
+        if !self.lists.load(Ordering::Relaxed) {
+            return Err(Failure::new(Code::Unavailable, "no such call"));
+        }
+        let segments = (1..=SEGMENTS).map(|id| ListedSegment {
+            id,
+            partition: Some(id),
+        });
+        Ok(SegmentList {
+            segments: segments.collect(),
+            is_complete: true,
+        })
+    }
+
     async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
         self.answer().await?;
-        let segments = (1..=SEGMENTS).map(SegmentId);
+        let only = query.view.partitions.as_deref();
+        let is_read = |id: &i64| only.is_none_or(|only| only.contains(&PartitionId(*id)));
+        let segments = (1..=SEGMENTS).filter(is_read).map(SegmentId);
         Ok(segments
             .filter(|id| query.segment_filter.contains(*id))
             .count() as u64)
@@ -109,7 +131,7 @@ impl fake::QueryNode for Node {
         self.answer().await?;
         Ok(vec![LoadedSegment {
             id: SegmentId(7),
-            partition: holdfast_types::PartitionId(1),
+            partition: PartitionId(1),
             shard: 0,
             rows: 1,
             bytes: 1,
@@ -193,6 +215,7 @@ impl World {
                 Arc::new(Node {
                     behavior: Mutex::default(),
                     asked: AtomicUsize::new(0),
+                    lists: AtomicBool::new(false),
                     version: Mutex::new(ManifestVersion(1)),
                     progress: Mutex::new(LoadProgress {
                         loaded: 2,
@@ -237,6 +260,10 @@ impl World {
     }
 
     async fn count(&self) -> Result<u64, Failure> {
+        self.count_in(self.view()).await
+    }
+
+    async fn count_in(&self, view: ReadView) -> Result<u64, Failure> {
         let spec = QuerySpec {
             filter: None,
             keys: None,
@@ -247,7 +274,7 @@ impl World {
             ttl_before: None,
         };
         let query = NodeQuery {
-            view: self.view(),
+            view,
             segment_filter: SegmentFilter::default(),
             spec: Arc::new(spec),
             bytes_max: None,
@@ -362,27 +389,6 @@ async fn a_slow_node_does_not_delay_versions() {
         .routes
         .versions(world.collection, &[ManifestVersion(1)]);
     assert_eq!(versions.await, Ok(vec![ManifestVersion(1)]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn replicas_take_turns() {
-    let world = World::new(2, 2).await;
-    let mut shares = Vec::new();
-    for _ in 0..2 {
-        let shown = world.routes.0.ask(world.collection, |_, segment_filter| {
-            let mine = (1..=SEGMENTS).filter(|id| segment_filter.contains(SegmentId(*id)));
-            let mine: Vec<i64> = mine.collect();
-            Some(async move { Ok(mine) }.boxed())
-        });
-        shares.push(shown.await.unwrap());
-    }
-    shares[1].reverse();
-    assert_eq!(shares[0], shares[1]);
-    assert!(
-        shares[0]
-            .iter()
-            .all(|segment_filter| segment_filter.len() > 50)
-    );
 }
 
 #[tokio::test(start_paused = true)]

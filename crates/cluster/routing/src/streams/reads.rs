@@ -1,8 +1,9 @@
-//! Divides reads of fresh rows between owners and standbys.
+//! Divides reads of fresh rows among replicas, owners and standbys.
 //!
-//! The owner chooses the point of a read, which costs it next to nothing. The rows at that point are
-//! the same on its standby, which is asked for them while the owner is busier. When an owner does not
-//! answer, a standby also supplies the point, if that satisfies the read's guarantee.
+//! The owner chooses the point of a read. The rows at that point are the same wherever the log is
+//! followed. A replica is asked for them if it has them; otherwise the owner, or its standby while the
+//! owner is busier. When an owner does not answer, a standby also supplies the point, if that
+//! satisfies the read's guarantee.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -36,18 +37,21 @@ const CLOSE_LAG: Duration = Duration::from_secs(1);
 /// How far a standby's point may be from the clock, unless it is the last record of the only channel.
 const DISTANCE_MAX_MS: u64 = 5_000;
 
-/// An answer, and the address of the standby if it is from one.
+/// An answer, and the address of the standby or replica if it is from one.
 pub(super) type Answered<T> = (T, Option<Arc<str>>);
 
 impl StreamRouter {
-    /// Reads each shard of a view at one node that has its rows.
-    pub(super) async fn read_in_view<'c, T: Send>(
+    /// Reads each shard of a view at its owner or its standby.
+    pub(super) async fn read_at_stream_nodes<'c, T: Send>(
         &self,
         view: &ReadView,
-        call: impl Fn(Arc<dyn StreamNode>, ReadView) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
+        call: &(
+             impl Fn(Arc<dyn StreamNode>, ReadView) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync
+         ),
     ) -> Result<Vec<Answered<T>>, Failure> {
         let meta = self.meta(view.collection)?;
-        let (meta, call) = (&*meta, &call);
+        let meta = &*meta;
+        counter!("holdfast_routing_fresh_reads_total", "at" => "stream-node").increment(1);
         let mut may_start_over = true;
         loop {
             let mut parts: BTreeMap<Option<Arc<str>>, Vec<u32>> = BTreeMap::new();
@@ -156,6 +160,66 @@ impl StreamRouter {
         others.map(|node| Arc::clone(&node.address)).collect()
     }
 
+    /// `closed` is an earlier result from the same owners.
+    pub(super) async fn point_of_owners(
+        &self,
+        wanted: &Shards,
+        guarantee: Guarantee,
+        closed: Option<&ReadPoint>,
+    ) -> Result<ReadPoint, Failure> {
+        let mut points = self.points(wanted, guarantee).await?;
+        let latest = points.iter().map(|point| point.ts).max();
+        let mut ts = latest.unwrap_or(Timestamp::ZERO);
+        if let Guarantee::Exactly(exactly) = guarantee {
+            ts = exactly;
+        } else if points.len() > 1
+            && matches!(guarantee, Guarantee::AtLeast(_))
+            && self.is_followed(wanted.collection)
+        {
+            let meta = self.meta(wanted.collection)?;
+            ts = self
+                .catalog
+                .snapshot()
+                .followed_timestamp(&meta, points.iter().map(|point| point.ts));
+        } else if points.len() > 1 {
+            // Brings all owners to one timestamp, so that nothing at or before it can still appear
+            // anywhere.
+            let is_closed = |point: &ReadPoint| {
+                let is_unchanged = |closed: &ReadPoint| {
+                    closed.ts == ts && point.shards.iter().all(|it| closed.shards.contains(it))
+                };
+                point.ts == ts
+                    || matches!(guarantee, Guarantee::AtLeast(asked) if asked >= ts)
+                    || closed.is_some_and(is_unchanged)
+            };
+            let mut behind = Vec::new();
+            for point in points.extract_if(.., |point| !is_closed(point)) {
+                behind.extend(point.shards.iter().map(|it| it.shard));
+            }
+            if !behind.is_empty() {
+                let behind = Shards {
+                    collection: wanted.collection,
+                    only: Some(behind.into()),
+                };
+                points.extend(self.points(&behind, Guarantee::Issued(ts)).await?);
+            }
+        }
+        let mut shards: Vec<_> = points.into_iter().flat_map(|point| point.shards).collect();
+        shards.sort_unstable_by_key(|point| point.shard);
+        Ok(ReadPoint { ts, shards })
+    }
+
+    async fn points(
+        &self,
+        wanted: &Shards,
+        guarantee: Guarantee,
+    ) -> Result<Vec<ReadPoint>, Failure> {
+        self.call_owners_of(wanted, Idempotency::NoSideEffects, |node, shards| {
+            async move { node.read_point(shards, guarantee).await }.boxed()
+        })
+        .await
+    }
+
     /// A point with every write up to `at_least`: that of the owners, or else that of standbys.
     pub(super) async fn point_at_least(
         &self,
@@ -175,6 +239,8 @@ impl StreamRouter {
         };
         let channels: Vec<(ChannelId, Shards)> = channels.into_iter().map(shards_of).collect();
         let started = Instant::now();
+        // The point is that of the slowest channel, and must not hide own writes to the others.
+        let at_least = at_least.max(self.standbys.last_write(meta.id));
         let from_standbys = async {
             let has_failed =
                 |(id, _): &(ChannelId, Shards)| self.standbys.has_owner_failed(*id, Instant::now());
@@ -191,7 +257,7 @@ impl StreamRouter {
         };
         tokio::select! {
             biased;
-            point = self.point_of_owners(wanted, guarantee) => {
+            point = self.point_of_owners(wanted, guarantee, None) => {
                 channels.iter().for_each(|(id, shards)| self.close_recent(*id, shards));
                 point
             }
@@ -262,7 +328,9 @@ impl StreamRouter {
     /// Has the owner confirm, now and then, that no record is missing up to a moment ago. A standby
     /// can't tell a channel without writes from one that it has lost touch with.
     fn close_recent(&self, id: ChannelId, shards: &Shards) {
-        if !self.standbys.begin_closing(id, Instant::now()) || self.standbys_of(id).is_empty() {
+        if !self.standbys.begin_closing(id, Instant::now())
+            || (self.replicas.is_none() && self.standbys_of(id).is_empty())
+        {
             return;
         }
         let Ok(owner) = self.owner_address(id) else {
@@ -283,7 +351,7 @@ impl StreamRouter {
     }
 }
 
-fn channels_of(meta: &CollectionMeta, shards: &[u32]) -> Vec<ChannelId> {
+pub(super) fn channels_of(meta: &CollectionMeta, shards: &[u32]) -> Vec<ChannelId> {
     let channels = shards.iter().filter_map(|s| meta.shards.get(*s as usize));
     channels.copied().collect()
 }

@@ -1,12 +1,16 @@
-//! What a router knows about the two nodes that have a channel's fresh rows: which is busier, which
+//! What a router knows about the nodes that have a channel's fresh rows: which is busier, which
 //! has failed, and up to which timestamp the channel is known to be complete.
 //!
 //! No clock is read here: the time is an argument.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_node_api::stream_node::ChannelPoint;
-use holdfast_types::{ChannelId, SegmentId, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, SegmentId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -14,8 +18,12 @@ use tokio::time::Instant;
 const FAILED_FOR: Duration = Duration::from_secs(1);
 /// For this long after a node has failed a read as standby, it is not asked while the owner works.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
+/// For this long after a replica did not have a channel's rows, it is not asked for them.
+const LAGGING_FOR: Duration = Duration::from_secs(1);
 /// Minimum time between two requests to close a channel's timestamps.
 const CLOSE_EVERY: Duration = Duration::from_millis(500);
+/// Minimum time between two reports of a collection's reads to its owners. Well below their `linger`.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How long after a search the fields of its hits may be fetched.
 const FETCH_WITHIN: Duration = Duration::from_secs(300);
 
@@ -28,6 +36,11 @@ struct State {
     /// Segments in which a standby found hits, its address, and when it last did. Each node numbers
     /// its segments in memory by itself.
     segments: HashMap<SegmentId, (Arc<str>, Instant)>,
+    /// The last write to each collection that was acknowledged through this router.
+    written: HashMap<CollectionId, Timestamp>,
+    /// The collections whose searches, or other reads, were reported since `reported_since`.
+    reported: HashSet<(CollectionId, bool)>,
+    reported_since: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +52,8 @@ struct Channel {
     /// channel over, it is listed as the owner and still answers only as a standby.
     stand_in: Option<(Arc<str>, Instant)>,
     avoided: HashMap<Arc<str>, Instant>,
+    /// Replicas that did not have the rows, and when.
+    lagging: HashMap<Arc<str>, Instant>,
     closed: ChannelPoint,
     closing: Option<Instant>,
     /// The last write that was acknowledged through this router.
@@ -135,8 +150,66 @@ impl Standbys {
         });
     }
 
-    pub(super) fn written(&self, id: ChannelId, ts: Timestamp) {
-        self.with(id, |channel| channel.written = channel.written.max(ts));
+    pub(super) fn set_lagging(&self, channels: &[ChannelId], address: &Arc<str>, now: Instant) {
+        for id in channels {
+            self.with(*id, |channel| {
+                channel.lagging.retain(|_, at| now < *at + LAGGING_FOR);
+                channel.lagging.insert(Arc::clone(address), now);
+            });
+        }
+    }
+
+    pub(super) fn is_lagging(&self, id: ChannelId, address: &str, now: Instant) -> bool {
+        self.with(id, |c| {
+            c.lagging
+                .get(address)
+                .is_some_and(|at| now < *at + LAGGING_FOR)
+        })
+    }
+
+    /// Whether it is time to report a collection's reads. It is true once for each time.
+    pub(super) fn begin_report(&self, id: CollectionId, is_search: bool, now: Instant) -> bool {
+        let mut state = self.0.lock();
+        if state
+            .reported_since
+            .is_none_or(|at| now >= at + REPORT_EVERY)
+        {
+            state.reported.clear();
+            state.reported_since = Some(now);
+        }
+        !state.reported.contains(&(id, true)) && state.reported.insert((id, is_search))
+    }
+
+    /// Records an acknowledged write. Now and then, collections that no longer exist are forgotten.
+    pub(super) fn written(
+        &self,
+        id: ChannelId,
+        collection: CollectionId,
+        ts: Timestamp,
+        exists: impl Fn(CollectionId) -> bool,
+    ) {
+        self.with(id, |channel| {
+            channel.written = channel.written.max(ts);
+            // A new owner whose clock is behind may write below what its predecessor has closed.
+            if ts <= channel.closed.ts {
+                channel.closed = ChannelPoint::default();
+            }
+        });
+        let written = &mut self.0.lock().written;
+        if written.len() == written.capacity() && !written.contains_key(&collection) {
+            written.retain(|id, _| exists(*id));
+        }
+        let last = written.entry(collection).or_default();
+        *last = ts.max(*last);
+    }
+
+    pub(super) fn last_write(&self, collection: CollectionId) -> Timestamp {
+        self.0
+            .lock()
+            .written
+            .get(&collection)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Whether it is time to have the owner close a timestamp. It is true once for each time.

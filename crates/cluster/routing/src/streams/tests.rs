@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::testing::{advance_clock, schema};
 
+mod shared_points;
 mod standbys;
 
 /// A stream-node that owns some shards, and records the numbers of the writes it got.
@@ -42,6 +43,8 @@ struct State {
     /// Its version does not send the shards of hits.
     hides_shards: bool,
     points: Vec<Guarantee>,
+    /// How long a point is on its way back.
+    points_in: Option<Duration>,
     /// The last record of channels that get no more writes.
     last_record: Option<ChannelPoint>,
     /// The applied points of shards whose channel has another last record.
@@ -63,6 +66,34 @@ impl Node {
             true => Ok(()),
             false => Err(Failure::new(Code::NotOwner, "not mine")),
         }
+    }
+
+    fn point(&self, shards: &Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
+        self.check(shards)?;
+        let mut state = self.state.lock();
+        state.points.push(guarantee);
+        if let Some(last) = state.last_record {
+            return Ok(point_at(shards, last));
+        }
+        if let Guarantee::AtLeast(ts) | Guarantee::Issued(ts) = guarantee {
+            state.applied = state.applied.max(ts.0);
+        }
+        let point = |shard: &u32| ShardPoint {
+            shard: *shard,
+            lsn: Lsn(state.applied),
+            oldest: ManifestVersion(0),
+            newest: ManifestVersion(0),
+            flushed_in: None,
+        };
+        Ok(ReadPoint {
+            ts: Timestamp(state.applied),
+            shards: shards
+                .only
+                .iter()
+                .flat_map(|s| s.iter())
+                .map(point)
+                .collect(),
+        })
     }
 
     fn check_alive(&self) -> Result<(), Failure> {
@@ -110,30 +141,11 @@ impl fake::StreamNode for Node {
     }
 
     async fn read_point(&self, shards: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
-        self.check(&shards)?;
-        let mut state = self.state.lock();
-        state.points.push(guarantee);
-        if let Some(last) = state.last_record {
-            return Ok(point_at(&shards, last));
+        let (point, takes) = (self.point(&shards, guarantee), self.state.lock().points_in);
+        if let Some(takes) = takes {
+            advance_clock(takes).await;
         }
-        if let Guarantee::AtLeast(ts) | Guarantee::Issued(ts) = guarantee {
-            state.applied = state.applied.max(ts.0);
-        }
-        let point = |shard: &u32| ShardPoint {
-            shard: *shard,
-            lsn: Lsn(state.applied),
-            oldest: ManifestVersion(0),
-            newest: ManifestVersion(0),
-        };
-        Ok(ReadPoint {
-            ts: Timestamp(state.applied),
-            shards: shards
-                .only
-                .iter()
-                .flat_map(|s| s.iter())
-                .map(point)
-                .collect(),
-        })
+        point
     }
 
     async fn applied_point(&self, shards: Shards) -> Result<ReadPoint, Failure> {
@@ -204,6 +216,7 @@ fn point_at(shards: &Shards, at: ChannelPoint) -> ReadPoint {
         lsn: at.lsn,
         oldest: ManifestVersion(0),
         newest: ManifestVersion(0),
+        flushed_in: None,
     };
     let only = shards.only.iter().flat_map(|only| only.iter());
     ReadPoint {
@@ -231,7 +244,7 @@ impl NodeClients for TestClients {
 
 /// Two stream-nodes, `a` and `b`, and a collection of three shards on three channels.
 struct World {
-    routes: StreamRouter,
+    routes: Arc<StreamRouter>,
     collection: CollectionId,
     a: Arc<Node>,
     b: Arc<Node>,
@@ -276,14 +289,14 @@ impl World {
         let net = [("a".to_owned(), &a), ("b".to_owned(), &b)];
         let net = net.map(|(name, node)| (name, Arc::clone(node)));
         let world = Self {
-            routes: StreamRouter::new(
+            routes: Arc::new(StreamRouter::new(
                 catalog,
                 Members::from_watch(members),
                 Owners::from_watch(owners),
                 Arc::new(TestClients(net.into())),
                 RETRY_TIMEOUT,
                 Arc::new(ManualClock::new(NOW_MS)),
-            ),
+            )),
             collection,
             a,
             b,

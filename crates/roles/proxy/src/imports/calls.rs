@@ -120,7 +120,7 @@ pub(crate) async fn state(
             request.task
         ))
     })?;
-    Ok(answer(found))
+    Ok(answer(proxy, found))
 }
 
 /// Lists the imports of a database or a collection, the latest first.
@@ -146,7 +146,10 @@ pub(crate) async fn list(
     };
     Ok(milvus::ListImportTasksResponse {
         status: Some(status::ok()),
-        tasks: imports.take(limit).map(answer).collect(),
+        tasks: imports
+            .take(limit)
+            .map(|found| answer(proxy, found))
+            .collect(),
     })
 }
 
@@ -165,7 +168,9 @@ fn with_import(job: &Job) -> Option<(&Job, &Import)> {
     Some((job, import_of(&job.work)?))
 }
 
-fn answer((job, import): (&Job, &Import)) -> milvus::GetImportStateResponse {
+fn answer(proxy: &Proxy, (job, import): (&Job, &Import)) -> milvus::GetImportStateResponse {
+    // This acknowledges rows that another process has written.
+    proxy.forget_points(import.collection);
     let (state, reason) = match &job.state {
         JobState::Pending => (common::ImportState::ImportPending, ""),
         JobState::Running => (common::ImportState::ImportStarted, ""),

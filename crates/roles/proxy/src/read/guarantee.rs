@@ -8,6 +8,8 @@ use crate::{Proxy, metrics};
 
 /// Bounded staleness: how far reads may lag behind writes.
 const BOUNDED_LAG_MS: u64 = 5_000;
+/// In a cluster the bound is rounded up to a multiple of this, so that reads can share a point.
+const BOUND_STEP_MS: u64 = 500;
 
 /// Consistency levels as the public API numbers them.
 mod level {
@@ -40,13 +42,17 @@ pub(crate) fn guarantee(
     meta: &CollectionMeta,
     requested: ConsistencyRequest,
 ) -> Result<Guarantee, Failure> {
-    let guarantee = guarantee_at(proxy.clock.unix_ms(), meta.consistency, requested)?;
+    let is_followed = |channel: &ChannelId| !proxy.snapshot().is_home(*channel);
+    let mut now_ms = proxy.clock.unix_ms();
+    if proxy.replicas.is_some() && !meta.shards.first().is_some_and(is_followed) {
+        now_ms = now_ms.next_multiple_of(BOUND_STEP_MS);
+    }
+    let guarantee = guarantee_at(now_ms, meta.consistency, requested)?;
     let level = match requested.use_default_consistency {
         true => meta.consistency,
         false => requested.consistency_level,
     };
     // A client that names no timestamp, as over REST, may have written through another site.
-    let is_followed = |channel: &ChannelId| !proxy.snapshot().is_home(*channel);
     if level == level::SESSION
         && guarantee == Guarantee::AtLeast(Timestamp::ZERO)
         && meta.shards.first().is_some_and(is_followed)

@@ -310,6 +310,8 @@ async fn run(
     if search.plan.is_iterator {
         protect(proxy, view.meta.id, view.ts).await;
     }
+    let prefetching = view.prefetching(proxy, search, output);
+    let view = prefetching.as_ref().unwrap_or(view);
     let mut found = hits(proxy, view, search).await?;
     if let Some(aggregation) = &search.aggregation {
         let results = aggregation.answer(proxy, view, found, (&search.plan, output));

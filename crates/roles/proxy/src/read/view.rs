@@ -11,16 +11,22 @@ use holdfast_node_api::{
         Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
         PartialGroups, ReadPoint, ReadView, ShardView, SortedRows, TermStatistics,
     },
+    replica::ReplicaSearch,
 };
 use holdfast_runtime::trace_context::child_span;
 use holdfast_segment::{
-    AggregateSpec, Holder, QuerySpec, RowRef, Rows, SearchSpec, SortKey, TermSpec, merge_fetched,
-    merge_hit_lists, merge_rows,
+    AggregateSpec, QuerySpec, RowRef, Rows, SearchSpec, SortKey, TermSpec, merge_hit_lists,
+    merge_rows,
 };
 use holdfast_types::{Code, Failure, FieldId, ManifestVersion, PartitionId, Timestamp};
 use tracing::Instrument;
 
-use crate::{Proxy, read::protect::protect, timestamps, write::row_router};
+use crate::{
+    Proxy,
+    read::{prefetch::Prefetch, protect::protect},
+    timestamps,
+    write::row_router,
+};
 
 /// A state of a collection that can be read any number of times.
 #[derive(Clone, Debug)]
@@ -28,6 +34,9 @@ pub(crate) struct View {
     pub(crate) meta: Arc<CollectionMeta>,
     pub(crate) ts: Timestamp,
     pub(crate) read: ReadView,
+    /// The versions have all rows, so nobody is asked for fresh ones.
+    is_flushed: bool,
+    pub(super) prefetch: Option<Arc<Prefetch>>,
 }
 
 /// The partitions that a read covers.
@@ -135,6 +144,9 @@ pub(crate) async fn choose(
         )
     })?
     .map_err(|f| f.within(format_args!("collection {}", meta.name)))?;
+    let is_flushed = proxy.replicas.is_some()
+        && std::iter::zip(&point.shards, &served)
+            .all(|(shard, version)| shard.flushed_in.is_some_and(|from| from <= *version));
     let shards = point
         .shards
         .iter()
@@ -148,6 +160,8 @@ pub(crate) async fn choose(
     Ok(View {
         meta: Arc::clone(meta),
         ts: point.ts,
+        is_flushed,
+        prefetch: None,
         read: ReadView {
             collection: meta.id,
             shards,
@@ -165,7 +179,11 @@ async fn read_point(
     guarantee: Guarantee,
 ) -> Result<ReadPoint, Failure> {
     let ask = |guarantee| proxy.streams.read_point(meta.id.into(), guarantee);
-    let refusal = match ask(guarantee).await {
+    let first = match &proxy.replicas {
+        Some(replicas) => replicas.read_point(meta.id, guarantee),
+        None => ask(guarantee),
+    };
+    let refusal = match first.await {
         Err(failure) if failure.code == Code::InvalidArgument => failure,
         answer => return answer,
     };
@@ -229,7 +247,10 @@ macro_rules! with_view {
             let view = view.map_err(explain)?;
             let $view = &view;
             match $read.await {
-                Err(failure) => retries.retry(explain(failure), $guarantee)?,
+                Err(failure) => {
+                    retries.retry(explain(failure), $guarantee)?;
+                    $proxy.forget_points($meta.id);
+                }
                 Ok(done) => break Ok::<_, holdfast_types::Failure>(done),
             }
         }
@@ -251,6 +272,19 @@ impl View {
             segment_filter: SegmentFilter::default(),
             spec: Arc::clone(&spec),
         };
+        if let Some(replicas) = &proxy.replicas {
+            let prefetch = self.prefetch.as_deref();
+            let found = replicas.search(ReplicaSearch {
+                search: request,
+                with_fresh: !ignore_growing && !self.is_flushed,
+                fields: prefetch.map(Prefetch::fields).unwrap_or_default(),
+            });
+            let (hits, fields) = found.instrument(child_span("replica: search")).await?;
+            if let Some((prefetch, fields)) = prefetch.zip(fields) {
+                prefetch.keep(proxy, &hits, fields);
+            }
+            return Ok(hits);
+        }
         if ignore_growing {
             return proxy
                 .queries
@@ -296,7 +330,7 @@ impl View {
             spec: Arc::clone(&spec),
             bytes_max,
         };
-        if ignore_growing {
+        if ignore_growing || self.is_flushed {
             return proxy
                 .queries
                 .query(request)
@@ -328,7 +362,7 @@ impl View {
         ignore_growing: bool,
     ) -> Result<u64, Failure> {
         let request = self.node_query(spec)?;
-        if ignore_growing {
+        if ignore_growing || self.is_flushed {
             return proxy
                 .queries
                 .count(request)
@@ -362,7 +396,7 @@ impl View {
         };
         let flushed = proxy.queries.sort(request.clone());
         let flushed = flushed.instrument(child_span("query-node: sort"));
-        if ignore_growing {
+        if ignore_growing || self.is_flushed {
             return flushed.await;
         }
         let fresh = proxy.streams.sort(request);
@@ -386,7 +420,7 @@ impl View {
         };
         let flushed = proxy.queries.aggregate(request.clone());
         let flushed = flushed.instrument(child_span("query-node: aggregate"));
-        if ignore_growing {
+        if ignore_growing || self.is_flushed {
             return flushed.await;
         }
         let fresh = proxy.streams.aggregate(request);
@@ -435,16 +469,14 @@ impl View {
             segment_filter: SegmentFilter::default(),
             spec: Arc::new(spec),
         };
-        let (fresh, flushed) = tokio::try_join!(
-            proxy
-                .streams
-                .term_statistics(terms.clone())
-                .instrument(child_span("stream-node: term statistics")),
-            proxy
-                .queries
-                .term_statistics(terms.clone())
-                .instrument(child_span("query-node: term statistics"))
-        )?;
+        let flushed = proxy.queries.term_statistics(terms.clone());
+        let flushed = flushed.instrument(child_span("query-node: term statistics"));
+        if self.is_flushed {
+            return flushed.await;
+        }
+        let fresh = proxy.streams.term_statistics(terms.clone());
+        let fresh = fresh.instrument(child_span("stream-node: term statistics"));
+        let (fresh, flushed) = tokio::try_join!(fresh, flushed)?;
         terms.add_up([fresh, flushed])
     }
 
@@ -455,29 +487,22 @@ impl View {
         rows: &[RowRef],
         fields: &[FieldId],
     ) -> Result<RecordBatch, Failure> {
-        type Places = Vec<usize>;
-        let (flushed, fresh): (Places, Places) =
-            (0..rows.len()).partition(|at| rows[*at].holder == Holder::QueryNode);
-        let request = |places: &Places| NodeFetch {
+        if let Some(fetched) = self.prefetch.as_ref().and_then(|it| it.take(rows, fields)) {
+            return Ok(fetched);
+        }
+        let request = NodeFetch {
             view: self.read.clone(),
-            rows: places.iter().map(|at| rows[*at]).collect(),
+            rows: rows.to_vec(),
             fields: fields.to_vec(),
         };
-        let from_streams = || {
-            let fetched = proxy.streams.fetch(request(&fresh));
+        let from_streams = |part| {
+            let fetched = proxy.streams.fetch(part);
             fetched.instrument(child_span("stream-node: fetch"))
         };
-        let from_queries = || {
-            let fetched = proxy.queries.fetch(request(&flushed));
+        let from_queries = |part| {
+            let fetched = proxy.queries.fetch(part);
             fetched.instrument(child_span("query-node: fetch"))
         };
-        if fresh.is_empty() {
-            return from_queries().await;
-        }
-        if flushed.is_empty() {
-            return from_streams().await;
-        }
-        let (a, b) = tokio::try_join!(from_streams(), from_queries())?;
-        merge_fetched(&[(fresh, a), (flushed, b)]).map_err(Failure::from)
+        request.split(from_streams, from_queries).await
     }
 }

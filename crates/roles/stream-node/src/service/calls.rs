@@ -13,12 +13,12 @@ use holdfast_node_api::{
     Reader, StreamNode, Topology,
     read::{
         Guarantee, HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
-        PartialGroups, ReadPoint, RowSet, ShardPoint, SortedRows, TermStatistics,
+        PartialGroups, ReadPoint, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{
         ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, FlushChannelRequest, Flushed,
         FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
-        PositionsRequest, Shards,
+        PositionsRequest, ReadReport, Shards,
     },
     write::{WriteAck, WriteRequest},
 };
@@ -26,7 +26,8 @@ use holdfast_scan::{CancelOnDrop, Summarizer};
 use holdfast_segment::{Groups, Summary, TopRows};
 use holdfast_storage::encode_manifest;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
+    ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId,
+    ShardId, Timestamp,
 };
 
 use super::StreamNodeService;
@@ -132,19 +133,42 @@ impl StreamNode for StreamNodeService {
         for (index, _) in Self::requested(&meta, &shards) {
             let applied = self.supervisor_of(&meta, index)?.applied(collection)?;
             ts = Some(applied.ts.min(ts.unwrap_or(Timestamp::MAX)));
-            let shard = applied.state.shard(ShardId { collection, index });
-            let (oldest, newest) = shard.map(|s| s.versions()).unwrap_or_default();
-            points.push(ShardPoint {
-                shard: index,
-                lsn: applied.lsn,
-                oldest,
-                newest,
-            });
+            let shard = ShardId { collection, index };
+            // The router may choose an earlier timestamp.
+            points.push(
+                applied
+                    .state
+                    .shard_point(shard, applied.lsn, Timestamp::ZERO),
+            );
         }
         Ok(ReadPoint {
             ts: ts.unwrap_or_default(),
             shards: points,
         })
+    }
+
+    async fn report_read(&self, report: &ReadReport) -> Result<(), Failure> {
+        let (collection, index) = (CollectionId(report.collection), report.shard);
+        let meta = self.meta(collection, |_| true).await?;
+        let owned = self.channel_of(&meta, index)?;
+        let Some(shard) = owned.channel.state.shard(ShardId { collection, index }) else {
+            return Ok(());
+        };
+        let partitions: Vec<PartitionId> = meta.partitions.iter().map(|p| p.id).collect();
+        let now = self.node.components.clock.monotonic();
+        // This keeps the flushed segments that the version lacks.
+        let read = shard.read(
+            ManifestVersion(report.version),
+            Timestamp::MAX,
+            &partitions,
+            now,
+        );
+        if report.is_search {
+            read.iter()
+                .flatten()
+                .for_each(|segment| segment.mark_searched());
+        }
+        Ok(())
     }
 
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {

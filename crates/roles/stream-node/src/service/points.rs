@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
-    read::{Guarantee, ReadPoint, ShardPoint},
+    read::{Guarantee, ReadPoint},
     stream_node::Shards,
 };
 use holdfast_types::{Failure, ShardId};
@@ -52,22 +52,10 @@ impl StreamNodeService {
             }
         }
         let mut shard_points = Vec::with_capacity(meta.shards.len());
-        for (shard, id) in Self::requested(meta, shards) {
+        for (index, id) in Self::requested(meta, shards) {
             let channel = &self.owned_channel(id)?.channel;
-            let (oldest, newest) = channel
-                .state
-                .shard(ShardId {
-                    collection,
-                    index: shard,
-                })
-                .map(|s| s.versions())
-                .unwrap_or_default();
-            shard_points.push(ShardPoint {
-                shard,
-                lsn: channel.applied().lsn,
-                oldest,
-                newest,
-            });
+            let shard = ShardId { collection, index };
+            shard_points.push(channel.state.shard_point(shard, channel.applied().lsn, ts));
         }
         Ok(ReadPoint {
             ts,

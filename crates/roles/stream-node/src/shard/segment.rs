@@ -90,6 +90,11 @@ impl MemorySegment {
         self.rows.bytes() as u64
     }
 
+    /// Records that a search has compared its rows, here or on a replica.
+    pub(crate) fn mark_searched(&self) {
+        self.is_searched.store(true, Ordering::Relaxed);
+    }
+
     /// Whether a search has compared its rows.
     pub(crate) fn is_searched(&self) -> bool {
         self.is_searched.load(Ordering::Relaxed)
@@ -113,7 +118,7 @@ impl Readable for MemorySegment {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
-        self.is_searched.store(true, Ordering::Relaxed);
+        self.mark_searched();
         let (hits, work) = Readable::search(&self.rows, spec, cancel)?;
         if work.method == Method::CodeScan {
             // The search may have built the codes.

@@ -530,6 +530,7 @@ pub(crate) fn read_point() -> impl Strategy<Value = ReadPoint> {
         lsn: Lsn(lsn),
         oldest: ManifestVersion(oldest),
         newest: ManifestVersion(newest),
+        flushed_in: newest.checked_sub(oldest).map(ManifestVersion),
     });
     (timestamp(), vec(shard, 0..4)).prop_map(|(ts, shards)| ReadPoint { ts, shards })
 }

@@ -158,3 +158,15 @@ async fn a_standby_answers_until_its_take_over_is_complete() {
     }
     assert_eq!(count(&world).await, Ok(3));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_point_of_one_channel_hides_no_write_of_this_router_to_another() {
+    let world = world().await;
+    world.a.state.lock().applied = ago(1).0;
+    let ts = world.routes.write(world.write(0, None)).await.unwrap().ts;
+    world.a.state.lock().is_dead = true;
+    let written = ChannelPoint { lsn: Lsn(8), ts };
+    world.b.state.lock().applied_points = [(0, written), (1, record(8, 2))].into();
+    let any = point(&world, &[0, 1], Guarantee::AtLeast(Timestamp(1)));
+    assert_eq!(any.await, Err(Code::Unavailable));
+}

@@ -186,6 +186,7 @@ impl fake::StreamNode for Node {
                 lsn: Lsn(0),
                 oldest: none,
                 newest: none,
+                flushed_in: None,
             })
             .collect();
         Ok(ReadPoint { ts, shards })

@@ -1,0 +1,101 @@
+//! Which of the nodes that have the same rows is asked first.
+//!
+//! Load counts first, in coarse steps, so that a read leaves its process or its zone only when it
+//! would wait there. Nodes that are equal take turns.
+
+use std::sync::Arc;
+
+use holdfast_members::Member;
+use holdfast_node_api::placement::Placement;
+use holdfast_types::SegmentId;
+use tokio::time::Instant;
+
+use super::RouterState;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Distance {
+    SameProcess,
+    SameZone,
+    OtherZone,
+}
+
+/// The lowest is the best. Fields are compared in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_last_resort: bool,
+    /// False for a node that is due to be tried after a failure, which ends only with an answer.
+    is_trusted: bool,
+    congestion: u32,
+    distance: Distance,
+    in_flight: u32,
+}
+
+impl RouterState {
+    /// Sorts indexes into the candidates of a placement, best first.
+    pub(super) fn rank(
+        &self,
+        placement: &Placement,
+        candidates: impl IntoIterator<Item = usize>,
+        members: &[Member],
+        rotation: u32,
+    ) -> Vec<usize> {
+        let (now, health) = (Instant::now(), self.health.lock());
+        let rank = |at: usize| {
+            let name = &placement.candidates[at].node;
+            // The zone of a candidate may stand for its resource group.
+            let member = members.iter().find(|member| member.node == *name);
+            let health = health.get(name).copied().unwrap_or_default();
+            let rank = Rank {
+                is_last_resort: member.is_none_or(|member| member.leaving)
+                    || health.is_avoided(now)
+                    || health.is_slow(now),
+                is_trusted: !health.has_failed(),
+                congestion: health.congestion(now),
+                distance: match self.origin.get().zip(member) {
+                    Some((me, it)) if me.node == it.node => Distance::SameProcess,
+                    Some((me, it)) if me.zone == it.zone => Distance::SameZone,
+                    _ => Distance::OtherZone,
+                },
+                in_flight: health.in_flight,
+            };
+            (rank, at)
+        };
+        let mut ranked: Vec<(Rank, usize)> = candidates.into_iter().map(rank).collect();
+        drop(health);
+        ranked.sort_unstable();
+        for equal in ranked.chunk_by_mut(|a, b| a.0 == b.0) {
+            equal.rotate_left(rotation as usize % equal.len());
+        }
+        ranked.into_iter().map(|(_, at)| at).collect()
+    }
+
+    /// Lists the holders of each segment in one common order, so that the best node answers for all
+    /// that it keeps, and the next one for the rest.
+    pub(super) fn put_best_first(
+        &self,
+        placement: &mut Placement,
+        segments: &[SegmentId],
+        members: &[Member],
+        rotation: u32,
+    ) {
+        if placement.copies == 1 {
+            return;
+        }
+        let prepared = placement.prepare();
+        let holders: Vec<Vec<usize>> = segments.iter().map(|id| prepared.holders(*id)).collect();
+        let holds_any = |at: &usize| holders.iter().any(|holders| holders.contains(at));
+        let useful = (0..placement.candidates.len()).filter(holds_any);
+        let order = self.rank(placement, useful, members, rotation);
+        let placed = segments.iter().zip(&holders).map(|(id, holders)| {
+            let sorted = order.iter().filter(|at| holders.contains(at));
+            let names = sorted.map(|at| Arc::clone(&placement.candidates[*at].node));
+            (*id, names.collect())
+        });
+        placement.placed = Arc::new(placed.collect());
+    }
+}
+
+/// Spreads the values of a counter, so that every second or third one does not choose the same node.
+pub(super) fn scramble(turn: u32) -> u32 {
+    turn.wrapping_mul(0x9E37_79B9) >> 16
+}

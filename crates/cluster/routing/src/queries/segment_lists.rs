@@ -1,0 +1,107 @@
+//! The segments of the versions that are read, so that nodes without any of them are not asked.
+//!
+//! A version never changes, so its list is fetched once. No read waits for it: until it is known, all
+//! nodes are asked.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
+
+use holdfast_members::Member;
+use holdfast_node_api::{
+    read::{ReadView, ShardView},
+    replica::{ListSegmentsRequest, SegmentList},
+};
+use holdfast_types::{CollectionId, ManifestVersion, PartitionId, SegmentId};
+use tokio::time::{Instant, timeout};
+
+use super::{NODE_TIMEOUT, POLL_EVERY, RouterState, ranking::scramble};
+
+/// A read of more segments needs all nodes anyway, and its requests would grow with them.
+pub(super) const SEGMENTS_MAX: usize = 256;
+/// Maximum length of a shard's list. A read of some partitions needs only a part of it.
+const LISTED_MAX: u32 = 4_096;
+
+/// The last list of each shard of a collection.
+#[derive(Debug, Default)]
+pub(super) struct SegmentLists(BTreeMap<u32, ShardList>);
+
+#[derive(Debug, Default)]
+struct ShardList {
+    known: Option<(ManifestVersion, Arc<SegmentList>)>,
+    requested: Option<Instant>,
+}
+
+impl RouterState {
+    /// The segments that a read may need; `None` if they are unknown or many.
+    pub(super) fn segments_of(
+        self: &Arc<Self>,
+        view: &ReadView,
+        nodes: &[Member],
+    ) -> Option<Vec<SegmentId>> {
+        let lists = view
+            .shards
+            .iter()
+            .map(|shard| self.list(view.collection, shard, nodes));
+        // All that are missing are requested at once.
+        let lists: Vec<_> = lists.collect();
+        let mut partitions = view.partitions.as_deref().map(<[_]>::to_vec);
+        if let Some(partitions) = &mut partitions {
+            partitions.sort_unstable();
+        }
+        let mut needed = Vec::new();
+        for list in lists {
+            let list = list.filter(|list| list.is_complete)?;
+            let read = list.segments.iter().filter(|segment| {
+                let both = partitions.as_ref().zip(segment.partition);
+                both.is_none_or(|(read, own)| read.binary_search(&PartitionId(own)).is_ok())
+            });
+            needed.extend(
+                read.take(SEGMENTS_MAX + 1)
+                    .map(|segment| SegmentId(segment.id)),
+            );
+        }
+        (needed.len() <= SEGMENTS_MAX).then_some(needed)
+    }
+
+    /// The list of a shard. If it is not known, it is requested for later reads.
+    fn list(
+        self: &Arc<Self>,
+        collection: CollectionId,
+        &ShardView { shard, version, .. }: &ShardView,
+        nodes: &[Member],
+    ) -> Option<Arc<SegmentList>> {
+        let (known, is_due) = self.with_states(collection, |states, now| {
+            let list = states.lists.0.entry(shard).or_default();
+            let known = list.known.clone().filter(|(of, _)| *of == version);
+            let is_due = known.is_none() && list.requested.is_none_or(|at| now - at >= POLL_EVERY);
+            if is_due {
+                list.requested = Some(now);
+            }
+            (known, is_due)
+        });
+        if is_due {
+            let any = scramble(self.turn.load(Ordering::Relaxed)) as usize % nodes.len();
+            let (router, node) = (
+                Arc::clone(self),
+                self.clients.query_node(&nodes[any].address),
+            );
+            let request = ListSegmentsRequest {
+                collection: collection.0,
+                shard,
+                version: version.0,
+                limit: LISTED_MAX,
+            };
+            drop(tokio::spawn(async move {
+                if let Ok(Ok(list)) = timeout(NODE_TIMEOUT, node.list_segments(&request)).await {
+                    router.with_states(collection, |states, _| {
+                        states.lists.0.entry(shard).or_default().known =
+                            Some((version, Arc::new(list)));
+                    });
+                }
+            }));
+        }
+        known.map(|(_, list)| list)
+    }
+}

@@ -1,0 +1,319 @@
+//! Lets many reads use one point, so that the work of owners and log-nodes does not grow with reads.
+//!
+//! A point has every write that was acknowledged before it was requested. So a strong read may use
+//! any request that is sent after the read began, and no clock decides that. Other reads may use a
+//! recent one, unless this process has written since.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use holdfast_members::Owner;
+use holdfast_meta::topology::Topology;
+use holdfast_node_api::{
+    StreamNode,
+    read::{Guarantee, ReadPoint},
+    stream_node::{ChannelPoint, Shards},
+};
+use holdfast_types::{ChannelId, CollectionId, Failure, Timestamp};
+use metrics::counter;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
+use tracing::Instrument;
+
+use super::StreamRouter;
+
+/// How long after its request a point is used. Users are promised 200 ms.
+const AGE_MAX: Duration = Duration::from_millis(190);
+/// A read that uses an older point requests the next one, so that no read has to wait for it.
+const REFRESH_AFTER: Duration = Duration::from_millis(150);
+/// How long strong reads gather behind an earlier request.
+const GATHER_MAX: Duration = Duration::from_millis(20);
+/// When neither owners nor standbys have answered for this long, reads use the last point if their
+/// level allows it.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// Maximum age of that point for a read that names a time. Timestamps alone can't bound it, because
+/// they may be ahead of the clock.
+const STALE_MAX: Duration = Duration::from_millis(4_500);
+/// The points of a collection that is not read are forgotten after one or two of these periods.
+const SWEEP_EVERY: Duration = Duration::from_secs(600);
+
+type Answer = Shared<BoxFuture<'static, Result<ReadPoint, Failure>>>;
+
+/// The recent requests for points.
+#[derive(Default)]
+pub(super) struct SharedPoints(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    collections: HashMap<CollectionId, Requests>,
+    swept: Option<Instant>,
+}
+
+/// The requests of one collection. They are dropped when its definition, the sites or an owner change.
+struct Requests {
+    revision: u64,
+    topology: Option<Arc<Topology>>,
+    owners: Arc<BTreeMap<ChannelId, Owner>>,
+    last_read: Instant,
+    /// The last strong one, and whether it has been sent.
+    strong: Option<(Answer, Arc<AtomicBool>)>,
+    /// The others since the last write of this process, oldest first.
+    recent: Vec<Request>,
+    /// The highest timestamp that a strong read has seen. Later reads do not go back before it.
+    seen: Timestamp,
+}
+
+#[derive(Clone)]
+struct Request {
+    at_least: Timestamp,
+    began: Instant,
+    answer: Answer,
+}
+
+impl Request {
+    fn point(&self) -> Option<&ReadPoint> {
+        self.answer.peek()?.as_ref().ok()
+    }
+
+    fn is_pending(&self) -> bool {
+        self.answer.peek().is_none()
+    }
+
+    /// Only for a request that names a time does an owner check that it has not been replaced.
+    fn is_checked_for(&self, at_least: Timestamp) -> bool {
+        names_a_time(self.at_least) || !names_a_time(at_least)
+    }
+}
+
+fn names_a_time(ts: Timestamp) -> bool {
+    ts.unix_ms() > 0
+}
+
+impl Requests {
+    /// The newest answered request whose point has every write up to `at_least`.
+    fn answered(&self, at_least: Timestamp) -> Option<&Request> {
+        self.recent.iter().rfind(|request| {
+            request.is_checked_for(at_least)
+                && request.point().is_some_and(|point| {
+                    point.ts >= self.seen && point.ts.max(request.at_least) >= at_least
+                })
+        })
+    }
+
+    /// Keeps the pending requests, and the last answer with and without a time.
+    fn prune(&mut self) {
+        let mut is_kept = [false; 2];
+        self.recent.reverse();
+        self.recent.retain(|request| {
+            let is_kept = &mut is_kept[usize::from(names_a_time(request.at_least))];
+            request.is_pending() || (request.point().is_some() && !std::mem::replace(is_kept, true))
+        });
+        self.recent.reverse();
+    }
+}
+
+impl SharedPoints {
+    /// No later read uses a point that was requested until now.
+    pub(super) fn forget(&self, collection: CollectionId) {
+        if let Some(requests) = self.0.lock().collections.get_mut(&collection) {
+            requests.recent.clear();
+        }
+    }
+}
+
+impl StreamRouter {
+    /// A point of all shards that satisfies `guarantee`.
+    pub(super) async fn shared_point(
+        self: &Arc<Self>,
+        collection: CollectionId,
+        guarantee: Guarantee,
+    ) -> Result<ReadPoint, Failure> {
+        match guarantee {
+            Guarantee::Strong => {
+                let point = self.strong_request(collection).await?;
+                // At a standby site, other reads use the timestamp of the slowest channel.
+                if self.is_followed(collection) {
+                    self.shared_points.forget(collection);
+                } else {
+                    self.with_requests(collection, |it, _| it.seen = it.seen.max(point.ts));
+                }
+                Ok(point)
+            }
+            Guarantee::AtLeast(ts) => self.recent_point(collection, ts).await,
+            Guarantee::Issued(_) | Guarantee::Exactly(_) => {
+                self.read_point(collection.into(), guarantee).await
+            }
+        }
+    }
+
+    /// A request that has not been sent yet.
+    fn strong_request(self: &Arc<Self>, collection: CollectionId) -> Answer {
+        self.with_requests(collection, |requests, _| {
+            let earlier = match &requests.strong {
+                Some((next, is_sent)) if !is_sent.load(Ordering::SeqCst) => return next.clone(),
+                earlier => earlier.as_ref().map(|(answer, _)| answer.clone()),
+            };
+            let is_sent = Arc::new(AtomicBool::new(false));
+            let (router, sending) = (Arc::clone(self), Arc::clone(&is_sent));
+            let answer = start(
+                async move {
+                    let closed = match earlier {
+                        Some(earlier) => {
+                            timeout(GATHER_MAX, earlier).await.ok().and_then(Result::ok)
+                        }
+                        None => None,
+                    };
+                    sending.store(true, Ordering::SeqCst);
+                    let shards = Shards::from(collection);
+                    router
+                        .point_of_owners(&shards, Guarantee::Strong, closed.as_ref())
+                        .await
+                }
+                .boxed(),
+            );
+            requests.strong = Some((answer.clone(), is_sent));
+            answer
+        })
+    }
+
+    async fn recent_point(
+        self: &Arc<Self>,
+        collection: CollectionId,
+        at_least: Timestamp,
+    ) -> Result<ReadPoint, Failure> {
+        let (answer, overdue) = self.with_requests(collection, |requests, now| {
+            let known = requests
+                .answered(at_least)
+                .filter(|it| now - it.began < AGE_MAX)
+                .cloned();
+            if let Some(known) = known.as_ref().filter(|it| now - it.began < REFRESH_AFTER) {
+                return (known.answer.clone(), now);
+            }
+            let next = self.pending_request(requests, collection, at_least, now);
+            // A request for a later time may be slow for a reason that does not concern this read.
+            let oldest = requests
+                .recent
+                .iter()
+                .find(|it| it.is_pending() && it.at_least <= at_least);
+            let overdue = oldest.map_or(now, |it| it.began) + OVERDUE_AFTER;
+            (known.map_or(next, |known| known.answer), overdue)
+        });
+        if let Some(point) = answer.peek() {
+            return point.clone();
+        }
+        if let Ok(point) = timeout_at(overdue, answer.clone()).await {
+            return point;
+        }
+        match self.last_point(collection, at_least) {
+            Some(point) => {
+                counter!("holdfast_routing_stale_points_total").increment(1);
+                Ok(point)
+            }
+            None => answer.await,
+        }
+    }
+
+    /// A recent request that is on its way, or else a new one.
+    fn pending_request(
+        self: &Arc<Self>,
+        requests: &mut Requests,
+        collection: CollectionId,
+        at_least: Timestamp,
+        now: Instant,
+    ) -> Answer {
+        let same = requests
+            .recent
+            .iter()
+            .rfind(|it| it.is_pending() && it.at_least == at_least);
+        if let Some(same) = same.filter(|it| now - it.began < AGE_MAX) {
+            return same.answer.clone();
+        }
+        let (router, guarantee) = (Arc::clone(self), Guarantee::AtLeast(at_least));
+        let answer =
+            start(async move { router.read_point(collection.into(), guarantee).await }.boxed());
+        requests.prune();
+        requests.recent.push(Request {
+            at_least,
+            began: now,
+            answer: answer.clone(),
+        });
+        answer
+    }
+
+    /// The last point, if it is known to have every write up to `at_least`.
+    fn last_point(&self, collection: CollectionId, at_least: Timestamp) -> Option<ReadPoint> {
+        let last = self.with_requests(collection, |requests, _| {
+            let mut usable = requests
+                .recent
+                .iter()
+                .filter(|it| it.is_checked_for(at_least));
+            usable
+                .rfind(|it| it.point().is_some_and(|point| point.ts >= requests.seen))
+                .cloned()
+        })?;
+        let (point, meta) = (last.point()?, self.meta(collection).ok()?);
+        let ts = point.ts.max(last.at_least);
+        let is_complete = point.shards.iter().zip(&meta.shards).all(|(shard, id)| {
+            let applied = ChannelPoint { lsn: shard.lsn, ts };
+            self.standbys.complete_upto(*id, applied).unwrap_or(ts) >= at_least
+        });
+        let is_usable =
+            !names_a_time(at_least) || (is_complete && last.began.elapsed() < STALE_MAX);
+        is_usable.then(|| point.clone())
+    }
+
+    fn with_requests<T>(
+        &self,
+        collection: CollectionId,
+        with: impl FnOnce(&mut Requests, Instant) -> T,
+    ) -> T {
+        let (now, mut state) = (Instant::now(), self.shared_points.0.lock());
+        if state.swept.is_none_or(|at| now - at >= SWEEP_EVERY) {
+            state.swept = Some(now);
+            state
+                .collections
+                .retain(|_, it| now - it.last_read < SWEEP_EVERY);
+        }
+        let revision = self.catalog.last_change_revision_of(collection);
+        let (topology, owners) = (
+            self.catalog.snapshot().topology().cloned(),
+            self.owners.now(),
+        );
+        let none = || Requests {
+            revision,
+            topology: topology.clone(),
+            owners: Arc::clone(&owners),
+            last_read: now,
+            strong: None,
+            recent: Vec::new(),
+            seen: Timestamp::ZERO,
+        };
+        let requests = state.collections.entry(collection).or_insert_with(none);
+        let is_current = requests.revision == revision
+            && requests.topology.as_ref().map(Arc::as_ptr) == topology.as_ref().map(Arc::as_ptr)
+            && Arc::ptr_eq(&requests.owners, &owners);
+        if !is_current {
+            *requests = none();
+        }
+        requests.last_read = now;
+        with(requests, now)
+    }
+}
+
+/// Runs a request in a task of its own, because the read that began it may be cancelled.
+fn start(request: BoxFuture<'static, Result<ReadPoint, Failure>>) -> Answer {
+    counter!("holdfast_routing_point_requests_total").increment(1);
+    let answer = request.in_current_span().boxed().shared();
+    drop(tokio::spawn(answer.clone()));
+    answer
+}

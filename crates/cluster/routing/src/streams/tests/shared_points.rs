@@ -1,0 +1,87 @@
+//! Reads that share a point, and those that must not.
+
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+const ANY: Guarantee = Guarantee::AtLeast(Timestamp(1));
+
+/// Owners at timestamp 5, whose answers take 4 ms.
+async fn world() -> World {
+    let world = World::new().await;
+    for node in [&world.a, &world.b] {
+        let mut state = node.state.lock();
+        (state.applied, state.points_in) = (5, Some(MS * 4));
+    }
+    world
+}
+
+async fn read(world: &World, guarantee: Guarantee) -> Result<u64, Code> {
+    let point = world.routes.shared_point(world.collection, guarantee).await;
+    point
+        .map(|point| point.ts.0)
+        .map_err(|failure| failure.code)
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_share_a_point_and_see_other_writes_within_200_ms() {
+    let world = world().await;
+    for elapsed in 0..1_000 {
+        // Another proxy writes once a millisecond.
+        world.a.state.lock().applied = 1_000 + elapsed;
+        assert!(read(&world, ANY).await.unwrap() > 800 + elapsed);
+        advance_clock(MS).await;
+    }
+    assert!(world.a.state.lock().points.len() <= 8);
+    world.a.state.lock().applied = 5_000;
+    advance_clock(MS * 200).await;
+    assert_eq!(read(&world, ANY).await, Ok(5_000));
+    let session = Guarantee::AtLeast(Timestamp(5_001));
+    assert_eq!(read(&world, session).await, Ok(5_001));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_point_that_was_requested_before_an_own_write_is_not_used_after_it() {
+    let world = world().await;
+    let after_write = async {
+        advance_clock(MS).await;
+        world.routes.write(world.write(0, None)).await.unwrap();
+        read(&world, ANY).await
+    };
+    assert_eq!(tokio::join!(read(&world, ANY), after_write), (Ok(5), Ok(6)));
+    assert_eq!(read(&world, ANY).await, Ok(6));
+}
+
+#[tokio::test(start_paused = true)]
+async fn strong_reads_share_only_a_request_that_is_sent_after_they_began() {
+    let world = world().await;
+    assert_eq!(read(&world, ANY).await, Ok(5));
+    let later = async {
+        advance_clock(MS).await;
+        world.a.state.lock().applied = 6;
+        join_all((0..20).map(|_| read(&world, Guarantee::Strong))).await
+    };
+    let both = tokio::join!(read(&world, Guarantee::Strong), later);
+    assert_eq!(both, (Ok(5), vec![Ok(6); 20]));
+    assert_eq!(
+        world.a.state.lock().points,
+        [ANY, Guarantee::Strong, Guarantee::Strong]
+    );
+    assert_eq!(read(&world, ANY).await, Ok(6));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_stream_nodes_the_last_point_serves_the_levels_that_allow_it() {
+    let world = world().await;
+    let time = Timestamp::from_unix_ms(NOW_MS - 5_000);
+    assert_eq!(read(&world, Guarantee::AtLeast(time)).await, Ok(time.0));
+    for node in [&world.a, &world.b] {
+        node.state.lock().is_dead = true;
+    }
+    advance_clock(MS * 200).await;
+    assert_eq!(read(&world, Guarantee::AtLeast(time)).await, Ok(time.0));
+    let later = Guarantee::AtLeast(Timestamp::from_unix_ms(NOW_MS));
+    for guarantee in [later, Guarantee::Strong, Guarantee::AtLeast(time)] {
+        assert_eq!(read(&world, guarantee).await, Err(Code::Unavailable));
+    }
+    assert_eq!(read(&world, ANY).await, Ok(time.0));
+}

@@ -1,0 +1,110 @@
+//! Searches that this node answers alone, and what a router must know to send them here.
+
+use std::sync::{Arc, OnceLock};
+
+use holdfast_node_api::{
+    Reader, StreamNode,
+    read::NodeFetch,
+    replica::{ListSegmentsRequest, ListedSegment, ReplicaHits, ReplicaSearch, SegmentList},
+};
+use holdfast_segment::merge_hit_lists;
+use holdfast_types::{Code, CollectionId, Failure, ManifestVersion};
+
+use crate::{QueryNodeService, node::Node};
+
+#[derive(Default)]
+pub(crate) struct Replica {
+    /// Has the rows that are not flushed, in this process.
+    fresh: OnceLock<Arc<dyn StreamNode>>,
+    /// Each running search holds a clone.
+    searches: Arc<()>,
+}
+
+impl QueryNodeService {
+    /// Sets who follows channels in this process. Only the first call counts.
+    pub fn set_fresh_rows(&self, follower: Arc<dyn StreamNode>) {
+        self.0.replica.fresh.get_or_init(|| follower);
+    }
+
+    pub(crate) async fn search_alone(
+        &self,
+        request: ReplicaSearch,
+    ) -> Result<ReplicaHits, Failure> {
+        let ReplicaSearch {
+            mut search,
+            with_fresh,
+            fields,
+        } = request;
+        search.view.allows_standby = true;
+        let running = Arc::clone(&self.0.replica.searches);
+        let follower = self.0.replica.fresh.get();
+        let fresh = async {
+            let Some(follower) = follower.filter(|_| with_fresh) else {
+                return Ok(None);
+            };
+            // If the request is at fault, the owner says so too.
+            let found = follower.search(search.clone()).await.inspect_err(|error| {
+                tracing::debug!(%error, "leaving the fresh rows of a search to the stream-nodes");
+            });
+            Ok(found.ok())
+        };
+        let (fresh, flushed) = tokio::try_join!(fresh, self.search(search.clone()))?;
+        let mut found = ReplicaHits {
+            has_fresh: fresh.is_some(),
+            hits: merge_hit_lists(fresh.into_iter().chain([flushed]).collect(), &search.spec),
+            fields: None,
+            other_searches: u32::try_from(Arc::strong_count(&running) - 2).unwrap_or(u32::MAX),
+        };
+        if found.has_fresh == with_fresh && !fields.is_empty() {
+            let fetch = NodeFetch {
+                view: search.view,
+                rows: found.hits.iter().flatten().map(|hit| hit.row).collect(),
+                fields,
+            };
+            let fetched = match follower {
+                Some(fresh) => {
+                    fetch
+                        .split(|rows| fresh.fetch(rows), |rows| self.fetch(rows))
+                        .await
+                }
+                None => self.fetch(fetch).await,
+            };
+            found.fields = Some(fetched.map_err(|failure| match failure.code {
+                // The fresh rows were dropped meanwhile, so the read starts over.
+                Code::NotOwner => Failure::new(Code::Conflict, failure.message),
+                _ => failure,
+            })?);
+        }
+        Ok(found)
+    }
+}
+
+impl Node {
+    pub(crate) fn list_segments(
+        &self,
+        request: &ListSegmentsRequest,
+    ) -> Result<SegmentList, Failure> {
+        let shards = self.shards(CollectionId(request.collection))?;
+        let shard = shards.get(request.shard as usize).ok_or_else(|| {
+            Failure::invalid(format!(
+                "shard {} is not in 0..{}",
+                request.shard,
+                shards.len()
+            ))
+        })?;
+        let version = ManifestVersion(request.version);
+        let view = shard.view(version, self.components.clock.monotonic());
+        let view = view.ok_or_else(|| shard.not_served(version))?;
+        if view.entries().len() > request.limit as usize {
+            return Ok(SegmentList::default());
+        }
+        let segments = view.entries().iter().map(|entry| ListedSegment {
+            id: entry.id.0,
+            partition: (!entry.is_mixed()).then_some(entry.partition.0),
+        });
+        Ok(SegmentList {
+            segments: segments.collect(),
+            is_complete: true,
+        })
+    }
+}
