@@ -10,7 +10,7 @@ import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import grpc
 import numpy as np
@@ -405,6 +405,95 @@ def test_segments_can_be_moved_manually_while_reads_continue(cluster, clients, n
     one.release_collection(name)
     one.load_collection(name)
     connections.disconnect("by_hand")
+
+
+FRESH_AT_REPLICAS = 'holdfast_routing_fresh_reads_total{at="replica"}'
+FRESH_AT_STREAM_NODES = 'holdfast_routing_fresh_reads_total{at="stream-node"}'
+READS = "holdfast_query_node_reads_total"
+
+
+def counted(action, *series):
+    """By how much an action raises each of the counters, given as (node, name)."""
+
+    def value(node, name):
+        found = re.search(f"^{re.escape(name)} (.*)", node.get("/metrics")[1], re.MULTILINE)
+        return float(found[1]) if found else 0
+
+    before = [value(*one) for one in series]
+    action()
+    return [value(*one) - then for one, then in zip(series, before, strict=True)]
+
+
+def nearest(client, name, level="Bounded", field="n", wait=60):
+    """Keys and one field of the three rows that are nearest to 99.4."""
+    hits = client.search(name, [[99.4] * DIM], limit=3, output_fields=[field], consistency_level=level, timeout=wait)
+    return [(hit["id"], hit["entity"][field]) for hit in hits[0]]
+
+
+def until_one_replica_answers(cluster, read, expected):
+    """Waits until a read through the first proxy needs only the query-node of its zone. Every answer must be right."""
+
+    def check():
+        assert read() == expected
+
+    series = [(cluster["proxy-1"], FRESH_AT_REPLICAS), (cluster["proxy-1"], FRESH_AT_STREAM_NODES)]
+    series += [(cluster["query-1"], READS), (cluster["query-2"], READS)]
+    wait_until("one replica answers alone", lambda: counted(check, *series) == [1, 0, 1, 0], timeout=60)
+
+
+@pytest.fixture
+def replicated(cluster, clients, new_name):
+    """A collection on both query-nodes: 100 flushed rows, and 100 fresh ones that the first of them follows."""
+    name, client = new_name("c"), clients[0]
+    create(client, name)
+    client.load_collection(name, replica_number=2)
+    client.insert(name, rows(range(100)))
+    client.flush(name)
+    client.insert(name, rows(range(100, 200)))
+    until_one_replica_answers(cluster, lambda: nearest(client, name), [(99, 990), (100, 1000), (98, 980)])
+    return name
+
+
+def test_one_replica_answers_with_the_fresh_rows_after_every_kind_of_change(cluster, clients, replicated):
+    name, (one, other) = replicated, clients
+    for n in range(5):
+        one.upsert(name, [row | {"n": n} for row in rows([99, 100])])
+        assert nearest(one, name, "Eventually") == [(99, n), (100, n), (98, 980)]
+        other.upsert(name, rows([99]))
+        assert nearest(one, name, "Strong") == [(99, 990), (100, n), (98, 980)]
+    other.delete(name, ids=[98, 100])
+    wait_until("the delete is seen", lambda: nearest(one, name) == [(99, 990), (101, 1010), (97, 970)])
+    until_one_replica_answers(cluster, lambda: count(one, name), 198)
+
+    one.add_collection_field(name, "late", DataType.INT64, nullable=True)
+    one.insert(name, [row | {"late": 7} for row in rows([100])])
+    until_one_replica_answers(cluster, lambda: nearest(one, name, field="late"), [(99, None), (100, 7), (101, None)])
+
+    one.truncate_collection(name)
+    assert nearest(one, name, "Eventually") == []
+    one.insert(name, rows([5]))
+    until_one_replica_answers(cluster, lambda: nearest(one, name), [(5, 50)])
+    with paused(cluster["query-1"]):
+        assert nearest(one, name) == [(5, 50)]
+
+
+def test_a_replica_answers_while_all_stream_nodes_and_log_nodes_are_paused(cluster, clients, replicated):
+    def read(wait=5):
+        assert nearest(clients[0], replicated, "Eventually", wait=wait) == [(99, 990), (100, 1000), (98, 980)]
+
+    def is_answered():
+        read(wait=60)
+        stale = (cluster["proxy-1"], "holdfast_routing_stale_points_total")
+        # On a busy machine a channel may change its owner just now, and the proxy then needs a new point.
+        with ExitStack() as stack, suppress(*NO_ANSWER):
+            for node in cluster.with_role("stream-node") + cluster.with_role("log-node"):
+                stack.enter_context(paused(node))
+            wait_until("the last point is used", lambda: counted(read, stale) != [0])
+            return True
+        return False
+
+    wait_until("a read is answered", is_answered, timeout=90)
+    assert count(clients[0], replicated, timeout=60) == 200
 
 
 def test_inserts_and_warm_reads_continue_while_the_bucket_does_not_answer(cluster, clients, new_name):

@@ -19,6 +19,8 @@ use crate::{
 const STREAM_NODE: &str = "stream-3";
 /// The query-node that is added and removed.
 const QUERY_NODE: &str = "query-3";
+/// The query-node that is drained until the new one answers.
+const REPLACED: &str = "query-1";
 /// A new query-node must answer [`READS_MIN`] reads within this time after its start.
 const JOIN_MAX: Duration = Duration::from_secs(30);
 /// More reads than a query-node gets only because another one was late.
@@ -101,7 +103,13 @@ async fn owns(testbed: &Testbed, name: &str) -> anyhow::Result<bool> {
 pub(crate) async fn query_nodes(testbed: &mut Testbed) -> anyhow::Result<()> {
     let before = testbed.errors();
     let began = Instant::now();
-    testbed.cluster.add(spec(QUERY_NODE, "query-node"))?;
+    // A proxy reads in its own zone, so the new node takes the place of the one there.
+    testbed.cluster.add(ProcessSpec {
+        zone: 1,
+        ..spec(QUERY_NODE, "query-node")
+    })?;
+    testbed.until_ready().await?;
+    testbed.cluster.ctl(&["drain", REPLACED]).await?;
     let at = testbed.cluster.index_of(QUERY_NODE)?;
     while reads(&testbed.cluster.members[at]).await < READS_MIN {
         ensure!(
@@ -111,6 +119,10 @@ pub(crate) async fn query_nodes(testbed: &mut Testbed) -> anyhow::Result<()> {
         testbed.wait(POLL_EVERY).await?;
     }
     tracing::info!(after = ?began.elapsed(), "the new query-node answers reads");
+    testbed
+        .cluster
+        .ctl(&["drain", REPLACED, "--cancel"])
+        .await?;
     testbed.wait(WATCH).await?;
     testbed.cluster.remove(at).await?;
     testbed.mark_repaired();
