@@ -10,6 +10,7 @@
 //! | `keyspace`      | converts keys and transactions to those of etcd, and back           |
 //! | `txn_assembler` | assembles watch responses into whole transactions                   |
 //! | `watcher`       | a watch that continues when its stream breaks                       |
+//! | `probe`         | notices a silent member, once for all watches of a connection       |
 //! | [`store`]       | the [`EtcdStore`]                                                   |
 //! | `session`       | sessions as leases                                                  |
 //! | `compaction`    | compacts old history, and warns before etcd is full                 |
@@ -23,6 +24,7 @@ mod keyspace;
 mod members;
 mod metrics;
 pub mod options;
+mod probe;
 mod session;
 pub mod store;
 #[cfg(feature = "testing")]

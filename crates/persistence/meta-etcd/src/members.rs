@@ -18,7 +18,7 @@ use std::{
     future::Future,
     io,
     sync::{
-        Arc, PoisonError,
+        Arc, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -44,6 +44,7 @@ use crate::{
     history::{ChangeStatus, History},
     keyspace::Keyspace,
     metrics,
+    probe::Probe,
 };
 
 /// How often an idle connection is checked. etcd closes connections that are checked more often
@@ -91,11 +92,15 @@ struct Member {
     last_answer: std::sync::Mutex<Option<Instant>>,
 }
 
+/// The probe of a connection, while it has watches.
+type ProbeSlot = Arc<std::sync::Mutex<Weak<Probe>>>;
+
 #[derive(Clone)]
 struct Connection {
     client: Arc<Client>,
     /// Distinguishes a client from the one that replaces it.
     number: u64,
+    probe: ProbeSlot,
 }
 
 /// A client of one member.
@@ -103,6 +108,18 @@ pub(crate) struct MemberClient {
     pub(crate) client: Arc<Client>,
     at: usize,
     number: u64,
+    probe: ProbeSlot,
+}
+
+impl MemberClient {
+    /// The probe that all watches of this connection share.
+    pub(crate) fn probe(&self, options: &Options) -> Arc<Probe> {
+        let mut slot = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = || Arc::new(Probe::start(Arc::clone(&self.client), options.clone()));
+        let probe = slot.upgrade().unwrap_or_else(start);
+        *slot = Arc::downgrade(&probe);
+        probe
+    }
 }
 
 impl fmt::Debug for Member {
@@ -370,8 +387,17 @@ impl Members {
         let connecting = Box::pin(self.connected(member));
         let connected = timeout(self.options.connect_timeout, connecting).await;
         let fault = match connected {
-            Ok(Ok(Connection { client, number })) => {
-                return Ok(MemberClient { client, at, number });
+            Ok(Ok(Connection {
+                client,
+                number,
+                probe,
+            })) => {
+                return Ok(MemberClient {
+                    client,
+                    at,
+                    number,
+                    probe,
+                });
             }
             Ok(Err(fault)) => fault,
             Err(_) => Fault::NotApplied("took too long to connect".to_owned()),
@@ -455,6 +481,7 @@ impl Members {
         let connected = Connection {
             client: Arc::new(self.connect(member).await?),
             number: NUMBER.fetch_add(1, Ordering::Relaxed) as u64,
+            probe: ProbeSlot::default(),
         };
         Ok(slot.insert(connected).clone())
     }

@@ -1,9 +1,8 @@
 //! A watch that continues when its stream breaks.
 //!
 //! A stream ends when its connection breaks, when its member finds no leader for three election
-//! timeouts (the client requests that), or when the member sends nothing for a while although it is
-//! asked for its progress. Then the watch continues at the next member, where the last stream
-//! ended.
+//! timeouts (the client requests that), or when the [`Probe`] finds the member silent. Then the
+//! watch continues at the next member, where the last stream ended.
 
 use std::{
     collections::VecDeque,
@@ -26,13 +25,12 @@ use crate::{
     keyspace::{Keyspace, end_of, revision},
     members::{MemberClient, Members, Repeatable, RoundBackoff},
     metrics,
+    probe::Probe,
     txn_assembler::TxnAssembler,
 };
 
 /// Maximum size of a response. etcd splits responses at its request limit, 1.5 MiB by default.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// How many times a silent member is asked for its progress before the stream is abandoned.
-const PROGRESS_REQUESTS_MAX: u32 = 3;
 
 /// What a watch shares with its store.
 #[derive(Clone, Debug)]
@@ -62,7 +60,7 @@ pub(crate) struct Watcher {
 struct OpenStream {
     member: MemberClient,
     stream: EtcdStream,
-    progress_requests: u32,
+    probe: Arc<Probe>,
 }
 
 impl Watcher {
@@ -117,28 +115,21 @@ impl Watcher {
 
     /// Opens a stream, or takes one message from it. Cancel safe.
     async fn step(&mut self) -> Result<(), MetaError> {
-        let patience =
-            self.shared.members.options().watch_silence_max / (PROGRESS_REQUESTS_MAX + 1);
         let Some(open) = &mut self.stream else {
             return self.open().await;
         };
-        let problem = match timeout(patience, open.stream.message()).await {
-            Ok(Ok(Some(response))) => {
-                open.progress_requests = 0;
+        let message = tokio::select! {
+            biased;
+            message = open.stream.message() => message.map_err(|error| Fault::from(&error)),
+            fault = open.probe.failed() => Err(fault),
+        };
+        let problem = match message {
+            Ok(Some(response)) => {
+                open.probe.note_message();
                 return self.take(response.0).await;
             }
-            Ok(Ok(None)) => Fault::Unknown("the watch ended".to_owned()),
-            Ok(Err(error)) => Fault::from(&error),
-            Err(_) if open.progress_requests < PROGRESS_REQUESTS_MAX => {
-                open.progress_requests += 1;
-                // Any answer shows that the member is alive. Its revision is not used: members
-                // before 3.4.25 and 3.5.8 may report one before they have sent all events up to it.
-                match open.stream.request_progress().await {
-                    Ok(()) => return Ok(()),
-                    Err(error) => Fault::from(&error),
-                }
-            }
-            Err(_) => Fault::Unknown("the member has sent nothing for too long".to_owned()),
+            Ok(None) => Fault::Unknown("the watch ended".to_owned()),
+            Err(fault) => fault,
         };
         self.give_up_stream(&problem).await;
         Ok(())
@@ -171,9 +162,9 @@ impl Watcher {
             Ok(Ok(stream)) => {
                 metrics::watch_opened();
                 self.stream = Some(OpenStream {
+                    probe: member.probe(members.options()),
                     member,
                     stream,
-                    progress_requests: 0,
                 });
                 return Ok(());
             }
