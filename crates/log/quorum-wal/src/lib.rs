@@ -6,6 +6,7 @@
 //! | [`options`]        | settings                                                  |
 //! | [`quorum`]         | [`QuorumWal`]: opening, reading, trimming                 |
 //! | `writer`           | runs the writer of an open log                            |
+//! | `heartbeats`       | one heartbeat per log-node for all writers of a process   |
 //! | `recovery`         | runs a recovery to its end                                |
 //! | `tail`             | follows a log                                             |
 //! | `known_views`      | the last known metadata, for when its store is down       |
@@ -18,6 +19,7 @@
 //! | [`registry`]       | the metadata store as the state machines see it           |
 
 pub mod connect;
+mod heartbeats;
 mod known_views;
 pub mod options;
 pub mod quorum;

@@ -21,7 +21,7 @@ pub struct Options {
     /// Age at which a log segment that is not empty is sealed and the next one begins.
     #[serde(with = "humantime_serde")]
     pub segment_age: Duration,
-    /// Interval between heartbeats.
+    /// Interval between heartbeats. An idle log sends half as many.
     #[serde(with = "humantime_serde")]
     pub heartbeat_interval: Duration,
     /// Time after which a message without an answer is sent again.
@@ -133,6 +133,13 @@ impl Options {
             ));
         }
         Ok(())
+    }
+
+    /// Interval between the heartbeats that all writers of a process share.
+    pub(crate) fn shared_heartbeat_interval(&self) -> Duration {
+        // With a shorter one, a writer's own heartbeats would never be due, and they repeat its
+        // questions.
+        self.heartbeat_interval * 2
     }
 
     /// How many copies a log segment has, and how many of them an acknowledgement needs.

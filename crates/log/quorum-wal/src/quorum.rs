@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -23,7 +23,6 @@ use holdfast_wal_protocol::{
     },
     segment_list::{replace, shorten},
 };
-use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
     task::AbortHandle,
@@ -32,13 +31,14 @@ use tokio::{
 
 use crate::{
     connect::Connect,
+    heartbeats::Writers,
     known_views::KnownViews,
     options::Options,
     recovery::Recovery,
     registry::{Registry, RegistryError},
     sessions::{Network, SessionEvent, Sessions},
     tail::{self, Tail},
-    writer::{Shared, WriterParts},
+    writer::WriterParts,
     writer_monitor::{self, WriterMonitor},
 };
 
@@ -99,7 +99,7 @@ pub struct QuorumWal {
     /// Number of segment lists that this process has written. It makes their names unique.
     lists: AtomicU64,
     began: Instant,
-    writers: Mutex<BTreeMap<ChannelId, Weak<Shared>>>,
+    writers: Writers,
     writer_monitor: WriterMonitor,
     follower: AbortHandle,
 }
@@ -157,7 +157,7 @@ impl QuorumWal {
             objects: components.objects,
             lists: AtomicU64::new(0),
             began,
-            writers: Mutex::default(),
+            writers: Writers::default(),
             writer_monitor,
             follower,
         })
@@ -187,7 +187,7 @@ impl QuorumWal {
             began: self.began,
         };
         let opened = recovery.run().await?;
-        if let Some(older) = self.local_writer(channel) {
+        if let Some(older) = self.writers.get(channel) {
             older.overtaken(opened.head.epoch);
         }
         let last = opened.descriptor.before();
@@ -203,14 +203,8 @@ impl QuorumWal {
             network: self.network.clone(),
             began: self.began,
         };
-        let writer = parts.start(opened);
-        self.writers.lock().insert(channel, writer.shared());
+        let writer = parts.start(opened, &self.writers);
         Ok((Box::new(writer), last))
-    }
-
-    fn local_writer(&self, channel: ChannelId) -> Option<Arc<Shared>> {
-        let found = self.writers.lock().get(&channel)?.upgrade()?;
-        (!found.is_down()).then_some(found)
     }
 
     async fn view(&self, channel: ChannelId) -> Result<LogView, WalError> {
@@ -220,7 +214,7 @@ impl QuorumWal {
     /// Where a log ends: according to its writer if it is in this process, otherwise according to
     /// log-nodes and metadata.
     async fn log_end(&self, channel: ChannelId) -> Result<LogEnd, WalError> {
-        if let Some(writer) = self.local_writer(channel) {
+        if let Some(writer) = self.writers.get(channel) {
             return Ok(LogEnd::exactly(*writer.committed().borrow()));
         }
         let view = self.view(channel).await?;
@@ -276,7 +270,7 @@ impl QuorumWal {
                 return Ok(None);
             }
             // A log-node that knows the last entries may be restarting.
-            if self.local_writer(channel).is_some() || began.elapsed() >= ASK_MAX {
+            if self.writers.get(channel).is_some() || began.elapsed() >= ASK_MAX {
                 return Err(WalError::BeyondEnd { from, last });
             }
             tokio::time::sleep(self.options.heartbeat_interval).await;
@@ -506,7 +500,7 @@ impl Wal for QuorumWal {
             network: self.network.clone(),
             objects: self.objects.clone(),
             began: self.began,
-            committed: self.local_writer(channel).map(|writer| writer.committed()),
+            committed: self.writers.get(channel).map(|writer| writer.committed()),
         }))
     }
 

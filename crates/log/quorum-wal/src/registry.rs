@@ -35,6 +35,26 @@ pub struct Nodes {
 }
 
 impl Nodes {
+    /// Applies a transaction if it only renews the registration of a known disk, as each log-node
+    /// does every few seconds. Returns whether it does.
+    fn renew(&mut self, events: &[store::Event]) -> bool {
+        if let [
+            store::Event {
+                key,
+                value: Some(value),
+            },
+        ] = events
+            && key.starts_with(NODE_PREFIX)
+            && let Ok(new) = NodeRegistration::decode(key, value)
+            && let Some(known) = self.nodes.iter_mut().find(|known| known.node == new.node)
+            && known.storage == new.storage
+        {
+            *known = new;
+            return true;
+        }
+        false
+    }
+
     /// A node's address.
     #[must_use]
     pub fn address(&self, node: &str) -> Option<&str> {
@@ -258,7 +278,7 @@ impl Registry {
     }
 
     /// Returns when the watch ends. The caller then lists the nodes again.
-    async fn follow_from(&self, revision: u64, seen: &watch::Sender<Nodes>) {
+    async fn follow_from(&self, mut revision: u64, seen: &watch::Sender<Nodes>) {
         let watching = async {
             let registered = self.store.watch(NODE_PREFIX, revision).await?;
             let lost = self.store.watch(LOST_DISK_PREFIX, revision).await?;
@@ -284,10 +304,17 @@ impl Registry {
                 () = seen.closed() => return,
                 next = changes.next() => next,
             };
-            let Some(Ok(_)) = next else { return };
-            // Changes are rare, and listing again is simpler than applying them.
+            let Some(Ok(next)) = next else { return };
+            if next.revision <= revision || seen.send_if_modified(|nodes| nodes.renew(&next.events))
+            {
+                continue;
+            }
+            // Other changes are rare, and listing again is simpler than applying them.
             match self.nodes().await {
-                Ok((nodes, _)) => drop(seen.send(nodes)),
+                Ok((nodes, listed_at)) => {
+                    revision = listed_at;
+                    drop(seen.send(nodes));
+                }
                 Err(_) => return,
             }
         }

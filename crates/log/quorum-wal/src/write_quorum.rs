@@ -1,15 +1,22 @@
 //! Checks whether log-nodes can acknowledge writes: enough of them must answer, in enough zones,
 //! and have free space.
 //!
-//! The log-nodes are asked continuously, so that a process knows of a problem before a client tries
+//! The log-nodes report continuously, so that a process knows of a problem before a client tries
 //! to write.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use futures::future::join_all;
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use holdfast_meta::MetaStore;
 use holdfast_proto::internal::log_node::{
-    NodeState as ReportedState, StatusRequest, log_node_client::LogNodeClient,
+    NodeState as ReportedState, StatusReply, StatusRequest, log_node_client::LogNodeClient,
 };
 
 use holdfast_tls::Connector;
@@ -17,20 +24,22 @@ use holdfast_types::ChannelId;
 use holdfast_wal_protocol::meta::{NodeRegistration, NodeState};
 use tokio::{
     sync::watch,
+    task::JoinSet,
     time::{Instant, timeout},
 };
+use tonic::{Code, Status};
 
 use crate::{
     Connect, TcpConnect, TrafficClass,
     registry::{Nodes, Registry},
 };
 
-/// Time between two status requests to a log-node.
+/// Time between two attempts to reach a log-node.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for the answer of a log-node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A log-node counts as available for this long after its last answer, because a busy machine
-/// sometimes misses a request.
+/// sometimes sends one late.
 const SILENCE_MAX: Duration = Duration::from_millis(2500);
 
 /// The state that a log-node reported last.
@@ -134,17 +143,21 @@ pub async fn watch_quorum(
     let registry = Registry::new(store);
     tokio::select! {
         () = registry.clone().follow_nodes(seen) => {}
-        () = poll(nodes, &registry, &connect, &sender) => {}
+        () = evaluate_reports(nodes, &registry, &connect, &sender) => {}
     }
 }
 
-async fn poll(
+/// What each log-node reported last; `None` if it does not answer.
+type Reports = BTreeMap<Arc<str>, Option<DiskState>>;
+
+async fn evaluate_reports(
     mut nodes: watch::Receiver<Nodes>,
     registry: &Registry,
     connect: &TcpConnect,
     sender: &watch::Sender<Option<WriteQuorum>>,
 ) {
-    let mut heard: BTreeMap<Arc<str>, (Instant, DiskState)> = BTreeMap::new();
+    let (report, mut reports) = watch::channel(Reports::new());
+    let (mut followed, mut followers) = (BTreeSet::new(), JoinSet::new());
     let mut rule = AckRule {
         quorum: 2,
         zones: 1,
@@ -155,22 +168,26 @@ async fn poll(
     }
     loop {
         let now = nodes.borrow_and_update().nodes.clone();
-        let answers = now.iter().map(|node| fetch_state(connect, node));
-        for (node, state) in now.iter().zip(join_all(answers).await) {
-            if let Some(state) = state {
-                heard.insert(Arc::clone(&node.node), (Instant::now(), state));
+        for name in now.iter().map(|node| &node.node) {
+            if followed.insert(Arc::clone(name)) {
+                followers.spawn(follow_node(
+                    Arc::clone(name),
+                    nodes.clone(),
+                    connect.clone(),
+                    report.clone(),
+                ));
             }
         }
-        heard.retain(|_, (at, _)| at.elapsed() < SILENCE_MAX);
-        let states = now.iter();
-        let states: Vec<_> = states
-            .map(|node| (node, heard.get(&node.node).map(|(_, state)| *state)))
-            .collect();
+        let states: Vec<_> = match reports.wait_for(|all| all.len() == followed.len()).await {
+            Ok(all) => now.iter().map(|node| (node, all[&node.node])).collect(),
+            Err(_) => return,
+        };
         let mut quorum = WriteQuorum::evaluate(&states, rule);
         if quorum.problem.is_some() || sender.borrow().is_none() {
             rule = AckRule::of(registry).await.unwrap_or(rule);
             quorum = WriteQuorum::evaluate(&states, rule);
         }
+        let has_problem = quorum.problem.is_some();
         sender.send_if_modified(|last| {
             let was_available = last.as_ref().is_some_and(|last| last.was_available);
             let quorum = Some(WriteQuorum {
@@ -181,24 +198,70 @@ async fn poll(
             *last = quorum;
             is_news
         });
-        // When a node registers, all are asked immediately.
-        let _either = timeout(POLL_EVERY, nodes.changed()).await;
+        tokio::select! {
+            Ok(()) = nodes.changed() => {}
+            _ = reports.changed() => {}
+            // The rule may be another one by then.
+            () = tokio::time::sleep(POLL_EVERY), if has_problem => {}
+        }
     }
 }
 
-async fn fetch_state(connect: &TcpConnect, node: &NodeRegistration) -> Option<DiskState> {
-    let channel = connect
-        .shared(&node.address, TrafficClass::Heartbeats)
-        .ok()?;
+/// Keeps the report of one log-node up to date.
+async fn follow_node(
+    name: Arc<str>,
+    mut nodes: watch::Receiver<Nodes>,
+    connect: TcpConnect,
+    reports: watch::Sender<Reports>,
+) {
+    let report = |state| {
+        reports.send_if_modified(|all| all.insert(Arc::clone(&name), state) != Some(state));
+    };
+    let mut heard_at = None;
+    loop {
+        let address = nodes.borrow_and_update().address(&name).map(str::to_owned);
+        if let Some(address) = address
+            && let Ok(Some(mut statuses)) =
+                timeout(ANSWER_TIMEOUT, statuses(&connect, &address)).await
+        {
+            while let Ok(Some(Ok(status))) = timeout(SILENCE_MAX, statuses.next()).await
+                && let Some(state) = disk_state(&name, &status)
+            {
+                heard_at = Some(Instant::now());
+                report(Some(state));
+            }
+        }
+        if heard_at.is_none_or(|at| at.elapsed() >= SILENCE_MAX) {
+            report(None);
+        }
+        // When a node registers, it is asked immediately.
+        if let Ok(Err(_)) = timeout(POLL_EVERY, nodes.changed()).await {
+            return;
+        }
+    }
+}
+
+/// The reports of a log-node. One of an older release gives only one for each call.
+async fn statuses(
+    connect: &TcpConnect,
+    address: &str,
+) -> Option<BoxStream<'static, Result<StatusReply, Status>>> {
+    let channel = connect.shared(address, TrafficClass::Heartbeats).ok()?;
     let mut client = LogNodeClient::new(channel);
-    let asked = client.status(StatusRequest { without_logs: true });
-    let status = timeout(ANSWER_TIMEOUT, asked)
-        .await
-        .ok()?
-        .ok()?
-        .into_inner();
+    let request = StatusRequest { without_logs: true };
+    match client.watch_status(request).await {
+        Ok(statuses) => Some(statuses.into_inner().boxed()),
+        Err(refusal) if refusal.code() == Code::Unimplemented => {
+            let status = client.status(request).await.ok()?.into_inner();
+            Some(stream::iter([Ok(status)]).boxed())
+        }
+        Err(_) => None,
+    }
+}
+
+fn disk_state(name: &str, status: &StatusReply) -> Option<DiskState> {
     // Another node may have its address by now.
-    if status.node != *node.node {
+    if status.node != name {
         return None;
     }
     Some(match status.state() {

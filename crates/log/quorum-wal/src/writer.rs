@@ -16,7 +16,7 @@ use bytes::Bytes;
 use holdfast_types::{ChannelId, Epoch, Lsn, limits::MAX_RECORD_BYTES};
 use holdfast_wal::{AppendDone, AppendError, WalWriter};
 use holdfast_wal_protocol::{
-    messages::{ClusterId, ProcessId},
+    messages::{Ask, ClusterId, ProcessId, Reply, Request},
     meta::MetaTxn,
     recover::Opened,
     writer::{
@@ -32,6 +32,7 @@ use tokio::{
 };
 
 use crate::{
+    heartbeats::{HeartbeatTask, Round, Writers},
     options::Options,
     registry::{Nodes, Registry},
     sessions::{Inbox, Network, SessionEvent, Sessions},
@@ -58,6 +59,7 @@ pub(crate) struct WriterParts {
 pub(crate) struct OpenWriter {
     shared: Arc<Shared>,
     tasks: Vec<AbortHandle>,
+    _heartbeats: Arc<HeartbeatTask>,
 }
 
 /// The writer as other parts of this process see it.
@@ -119,11 +121,11 @@ struct PendingAppend {
 
 impl WriterParts {
     /// Starts to write a log that was just opened.
-    pub(crate) fn start(self, opened: Opened) -> OpenWriter {
+    pub(crate) fn start(self, opened: Opened, writers: &Writers) -> OpenWriter {
         let options = WriterOptions {
             cluster: self.cluster,
             log: self.log,
-            owner: self.owner,
+            owner: self.owner.clone(),
             window_bytes: self.options.window_bytes,
             window_entries: self.options.window_records,
             batch_bytes: self.options.batch_bytes,
@@ -171,20 +173,18 @@ impl WriterParts {
             let seen = nodes.borrow_and_update().nodes.clone();
             shared.step(state, WriterEvent::Nodes(seen));
         }
+        let _heartbeats = writers.add(&shared, &self);
         let tasks = vec![
             tokio::spawn(run_timer(Arc::clone(&shared.wake), Arc::downgrade(&shared)))
                 .abort_handle(),
             tokio::spawn(run_jobs(Arc::downgrade(&shared), self.registry, work)).abort_handle(),
             tokio::spawn(follow_nodes(Arc::downgrade(&shared), nodes)).abort_handle(),
         ];
-        OpenWriter { shared, tasks }
-    }
-}
-
-impl OpenWriter {
-    /// A reference for other parts of this process, which does not keep the writer alive.
-    pub(crate) fn shared(&self) -> Weak<Shared> {
-        Arc::downgrade(&self.shared)
+        OpenWriter {
+            shared,
+            tasks,
+            _heartbeats,
+        }
     }
 }
 
@@ -240,6 +240,33 @@ impl Shared {
     pub(crate) fn overtaken(&self, newer: Epoch) {
         let state = &mut *self.state.lock();
         self.step(state, WriterEvent::Overtaken { newer });
+    }
+
+    /// Lets time pass, and adds the writer's heartbeats to those of the process.
+    pub(crate) fn tick_into(&self, round: &mut Round) {
+        let state = &mut *self.state.lock();
+        let mut others = Vec::new();
+        for action in state.writer.tick_with_heartbeats(self.began.elapsed()) {
+            match action {
+                WriterAction::Send {
+                    to,
+                    request:
+                        Request {
+                            storage,
+                            ask: Ask::Heartbeat(beat),
+                            ..
+                        },
+                } => round.entry((to, storage)).or_default().extend(beat.at),
+                other => others.push(other),
+            }
+        }
+        self.perform(state, others);
+        self.wake_timer(state);
+    }
+
+    /// Handles the answer to such a heartbeat.
+    pub(crate) fn on_reply(&self, from: Arc<str>, reply: Reply) {
+        self.step(&mut self.state.lock(), WriterEvent::Reply { from, reply });
     }
 
     fn accepts_appends(&self) -> bool {
@@ -304,9 +331,14 @@ impl Shared {
     fn step(&self, state: &mut State, event: WriterEvent) {
         let actions = state.writer.step(event, self.began.elapsed());
         self.perform(state, actions);
+        self.wake_timer(state);
+    }
+
+    fn wake_timer(&self, state: &State) {
         // Most events do not change the time of the next call, and waking a task for each would
         // cost as much as the event.
-        if state.fenced.is_some() || state.writer.wake_at() < state.next_check {
+        let is_earlier = state.writer.wake_at() < state.next_check && !state.writer.is_idle();
+        if state.fenced.is_some() || is_earlier {
             self.wake.notify_one();
         }
     }
@@ -404,7 +436,8 @@ impl Inbox for Weak<Shared> {
     }
 }
 
-/// Calls the state machine when its next time has come.
+/// Calls the state machine when its next time has come. For an idle one, the ticks that come with
+/// the heartbeats of the process are enough.
 async fn run_timer(wake: Arc<Notify>, shared: Weak<Shared>) {
     loop {
         let wait = {
@@ -416,21 +449,21 @@ async fn run_timer(wake: Arc<Notify>, shared: Weak<Shared>) {
                 return;
             }
             let now = shared.began.elapsed();
-            let actions = match state.writer.wake_at() <= now {
+            let actions = match state.writer.wake_at() <= now && !state.writer.is_idle() {
                 true => state.writer.step(WriterEvent::Tick, now),
                 false => Vec::new(),
             };
             shared.perform(state, actions);
             let wait = state.writer.wake_at().saturating_sub(now);
-            let wait = wait.clamp(TICK_MIN, TICK_MAX);
-            state.next_check = now + wait;
+            let wait = (!state.writer.is_idle()).then(|| wait.clamp(TICK_MIN, TICK_MAX));
+            state.next_check = wait.map_or(Duration::MAX, |wait| now + wait);
             wait
         };
         // An event may make the next call necessary earlier.
         tokio::select! {
             // Both lead to the same check.
             biased;
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
             () = wake.notified() => {}
         }
     }

@@ -3,6 +3,9 @@
 //! The answers of the log-nodes go to the log's [`Detector`]. Before its verdict is reported, the
 //! metadata is read: the writer may have moved to other log-nodes, or another process may have
 //! taken over already.
+//!
+//! The log-nodes are polled only while there is doubt. As long as all of them hear all writers, the
+//! monitor leaves a question with each, which is answered when that changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +23,7 @@ use holdfast_wal_protocol::{
 use tokio::{
     sync::{mpsc, oneshot},
     task::{AbortHandle, JoinSet},
-    time::{Instant, MissedTickBehavior},
+    time::{Instant, sleep_until},
 };
 
 use crate::{
@@ -32,7 +35,14 @@ use crate::{
 /// Capacity of the queues of callers and of answers.
 const QUEUE: usize = 1024;
 /// Missed heartbeats before a writer is suspected. It takes more if they arrive unevenly.
-const MISSES: u32 = 6;
+const MISSES: u32 = 3;
+/// Missed heartbeats after which a log-node answers a waiting question. Fewer than [`MISSES`], so
+/// that waiting delays no verdict.
+const MISSES_REPORTED: u32 = 2;
+/// Minimum time for which log-nodes are polled after any news.
+const POLL_FOR: Duration = Duration::from_secs(1);
+/// Time after which waiting questions are sent again, because a log-node may drop any request.
+const RENEW_AFTER: Duration = Duration::from_secs(2);
 /// Maximum silence that uneven heartbeats can make normal.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// How long log-nodes must have heard nothing from a suspected writer.
@@ -42,7 +52,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Minimum time between two reads of a log's metadata.
 const READ_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Time between reads of the metadata of a log that has no writer yet.
+/// Time between reads of the metadata of a log that has no writer yet, or whose writer may have
+/// moved away from a log-node.
 const READ_WITHOUT_WRITER: Duration = Duration::from_secs(1);
 /// A recoverer counts as dead after a silence of this many intervals between its requests.
 const RECOVERER_MISSES: u32 = 3;
@@ -88,6 +99,10 @@ impl WriterMonitor {
             parts,
             logs: BTreeMap::new(),
             view_reads: JoinSet::new(),
+            mode: Mode::Polling {
+                since: Duration::ZERO,
+            },
+            next_tick: Duration::ZERO,
         };
         Self {
             requests,
@@ -118,6 +133,17 @@ struct Task {
     logs: BTreeMap<ChannelId, WatchedLog>,
     /// Reads of the metadata in progress.
     view_reads: JoinSet<(ChannelId, Result<LogView, RegistryError>)>,
+    mode: Mode,
+    next_tick: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Mode {
+    Polling {
+        since: Duration,
+    },
+    /// No news from the log-nodes is good news.
+    Waiting,
 }
 
 struct WatchedLog {
@@ -127,10 +153,26 @@ struct WatchedLog {
     known: KnownView,
     /// When a log-node last heard the writer.
     last_heard: Duration,
+    /// The same for each log-node, unless its last report was that the writer has left.
+    heard_by: BTreeMap<Arc<str>, Duration>,
     /// The detector's verdict, until the metadata confirms it.
     lost: Option<Epoch>,
     is_reading: bool,
     view_read_at: Option<Duration>,
+}
+
+impl WatchedLog {
+    /// Whether the log is open, and each of its log-nodes has heard the writer since then.
+    fn is_healthy(&self, since: Duration) -> bool {
+        let (Some((_, Phase::Open)), Some(copies)) = (self.known.head, &self.known.copies) else {
+            return false;
+        };
+        let mut heard = copies
+            .holders
+            .iter()
+            .map(|holder| self.heard_by.get(&holder.node));
+        self.lost.is_none() && !self.is_reading && heard.all(|at| at.is_some_and(|at| *at >= since))
+    }
 }
 
 /// The last known metadata of a log, and since when it has been unchanged.
@@ -150,9 +192,8 @@ impl Task {
         mut asked: mpsc::Receiver<WatchRequest>,
         mut incoming: mpsc::Receiver<SessionEvent>,
     ) {
-        let mut ticks = tokio::time::interval(self.parts.options.heartbeat_interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let tick = sleep_until(self.parts.began + self.next_tick);
             tokio::select! {
                 biased;
                 watch = asked.recv() => match watch {
@@ -166,11 +207,12 @@ impl Task {
                 }
                 // Before the timer: silence is measured by the answers that have arrived.
                 Some(arrived) = incoming.recv() => {
+                    self.start_polling();
                     if let SessionEvent::Reply { from, reply } = arrived {
                         self.reply(&from, reply);
                     }
                 }
-                _ = ticks.tick(), if !self.logs.is_empty() => self.tick(),
+                () = tick, if !self.logs.is_empty() => self.tick(),
             }
         }
     }
@@ -179,17 +221,39 @@ impl Task {
         self.parts.began.elapsed()
     }
 
-    fn watch(&mut self, WatchRequest { log, reply_to }: WatchRequest) {
+    fn reported_silence(&self) -> Duration {
+        self.parts.options.shared_heartbeat_interval() * MISSES_REPORTED
+    }
+
+    fn start_polling(&mut self) {
+        if self.mode != Mode::Waiting {
+            return;
+        }
         let now = self.now();
+        (self.mode, self.next_tick) = (Mode::Polling { since: now }, now);
+        // A longer silence would have been reported earlier.
+        let heard = now.saturating_sub(self.reported_silence());
+        for watched in self.logs.values_mut().filter(|w| w.last_heard < heard) {
+            watched.last_heard = heard;
+            watched.heard_by.values_mut().for_each(|at| *at = heard);
+            // This event never leads to an action.
+            let _nothing = watched.detector.step(DetectEvent::Steady, heard);
+        }
+    }
+
+    fn watch(&mut self, WatchRequest { log, reply_to }: WatchRequest) {
+        self.start_polling();
+        let now = self.now();
+        let heartbeat_interval = self.parts.options.shared_heartbeat_interval();
         let watched = self.logs.entry(log).or_insert_with(|| {
             let detector = DetectOptions {
                 cluster: self.parts.cluster,
                 log,
                 owner: self.parts.owner.clone(),
-                heartbeat_interval: self.parts.options.heartbeat_interval,
+                heartbeat_interval,
                 misses: MISSES,
                 silence_max: SILENCE_MAX,
-                unheard: UNHEARD,
+                unheard: UNHEARD.max(heartbeat_interval * 3 / 2),
                 inspect_again: READ_AGAIN_AFTER,
                 pause: PAUSE,
                 pause_max: PAUSE_MAX,
@@ -200,6 +264,7 @@ impl Task {
                 asked: now,
                 known: KnownView::default(),
                 last_heard: now,
+                heard_by: BTreeMap::new(),
                 lost: None,
                 is_reading: false,
                 view_read_at: None,
@@ -282,7 +347,35 @@ impl Task {
             watched.callers.retain(|caller| !caller.is_closed());
             !watched.callers.is_empty() || now.saturating_sub(watched.asked) < REMEMBER
         });
+        let silence = self.reported_silence();
         let mut questions = Questions::new();
+        let mut is_healthy = true;
+        for (log, watched) in self.logs.iter().filter(|(_, w)| !w.callers.is_empty()) {
+            is_healthy &= watched.is_healthy(now.saturating_sub(silence));
+            for holder in watched
+                .known
+                .copies
+                .iter()
+                .flat_map(|copies| &copies.holders)
+            {
+                questions
+                    .entry(Arc::clone(&holder.node))
+                    .or_default()
+                    .insert(*log);
+            }
+        }
+        if matches!(self.mode, Mode::Polling { since } if !is_healthy || now < since + POLL_FOR) {
+            self.next_tick = now + self.parts.options.heartbeat_interval;
+            self.ask(questions, Detail::Writer);
+            self.check_writers(now);
+        } else {
+            (self.mode, self.next_tick) = (Mode::Waiting, now + RENEW_AFTER);
+            self.ask(questions, Detail::WriterAfterSilence(silence));
+        }
+    }
+
+    /// Lets time pass for the detectors, and reads the metadata that is in doubt.
+    fn check_writers(&mut self, now: Duration) {
         let mut unknown = Vec::new();
         for (log, watched) in &mut self.logs {
             if watched.callers.is_empty() {
@@ -291,13 +384,8 @@ impl Task {
             let since = now.saturating_sub(watched.known.since);
             match &watched.known {
                 KnownView {
-                    copies: Some(copies),
-                    ..
+                    copies: Some(_), ..
                 } => {
-                    for holder in &copies.holders {
-                        let logs = questions.entry(Arc::clone(&holder.node));
-                        logs.or_default().insert(*log);
-                    }
                     // All log-nodes are asked anyway, so its own requests are not needed.
                     let _asks = watched.detector.step(DetectEvent::Tick, now);
                 }
@@ -308,10 +396,10 @@ impl Task {
                 } if since > SILENCE_MAX * RECOVERER_MISSES => watched.lost = Some(*epoch),
                 KnownView { .. } => {}
             }
-            let wait = match &watched.known.copies {
-                _ if watched.lost.is_some() => Duration::ZERO,
+            let wait = match watched.lost {
+                Some(_) => Duration::ZERO,
+                None if watched.is_healthy(now.saturating_sub(SILENCE_MAX)) => continue,
                 None => READ_WITHOUT_WRITER,
-                Some(_) => continue,
             };
             if watched
                 .view_read_at
@@ -320,13 +408,12 @@ impl Task {
                 unknown.push(*log);
             }
         }
-        self.ask(questions);
         for log in unknown {
             self.read_view(log);
         }
     }
 
-    fn ask(&mut self, questions: Questions) {
+    fn ask(&mut self, questions: Questions, detail: Detail) {
         for (node, logs) in questions {
             let request = Request {
                 cluster: self.parts.cluster,
@@ -334,7 +421,7 @@ impl Task {
                 sender: self.parts.owner.clone(),
                 ask: Ask::Inspect(Inspect {
                     logs: logs.into_iter().collect(),
-                    detail: Detail::Writer,
+                    detail,
                 }),
             };
             self.sessions.send(&node, request);
@@ -358,7 +445,7 @@ impl Task {
                 outdated.push(log);
             }
         }
-        self.ask(questions);
+        self.ask(questions, Detail::Writer);
         for log in outdated {
             self.read_view(log);
         }
@@ -385,6 +472,7 @@ impl Task {
             return true;
         }
         let mut actions = Vec::new();
+        watched.heard_by.remove(from);
         if let Some(heard) = about.heard.filter(|heard| heard.epoch == epoch) {
             let at = now.saturating_sub(heard.ago);
             // A heartbeat reaches all log-nodes at about the same time, and must count only once.
@@ -394,6 +482,8 @@ impl Task {
             }
             if heard.left {
                 actions.extend(watched.detector.step(DetectEvent::Reset, now));
+            } else {
+                watched.heard_by.insert(Arc::clone(from), at);
             }
         }
         let from = Arc::clone(from);

@@ -1,5 +1,7 @@
 //! Requests to log-nodes.
 
+use std::time::Duration;
+
 use holdfast_proto::internal::log_node as pb;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn};
 use holdfast_wal_protocol::messages::{
@@ -86,7 +88,11 @@ fn ask_to_wire(ask: &Ask) -> pb::request::Ask {
         }),
         Ask::Inspect(inspect) => Wire::Inspect(pb::Inspect {
             logs: inspect.logs.iter().map(|log| log.0).collect(),
-            writer_only: inspect.detail == Detail::Writer,
+            writer_only: inspect.detail != Detail::Segments,
+            after_silence_ms: match inspect.detail {
+                Detail::WriterAfterSilence(time) => time.as_millis().try_into().unwrap_or(u32::MAX),
+                Detail::Writer | Detail::Segments => 0,
+            },
         }),
         Ask::Read(read) => Wire::Read(pb::Read {
             log: read.log.0,
@@ -198,11 +204,16 @@ fn ask_from_wire(ask: pb::request::Ask) -> Result<Ask, Malformed> {
             epoch: Epoch(epoch),
             end: Lsn(end),
         }),
-        Wire::Inspect(pb::Inspect { logs, writer_only }) => Ask::Inspect(Inspect {
+        Wire::Inspect(pb::Inspect {
+            logs,
+            writer_only,
+            after_silence_ms,
+        }) => Ask::Inspect(Inspect {
             logs: logs.into_iter().map(ChannelId).collect(),
-            detail: match writer_only {
-                true => Detail::Writer,
-                false => Detail::Segments,
+            detail: match (writer_only, after_silence_ms) {
+                (true, 0) => Detail::Writer,
+                (true, ms) => Detail::WriterAfterSilence(Duration::from_millis(ms.into())),
+                (false, _) => Detail::Segments,
             },
         }),
         Wire::Read(read) => Ask::Read(read_from_wire(&read)?),

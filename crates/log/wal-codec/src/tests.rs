@@ -110,6 +110,10 @@ fn asks() -> Vec<Ask> {
             detail: Detail::Writer,
         }),
         Ask::Inspect(Inspect {
+            logs: vec![ChannelId(1)],
+            detail: Detail::WriterAfterSilence(Duration::from_millis(200)),
+        }),
+        Ask::Inspect(Inspect {
             logs: vec![LOG],
             detail: Detail::Segments,
         }),

@@ -57,6 +57,8 @@ pub enum DetectEvent {
         /// Its epoch.
         epoch: Epoch,
     },
+    /// Heartbeats came regularly until this moment, but were not reported one by one.
+    Steady,
     /// The connection to the writer was refused or reset, so its process has probably exited.
     Reset,
     /// A log-node answers, to this detector or to the code that asks on its behalf.
@@ -166,6 +168,11 @@ impl Detector {
                 {
                     self.on_heartbeat(now);
                 }
+                Vec::new()
+            }
+            DetectEvent::Steady => {
+                self.on_heartbeat(now);
+                self.interval = (self.options.heartbeat_interval, Duration::ZERO);
                 Vec::new()
             }
             DetectEvent::Reset => {

@@ -150,6 +150,12 @@ pub struct Heartbeat {
     pub at: Vec<LogHeartbeat>,
 }
 
+impl Heartbeat {
+    /// The nonce of a heartbeat that only shows that the writers are alive. A node that confirms
+    /// all its epochs does not answer. It is below the nonce of every question.
+    pub const ONE_WAY: u64 = 0;
+}
+
 /// One log in a [`Heartbeat`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogHeartbeat {
@@ -178,6 +184,9 @@ pub enum Detail {
     /// The promise, and when the writer was last heard. This is cheap enough to be asked all the
     /// time.
     Writer,
+    /// The same, but only when one of the writers has been silent for this long, has left, or was
+    /// replaced. The caller's next [`Inspect`] withdraws the question.
+    WriterAfterSilence(Duration),
     /// In addition, the segments that the node holds.
     Segments,
 }

@@ -15,6 +15,7 @@ mod recent;
 mod tests;
 mod waiting_reads;
 mod writer_activity;
+mod writer_watches;
 
 use std::sync::Arc;
 
@@ -92,6 +93,8 @@ pub enum NodeEvent {
         /// The ticket.
         ticket: Ticket,
     },
+    /// Time has passed: see [`Node::wake_at`].
+    Tick,
     /// How much free space the disk has.
     FreeSpace(FreeSpace),
     /// The answer to [`NodeAction::Compare`].

@@ -221,7 +221,12 @@ impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<Input>, shutdown: Shutdown) {
         let mut space_checks = tokio::time::interval(self.options.space_check_interval);
         space_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut timer = std::pin::pin!(tokio::time::sleep_until(self.began));
         loop {
+            let wake_at = self.node.wake_at().map(|at| self.began + at);
+            if let Some(at) = wake_at.filter(|at| *at != timer.deadline()) {
+                timer.as_mut().reset(at);
+            }
             tokio::select! {
                 biased;
                 () = shutdown.triggered() => break,
@@ -241,6 +246,8 @@ impl Task {
                     Some(input) => self.handle(input),
                     None => break,
                 },
+                // After the queue, which may hold the heartbeats that seem to be missing.
+                () = &mut timer, if wake_at.is_some() => self.step(NodeEvent::Tick),
             }
         }
         // Writes that no peer was told about must be decided as well.

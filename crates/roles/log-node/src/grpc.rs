@@ -11,7 +11,7 @@ use holdfast_wal_protocol::{
     messages::{Ask, Inspected, SegmentLen},
     node::FreeSpace,
 };
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Response, Status, Streaming, transport::Server};
 
@@ -25,9 +25,11 @@ const CONNECTION_WINDOW: u32 = 64 << 20;
 /// split one message of a writer into about sixty frames. Larger frames have a cost too: the
 /// contents of the first frame are copied once more, into a buffer for the whole message.
 const FRAME: u32 = 128 << 10;
-/// A connection that is silent for this long gets a ping. If it stays silent for as long again, it
-/// is closed.
-const KEEPALIVE: Duration = Duration::from_secs(2);
+/// A connection that is silent for this long gets a ping. No failover waits for that: it only frees
+/// what a lost peer held.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The connection is closed if the reply takes longer than this.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server with the settings that each log-node needs.
 #[must_use]
@@ -37,8 +39,8 @@ pub fn server() -> Server {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(FRAME)
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE))
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
 }
 
 /// The gRPC service of a log-node.
@@ -48,6 +50,7 @@ pub struct Service {
     zone: Zone,
     device: Arc<dyn crate::device::Device>,
     version: &'static str,
+    began: Instant,
 }
 
 impl Service {
@@ -59,6 +62,7 @@ impl Service {
             zone,
             device,
             version: "",
+            began: Instant::now(),
         }
     }
 
@@ -92,6 +96,7 @@ impl From<Stopped> for Status {
 #[tonic::async_trait]
 impl log_node_server::LogNode for Service {
     type SessionStream = Pin<Box<dyn Stream<Item = Result<pb::Reply, Status>> + Send>>;
+    type WatchStatusStream = Pin<Box<dyn Stream<Item = Result<pb::StatusReply, Status>> + Send>>;
 
     async fn session(
         &self,
@@ -118,6 +123,25 @@ impl log_node_server::LogNode for Service {
             reply
         });
         Ok(Response::new(Box::pin(replies)))
+    }
+
+    async fn watch_status(
+        &self,
+        request: tonic::Request<pb::StatusRequest>,
+    ) -> Result<Response<Self::WatchStatusStream>, Status> {
+        let request = request.into_inner();
+        let next = move |(service, due): (Self, Instant)| async move {
+            // A stopping node must not wait for this stream.
+            tokio::time::timeout_at(due, service.node.ended())
+                .await
+                .err()?;
+            let status = service.status(tonic::Request::new(request)).await;
+            // At whole seconds, so that the process wakes once for all its peers.
+            let due = service.began + Duration::from_secs(service.began.elapsed().as_secs() + 1);
+            Some((status.map(Response::into_inner), (service, due)))
+        };
+        let statuses = futures::stream::unfold((self.clone(), self.began), next);
+        Ok(Response::new(Box::pin(statuses)))
     }
 
     async fn status(

@@ -128,7 +128,9 @@ impl Simulation {
         let caller = Caller(self.callers);
         self.callers += 1;
         let may_wait = matches!(&request.ask, Ask::Read(read) if read.wait);
-        if !may_wait {
+        let is_one_way =
+            matches!(&request.ask, Ask::Heartbeat(beat) if beat.nonce == Heartbeat::ONE_WAY);
+        if !may_wait && !is_one_way {
             self.unanswered.insert(caller);
         }
         self.step(NodeEvent::Request { caller, request });

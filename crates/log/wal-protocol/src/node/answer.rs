@@ -36,7 +36,7 @@ impl Node {
         let logs: BTreeSet<ChannelId> = inspect.logs.iter().copied().collect();
         let inspected = logs.iter().map(|log| {
             let state = match inspect.detail {
-                Detail::Writer => None,
+                Detail::Writer | Detail::WriterAfterSilence(_) => None,
                 Detail::Segments => self.durable.logs.get(log),
             };
             let heard = self.activity.last_message(*log);

@@ -10,7 +10,7 @@ use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn, limits::MAX_RECORD_BYTES
 use super::{
     Caller, FreeSpace, NodeAction, NodeEvent, NodeOptions, Ticket, duplicates::RecentChecksums,
     pending_replies::PendingReply, recent::Recent, waiting_reads::WaitingReads,
-    writer_activity::WriterActivity,
+    writer_activity::WriterActivity, writer_watches::WriterWatches,
 };
 use crate::{
     image::{NodeImage, SegmentImage},
@@ -38,6 +38,7 @@ pub struct Node {
     /// Answers that wait for the disk, in the order of their tickets.
     pub(super) pending_replies: VecDeque<(Ticket, Caller, PendingReply)>,
     pub(super) activity: WriterActivity,
+    pub(super) watches: WriterWatches,
     pub(super) waiting_reads: WaitingReads,
     /// The most recent durable entries.
     pub(super) recent: Recent,
@@ -54,6 +55,7 @@ impl Node {
             recent: Recent::new(options.recent_bytes_max),
             checksums: RecentChecksums::default(),
             activity: WriterActivity::default(),
+            watches: WriterWatches::default(),
             options,
             accepted: image.clone(),
             durable: image,
@@ -75,9 +77,12 @@ impl Node {
             NodeEvent::Disconnected { caller } => {
                 self.drop_waiting_reads(caller);
                 self.activity.mark_disconnected(caller);
+                self.watches.remove(caller);
+                self.watches.check_soon();
                 Vec::new()
             }
             NodeEvent::Persisted { through } => self.persisted(through),
+            NodeEvent::Tick => Vec::new(),
             NodeEvent::PersistFailed => self.persist_failed(),
             NodeEvent::PersistRefused { ticket } => self.persist_refused(ticket),
             NodeEvent::FreeSpace(free_space) => {
@@ -91,6 +96,7 @@ impl Node {
             } => self.resume_compared(caller, *request, &here, now),
         };
         self.answer_waiting_reads(&mut actions);
+        self.answer_watches(now, &mut actions);
         actions
     }
 
@@ -150,7 +156,7 @@ impl Node {
                 Ask::Seal(seals) => self.seal(caller, seals, now),
                 Ask::Repair(repair) => self.repair(caller, repair),
                 Ask::Finish(finish) => self.finish(caller, finish),
-                Ask::Inspect(inspect) => Ok(self.inspect(caller, &inspect, now)),
+                Ask::Inspect(inspect) => Ok(self.inspect_or_watch(caller, &inspect, now)),
                 Ask::Read(read) => self.read(caller, read),
                 Ask::Trim { log, through } => self.trim(caller, log, through),
             }
@@ -415,6 +421,9 @@ impl Node {
                 promise,
             });
         }
+        if heartbeat.nonce == Heartbeat::ONE_WAY && at.iter().all(|one| one.confirmed) {
+            return Vec::new();
+        }
         vec![self.reply(
             caller,
             Answer::Heartbeat {
@@ -438,6 +447,7 @@ impl Node {
         if self.failed {
             return Err(Reject::ReadOnly);
         }
+        self.watches.check_soon();
         // A request may contain a log more than once, with epochs in any order.
         let mut highest = BTreeMap::new();
         for SealRequest { log, epoch, .. } in &seals {

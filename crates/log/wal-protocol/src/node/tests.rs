@@ -8,7 +8,10 @@ use holdfast_types::{Epoch, limits::MAX_RECORD_BYTES};
 use super::*;
 use crate::{
     Entry, NodeImage, SegmentOpen,
-    messages::{Answer, Append, Ask, Authority, Finish, Reject, Repair, SealRequest},
+    messages::{
+        Answer, Append, Ask, Authority, Detail, Finish, Heartbeat, Inspect, LogHeartbeat, Reject,
+        Repair, SealRequest,
+    },
     testing::{owner, three_copies},
 };
 
@@ -297,4 +300,78 @@ fn a_disk_that_trimmed_a_segment_has_no_authority_over_it() {
         };
         assert_eq!(at[0].authority, authority);
     }
+}
+
+const SILENCE: Duration = Duration::from_millis(200);
+const WRITER: Caller = Caller(1);
+const STANDBY: Caller = Caller(2);
+
+fn request(caller: Caller, ask: Ask) -> NodeEvent {
+    let request = Request {
+        cluster: ClusterId([7; 16]),
+        storage: Some(DISK),
+        sender: owner(),
+        ask,
+    };
+    NodeEvent::Request { caller, request }
+}
+
+fn one_way_heartbeat(epoch: Epoch) -> NodeEvent {
+    let at = vec![LogHeartbeat {
+        log: LOG,
+        epoch,
+        segment: SEGMENT,
+        committed: Lsn(1),
+    }];
+    let nonce = Heartbeat::ONE_WAY;
+    request(WRITER, Ask::Heartbeat(Heartbeat { nonce, at }))
+}
+
+/// A node that has just heard the writer, and at which a standby waits for bad news.
+fn watched_node() -> Node {
+    let mut node = node();
+    let (given, _) = ask(&mut node, Ask::Append(append(1..=1)));
+    done(&mut node, given);
+    let (logs, detail) = (vec![LOG], Detail::WriterAfterSilence(SILENCE));
+    let watch = request(STANDBY, Ask::Inspect(Inspect { logs, detail }));
+    assert_eq!(node.step(watch, Duration::ZERO), []);
+    node
+}
+
+fn tells(actions: &[NodeAction], caller: Caller) -> bool {
+    actions
+        .iter()
+        .any(|action| matches!(action, NodeAction::Reply { to, .. } if *to == caller))
+}
+
+#[test]
+fn nothing_is_sent_until_a_writer_falls_silent() {
+    let mut node = watched_node();
+    for beat in 1..=10 {
+        assert_eq!(node.step(one_way_heartbeat(EPOCH), SILENCE / 2 * beat), []);
+    }
+    assert_eq!(node.wake_at(), Some(SILENCE * 6));
+    assert!(tells(&node.step(NodeEvent::Tick, SILENCE * 6), STANDBY));
+    assert_eq!(node.wake_at(), None);
+}
+
+#[test]
+fn a_standby_is_told_at_once_of_a_writer_that_left_or_was_replaced() {
+    let seal = SealRequest {
+        log: LOG,
+        segment: SEGMENT,
+        epoch: Epoch(4),
+    };
+    for event in [
+        NodeEvent::Disconnected { caller: WRITER },
+        request(Caller(3), Ask::Seal(vec![seal])),
+    ] {
+        assert!(tells(&watched_node().step(event, Duration::ZERO), STANDBY));
+    }
+}
+
+#[test]
+fn a_one_way_heartbeat_of_a_fenced_writer_is_answered() {
+    let actions = watched_node().step(one_way_heartbeat(Epoch(2)), Duration::ZERO);
+    assert!(tells(&actions, WRITER));
 }

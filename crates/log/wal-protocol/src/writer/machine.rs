@@ -208,6 +208,30 @@ impl Writer {
         }
     }
 
+    /// Like [`WriterEvent::Tick`], but always with heartbeats, so that the caller can send those of
+    /// many writers together.
+    pub fn tick_with_heartbeats(&mut self, now: Duration) -> Vec<WriterAction> {
+        let mut actions = Vec::new();
+        if !self.is_down() {
+            self.send_heartbeats(now, &mut actions);
+            actions.extend(self.step(WriterEvent::Tick, now));
+        }
+        actions
+    }
+
+    /// Whether it waits for nothing: all holders have all entries, and were told that these are
+    /// committed. It then needs ticks only for heartbeats, however early [`Self::wake_at`] is.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_complete =
+            |peer: &HolderState| peer.opened && !peer.excluded && peer.durable >= self.last;
+        self.committed_sent >= self.last
+            && self.questions.is_empty()
+            && self.roll.is_none()
+            && self.avoided.disks().next().is_none()
+            && self.current.peers.iter().all(is_complete)
+    }
+
     /// Its epoch and segment.
     #[must_use]
     pub fn head(&self) -> &LogHead {

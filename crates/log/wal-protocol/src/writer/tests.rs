@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::{
-    messages::{Answer, Append, Ask, HeartbeatReply, Reject},
+    messages::{Answer, Append, Ask, Heartbeat, HeartbeatReply, Reject},
     meta::SegmentState,
     place::CopyRule,
     recover::Opened,
@@ -570,4 +570,18 @@ fn appends_wait_for_a_slower_log_node_but_not_for_a_much_slower_one() {
     check([5, 5, 5], false);
     check([5, 5, 8], false);
     check([5, 5, 25], true);
+}
+
+#[test]
+fn answers_to_shared_heartbeats_settle_no_question() {
+    let mut writer = writer();
+    go_on(&mut writer, 3, 3, Duration::ZERO..SECOND);
+    assert!(writer.is_idle());
+    drop(writer.step(WriterEvent::Confirm { token: 1 }, SECOND));
+    for (nonce, settles) in [(Heartbeat::ONE_WAY, false), (writer.heartbeats, true)] {
+        for node in 0..3 {
+            drop(confirm_heartbeat(&mut writer, node, nonce, SECOND));
+        }
+        assert_eq!(writer.is_idle(), settles);
+    }
 }

@@ -1,0 +1,97 @@
+//! Questions about writers that wait until there is bad news, so that standbys need not poll.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use holdfast_types::{ChannelId, Epoch};
+
+use super::{Caller, NodeAction, machine::Node};
+use crate::messages::{Detail, Inspect};
+
+/// The waiting questions, at most one per caller.
+#[derive(Clone, Debug, Default)]
+pub(super) struct WriterWatches {
+    waiting: BTreeMap<Caller, Watch>,
+    /// None of them is due earlier. Heartbeats only put that off, so they need not update it.
+    check_at: Option<Duration>,
+}
+
+#[derive(Clone, Debug)]
+struct Watch {
+    silence: Duration,
+    /// The logs, and what was promised for each when the question came.
+    promises: BTreeMap<ChannelId, Epoch>,
+}
+
+impl WriterWatches {
+    pub(super) fn remove(&mut self, caller: Caller) {
+        self.waiting.remove(&caller);
+    }
+
+    /// Has all questions checked at the end of this step.
+    pub(super) fn check_soon(&mut self) {
+        self.check_at = Some(Duration::ZERO);
+    }
+}
+
+impl Node {
+    /// When to call [`Self::step`] with [`super::NodeEvent::Tick`] next, if at all.
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Duration> {
+        self.watches.check_at
+    }
+
+    /// Answers a question, or keeps it if it asks for that.
+    pub(super) fn inspect_or_watch(
+        &mut self,
+        caller: Caller,
+        inspect: &Inspect,
+        now: Duration,
+    ) -> Vec<NodeAction> {
+        let Detail::WriterAfterSilence(silence) = inspect.detail else {
+            self.watches.remove(caller);
+            return self.inspect(caller, inspect, now);
+        };
+        let promises = inspect
+            .logs
+            .iter()
+            .map(|log| (*log, self.promise(*log)))
+            .collect();
+        self.watches
+            .waiting
+            .insert(caller, Watch { silence, promises });
+        self.watches.check_soon();
+        Vec::new()
+    }
+
+    /// Answers the questions that are due.
+    pub(super) fn answer_watches(&mut self, now: Duration, actions: &mut Vec<NodeAction>) {
+        if self.watches.check_at.is_none_or(|at| now < at) {
+            return;
+        }
+        for (caller, watch) in std::mem::take(&mut self.watches).waiting {
+            let due = self.due_at(&watch);
+            if now < due {
+                self.watches.check_at = Some(self.watches.check_at.map_or(due, |at| at.min(due)));
+                self.watches.waiting.insert(caller, watch);
+            } else {
+                let (logs, detail) = (watch.promises.into_keys().collect(), Detail::Writer);
+                actions.extend(self.inspect(caller, &Inspect { logs, detail }, now));
+            }
+        }
+    }
+
+    /// When a question must be answered if none of its writers is heard again.
+    fn due_at(&self, watch: &Watch) -> Duration {
+        let due =
+            watch
+                .promises
+                .iter()
+                .map(|(log, promise)| match self.activity.last_message(*log) {
+                    Some(last) if !last.disconnected && self.promise(*log) == *promise => {
+                        last.at + watch.silence
+                    }
+                    _ => Duration::ZERO,
+                });
+        due.min().unwrap_or_default()
+    }
+}
