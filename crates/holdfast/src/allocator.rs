@@ -8,6 +8,9 @@ use holdfast_settings::machine;
 
 /// Interval between checks of the process's memory usage.
 const PERIOD: Duration = Duration::from_millis(100);
+/// A process that uses less than half of its budget, and about as much as at the last check, is
+/// checked after this many periods.
+const PERIODS_AT_REST: u32 = 5;
 /// While the process is within its budget, freed memory is kept for this many periods. It is likely
 /// to be needed again, and new pages cost more than the rows that are written to them.
 const PERIODS_KEPT: u32 = 50;
@@ -37,12 +40,16 @@ pub(crate) fn configure() {
 pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
     let mut files = budget.charge(MemoryKind::Sealed, 0);
     let mut trimming = Trimming::default();
+    let (mut periods, mut before) = (1, 0);
     loop {
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(PERIOD * periods).await;
+        trimming.periods = trimming.periods.saturating_add(periods - 1);
         files.resize(holdfast_storage::copied_file_bytes());
         let Some(resident) = anonymous_bytes() else {
             continue;
         };
+        let is_at_rest = resident < budget.total() / 2 && resident.abs_diff(before) < BYTES_MIN / 8;
+        (periods, before) = (if is_at_rest { PERIODS_AT_REST } else { 1 }, resident);
         if trimming.is_due(resident, budget.used_total(), budget.total()) {
             let left = tokio::task::spawn_blocking(trim).await.ok().flatten();
             trimming.done(left.unwrap_or(resident), budget.used_total());

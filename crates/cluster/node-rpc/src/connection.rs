@@ -169,7 +169,6 @@ async fn connect(
         .max_header_list_size(HEADERS_MAX)
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
         .await?;
     // Ends with the last sender and the last answer, or when the node stays silent. Each call that

@@ -21,8 +21,8 @@ use crate::{
     handshake::{self, Handshake},
     large_calls::LargeCalls,
     limits::{
-        CALLS_MAX, CONNECTION_WINDOW, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
-        MESSAGE_BYTES_MAX, STREAM_WINDOW,
+        CALLER_KEEPALIVE_INTERVAL, CALLS_MAX, CONNECTION_WINDOW, FRAME_BYTES_MAX,
+        KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, STREAM_WINDOW,
     },
 };
 
@@ -52,7 +52,7 @@ pub fn server() -> Server {
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(FRAME_BYTES_MAX)
         .max_concurrent_streams(CALLS_MAX)
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_interval(Some(CALLER_KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
 }
 

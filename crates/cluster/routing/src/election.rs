@@ -20,6 +20,10 @@ use crate::LocalCoordinator;
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 /// Time between two checks of whether the active coordinator answers.
 const CHECK_EVERY: Duration = Duration::from_millis(150);
+/// The same after an answer, and after a miss of a coordinator that has answered before. Together,
+/// [`MISSES_MAX`] checks take no longer than at even intervals.
+const CHECK_AFTER_ANSWER: Duration = Duration::from_millis(420);
+const CHECK_AFTER_MISS: Duration = Duration::from_millis(60);
 /// Timeout for its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of consecutive missed answers after which the coordinator counts as dead.
@@ -169,23 +173,33 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
     /// Removes an active coordinator that does not answer, before its session expires. Never
     /// returns.
     async fn replace_unresponsive<T>(&self) -> T {
-        let mut misses = 0;
+        let (mut misses, mut pause, mut answered) = (0, CHECK_EVERY, None);
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(std::mem::replace(&mut pause, CHECK_EVERY)).await;
             let Some(active) = self.active.now().filter(|active| *active != self.me) else {
                 misses = 0;
                 continue;
             };
             match self.is_alive(&active).await {
-                Some(true) => misses = 0,
-                Some(false) => misses += 1,
+                Some(true) => {
+                    (misses, pause, answered) = (0, CHECK_AFTER_ANSWER, Some(active.clone()))
+                }
+                Some(false) => {
+                    misses += 1;
+                    // One that is starting, or registering again, gets more time.
+                    if answered.as_ref() == Some(&active)
+                        && self.members.named(&active.node).is_some()
+                    {
+                        pause = CHECK_AFTER_MISS;
+                    }
+                }
                 // Its process has restarted and is not active any more.
                 None => misses = MISSES_MAX,
             }
             if misses < MISSES_MAX {
                 continue;
             }
-            misses = 0;
+            (misses, answered) = (0, None);
             let gone = Expect::Value(active.value());
             let txn = Txn::new().expect(COORDINATOR, gone).delete(COORDINATOR);
             match self.store.txn(txn).await {

@@ -22,6 +22,8 @@ use self::file::{Boot, ClockFile};
 
 /// Time between two comparisons.
 const PERIOD: Duration = Duration::from_secs(2);
+/// While all clocks agree, other processes are asked only in one of this many periods.
+const PERIODS_IN_AGREEMENT: u32 = 3;
 /// Timeout for another process's response.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of processes that are asked.
@@ -90,6 +92,7 @@ pub async fn keep(
         booted_ms_before: None,
         saved: None,
         was_skewed: false,
+        periods_to_skip: 0,
     };
     maintenance.compare().await;
     let running = async move { maintenance.run().await };
@@ -118,13 +121,21 @@ struct ClockMaintenance {
     /// What was last written to the file, and when.
     saved: Option<(Reading, Duration)>,
     was_skewed: bool,
+    periods_to_skip: u32,
 }
 
 impl ClockMaintenance {
     async fn run(&mut self) {
         loop {
             match &mut self.peers {
-                Some(peers) => drop(tokio::time::timeout(PERIOD, peers.members.changed()).await),
+                Some(peers) => {
+                    if tokio::time::timeout(PERIOD, peers.members.changed())
+                        .await
+                        .is_ok()
+                    {
+                        self.periods_to_skip = 0;
+                    }
+                }
                 None => tokio::time::sleep(PERIOD).await,
             }
             self.compare().await;
@@ -134,10 +145,21 @@ impl ClockMaintenance {
     async fn compare(&mut self) {
         self.count_suspension();
         let (before, began) = (self.clock.unix_ms(), self.clock.monotonic());
+        let agrees = |reading: &Reading| {
+            let is_near = |ms: u64| Duration::from_millis(ms.abs_diff(before)) <= TOLERANCE;
+            is_near(reading.unix_ms) && is_near(reading.machine_ms)
+        };
+        let own_agrees = agrees(&self.clock.reading());
         match &self.peers {
+            Some(_) if own_agrees && self.periods_to_skip > 0 => self.periods_to_skip -= 1,
             Some(peers) => {
                 let (readings, asked) = peers.ask(&self.clock).await;
                 self.clock.adjust(&peers.me, &readings, asked);
+                let agreeing = readings.iter().filter(|peer| agrees(&peer.reading)).count();
+                self.periods_to_skip = match own_agrees && agreeing == asked {
+                    true => PERIODS_IN_AGREEMENT - 1,
+                    false => 0,
+                };
             }
             None => self.clock.adjust("", &[], 0),
         }
