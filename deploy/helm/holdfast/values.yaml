@@ -121,7 +121,8 @@ queryNode:
   replicas: 2
   resources: {requests: {cpu: "2", memory: 8Gi}, limits: {memory: 8Gi}}
   volume: {size: 100Gi, persistent: true}
-  # Between `replicas` and `maxReplicas`, by the use of the requested CPU.
+  # Between `replicas` and `maxReplicas`, by the use of the requested CPU. Added nodes answer more searches of the
+  # collections whose property collection.replica.number is "all"; of the others, they hold more rows.
   autoscaling: {enabled: false, maxReplicas: 8, cpuPercent: 70}
 proxy:
   replicas: 2

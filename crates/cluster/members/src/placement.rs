@@ -60,7 +60,10 @@ pub fn placement(
             }
         }
     }
-    let copies = load.map_or(1, |load| load.replicas as usize);
+    let copies = match load.map_or(1, |load| load.replicas) {
+        LoadSpec::ON_ALL_NODES => candidates.len(),
+        replicas => replicas as usize,
+    };
     Placement {
         candidates: candidates.into(),
         copies: copies.max(1),

@@ -154,7 +154,13 @@ fn print_archive(channels: &[ChannelStatus], text: &mut String) {
 }
 
 fn print_collections(collections: &[CollectionStatus], text: &mut String) {
-    let mut table = Table::new(&["COLLECTION", "ROWS", "REPLICAS", "SEGMENTS BY QUERY-NODE"]);
+    let mut table = Table::new(&[
+        "COLLECTION",
+        "ROWS",
+        "REPLICAS",
+        "SEGMENTS BY QUERY-NODE",
+        "SEARCHES",
+    ]);
     let words = |part: &ServedPart| match part.opening {
         0 => format!("{}: {}", part.node, part.segments),
         opening => format!("{}: {} ({opening} being opened)", part.node, part.segments),
@@ -168,9 +174,23 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
             collection.rows.map_or("?".to_owned(), |n| n.to_string()),
             collection.replicas.to_string(),
             Vec::from_iter(collection.nodes.iter().map(words)).join(", "),
+            search_shares(&collection.nodes),
         ]);
     }
     table.print(text, "no collections");
+}
+
+/// Each query-node's share of the recent searches; empty if there were none.
+fn search_shares(nodes: &[ServedPart]) -> String {
+    let total: u64 = nodes.iter().filter_map(|part| part.searches).sum();
+    if total == 0 {
+        return String::new();
+    }
+    let share = |part: &ServedPart| match part.searches {
+        Some(searches) => format!("{}: {}%", part.node, (searches * 100 + total / 2) / total),
+        None => format!("{}: ?", part.node),
+    };
+    Vec::from_iter(nodes.iter().map(share)).join(", ")
 }
 
 fn print_problems(status: &Status, text: &mut String) {

@@ -1,6 +1,9 @@
 //! A process as a member of a cluster: how it starts its roles, reaches the others, joins and leaves.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use anyhow::Context;
 use holdfast_admin::requirements::Requirements;
@@ -243,6 +246,7 @@ impl Node {
             active: cluster.active.clone(),
             quorum,
             queries: roles.admin.reporter.queries.clone(),
+            is_announced: Arc::default(),
             rival: Arc::default(),
         };
         Ok(Self {
@@ -265,10 +269,14 @@ impl Node {
             roles: self.available_roles(),
             ..cluster.me.clone()
         };
+        let has_all_roles = me.roles == cluster.me.roles;
         let (store, members) = (Arc::clone(&cluster.metadata.etcd), cluster.members.clone());
         let joining =
             Registration::new(store, members, me, replaces, cluster.session_ttl, shutdown);
         let registered = joining.await.context("registering in etcd")?;
+        self.requirements
+            .is_announced
+            .store(has_all_roles, Ordering::Relaxed);
         let rival = &self.requirements.rival;
         rival.get_or_init(|| registered.name_conflict());
         Ok(registered)
@@ -290,6 +298,14 @@ impl Node {
             tokio::time::sleep(POLL_EVERY).await;
         }
         registration.change(|me| me.roles.clone_from(&self.cluster.me.roles));
+        // Asked anew each time, because a drain may change the entry before it is written.
+        while tokio::time::timeout(POLL_EVERY, registration.wait_until_written())
+            .await
+            .is_err()
+        {}
+        self.requirements
+            .is_announced
+            .store(true, Ordering::Relaxed);
     }
 
     fn is_drained(&self) -> bool {

@@ -119,6 +119,9 @@ pub(crate) struct CollectionReport {
     pub(crate) bytes: u64,
     /// Number of segments that it must still open.
     pub(crate) opening: usize,
+    /// Searches of about the last minute. Older releases do not count them.
+    #[serde(default)]
+    pub(crate) searches: Option<u64>,
 }
 
 /// The rows of a collection, flushed or not.
@@ -406,11 +409,12 @@ async fn served(
             id: meta.id.0,
             database: database(&catalog, meta),
             name: meta.name.clone(),
-            replicas: load.replicas,
+            replicas: u32::try_from(placement.copies).unwrap_or(u32::MAX),
             segments: segments.len(),
             rows: segments.iter().map(|s| s.rows).sum(),
             bytes: segments.iter().map(|s| s.bytes).sum(),
             opening: progress.total.saturating_sub(progress.loaded),
+            searches: Some(queries.recent_searches(meta.id)),
         });
     }
     served

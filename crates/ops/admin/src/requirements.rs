@@ -5,7 +5,10 @@
 //! never wait for something that needs the restart of the next process, or a rolling restart would
 //! get stuck.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
 
 use holdfast_members::{CoordinatorWatch, Member, MemberRole, Members, Owners};
 use holdfast_query_node::QueryNodeService;
@@ -31,6 +34,8 @@ pub struct Requirements {
     pub quorum: watch::Receiver<Option<WriteQuorum>>,
     /// Its query-node, if it has that role.
     pub queries: Option<Arc<QueryNodeService>>,
+    /// Set once its registration has all its roles, so that its query-node counts for replicas.
+    pub is_announced: Arc<AtomicBool>,
     /// Set once this process is registered: the address of another process with the same name, if
     /// there is one.
     pub rival: Arc<OnceLock<watch::Receiver<Option<Arc<str>>>>>,
@@ -51,6 +56,8 @@ impl Requirements {
             .and_then(|queries| queries.startup_work_left())
         {
             missing.push(left);
+        } else if self.queries.is_some() && !self.is_announced.load(Ordering::Relaxed) {
+            missing.push("the query-node is not registered yet".to_owned());
         }
         let (serves, owns) = (
             self.me.has(MemberRole::Proxy),
@@ -165,6 +172,7 @@ mod tests {
             active: CoordinatorWatch::from_watch(watch::channel(Arc::new(seated)).1),
             quorum: watch::channel(Some(quorum)).1,
             queries: None,
+            is_announced: Arc::default(),
             rival: Arc::default(),
         }
     }

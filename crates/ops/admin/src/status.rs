@@ -216,6 +216,9 @@ pub struct ServedPart {
     pub bytes: u64,
     /// Number of segments that it must still open.
     pub opening: usize,
+    /// Searches that it took part in, in about the last minute. Older releases do not count them.
+    #[serde(default)]
+    pub searches: Option<u64>,
 }
 
 /// Why a collection can't be served.

@@ -150,6 +150,7 @@ fn example() -> Cluster {
         rows: 1000,
         bytes: 4096,
         opening: 1,
+        searches: Some(40),
     };
     let lost = ProblemReport {
         id: 8,

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use holdfast_types::{Code, DataType, Failure, FunctionKind};
 
 use crate::{
-    CollectionMeta, Expect, IndexKind, IndexMeta, JsonPathMeta, MetaError, MetaStore, Txn,
-    envelope, keys,
+    CollectionMeta, Expect, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, MetaError, MetaStore,
+    Txn, envelope, keys,
 };
 
 /// Length of the identity of a cluster.
@@ -77,6 +77,7 @@ impl FormatLevel {
                 "salvages of rows that are older than the archive",
                 "the property auto_id.reserved",
                 "purging the history of a collection",
+                "a replica on every query-node",
                 "repeated full backups to a write-once bucket",
                 "backups that leave out a damaged collection",
             ],
@@ -86,6 +87,10 @@ impl FormatLevel {
     /// The lowest level at which a store may have this collection.
     #[must_use]
     pub fn needed_by(collection: &CollectionMeta) -> Self {
+        let replicas = collection.properties.get(LoadSpec::REPLICAS_PROPERTY);
+        if replicas.is_some_and(|value| value == LoadSpec::ON_ALL_NODES_VALUE) {
+            return Self::V3;
+        }
         let mut types = collection
             .schema
             .fields

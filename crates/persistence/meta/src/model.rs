@@ -318,7 +318,7 @@ pub struct LoadSpec {
     /// collection was loaded and some partitions were released since. Always false while
     /// `partitions` is empty.
     pub new_partitions: bool,
-    /// Number of replicas; at least 1.
+    /// Number of replicas; at least 1, or [`Self::ON_ALL_NODES`].
     pub replicas: u32,
     /// The resource groups whose nodes serve it: one group that has all replicas, or one group for
     /// each replica. Empty means the default group.
@@ -328,6 +328,13 @@ pub struct LoadSpec {
 }
 
 impl LoadSpec {
+    /// As `replicas`: one on every query-node of the group, however many there are.
+    pub const ON_ALL_NODES: u32 = u32::MAX;
+    /// The same as the value of a property.
+    pub const ON_ALL_NODES_VALUE: &str = "all";
+    /// The property of a collection that names its number of replicas.
+    pub const REPLICAS_PROPERTY: &str = "collection.replica.number";
+
     /// The whole collection, in the default group.
     #[must_use]
     pub fn whole(replicas: u32) -> Self {

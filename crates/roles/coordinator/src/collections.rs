@@ -28,7 +28,7 @@ impl CoordinatorService {
         let settings = Pair::tuples(settings);
         for (key, value) in &settings {
             properties::check_database(key, value)?;
-            self.check_level_of_limit(key, value)?;
+            self.check_level_of_property(key, value)?;
         }
         let now = self.hlc.next();
         let created = self.parts.catalog.create_database(name, settings, now);
@@ -42,7 +42,7 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         for Pair { key, value } in &change.set {
             properties::check_database(key, value)?;
-            self.check_level_of_limit(key, value)?;
+            self.check_level_of_property(key, value)?;
         }
         let changed = self.parts.catalog.alter_database(name, |old| {
             let mut new = old.to_vec();
@@ -52,12 +52,15 @@ impl CoordinatorService {
         changed.await.map(drop)
     }
 
-    /// Refuses a limit that the previous release would ignore after a rollback.
-    fn check_level_of_limit(&self, key: &str, value: &str) -> Result<(), Failure> {
+    /// Refuses a property that the previous release would ignore after a rollback.
+    fn check_level_of_property(&self, key: &str, value: &str) -> Result<(), Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        if properties::asks_for_all_nodes(key, value) {
+            return snapshot.require_level(FormatLevel::V3, "a replica on every query-node");
+        }
         if !holdfast_meta::limits::restricts(key, value) {
             return Ok(());
         }
-        let snapshot = self.parts.catalog.snapshot();
         snapshot.require_level(FormatLevel::V2, &format!("the property {key}"))
     }
 
@@ -86,7 +89,7 @@ impl CoordinatorService {
         }
         for (key, value) in &properties {
             properties::check_collection(key, value)?;
-            self.check_level_of_limit(key, value)?;
+            self.check_level_of_property(key, value)?;
         }
         let of_fields = schema.fields.iter().flat_map(|f| &f.type_params);
         for (key, value) in of_fields.chain(schema.structs.iter().flat_map(|s| &s.type_params)) {
@@ -197,7 +200,7 @@ impl CoordinatorService {
                 properties::DESCRIPTION => description = Some(value.clone()),
                 _ => {
                     properties::check_collection(key, value)?;
-                    self.check_level_of_limit(key, value)?;
+                    self.check_level_of_property(key, value)?;
                     kept.push((key.clone(), value.clone()));
                 }
             }
@@ -212,28 +215,31 @@ impl CoordinatorService {
             false => None,
         };
         let timestamp = Some(self.hlc.next());
-        let changed = self.parts.catalog.update_collection(id, timestamp, |old| {
-            check_change(old, &kept)?;
-            let mut new = old.clone();
-            for key in &change.remove {
-                new.properties.remove(key);
-            }
-            properties::check_ttl_field(&old.schema, &new.properties, &kept)?;
-            new.properties.extend(kept.iter().cloned());
-            // Several proxies may reserve keys at once.
-            let reserved = new.reserving(old.key_floor(), old.high_keys());
-            new.properties.extend(reserved);
-            check_query_mode_change(old, &new)?;
-            if moves_replicas {
-                self.apply_replica_properties(&mut new, name)?;
-            }
-            new.consistency = consistency.unwrap_or(old.consistency);
-            if let Some(description) = &description {
-                let schema = Arc::make_mut(&mut new.schema);
-                schema.description.clone_from(description);
-            }
-            Ok(new)
-        });
+        let alter = || {
+            self.parts.catalog.update_collection(id, timestamp, |old| {
+                check_change(old, &kept)?;
+                let mut new = old.clone();
+                for key in &change.remove {
+                    new.properties.remove(key);
+                }
+                properties::check_ttl_field(&old.schema, &new.properties, &kept)?;
+                new.properties.extend(kept.iter().cloned());
+                // Several proxies may reserve keys at once.
+                let reserved = new.reserving(old.key_floor(), old.high_keys());
+                new.properties.extend(reserved);
+                check_query_mode_change(old, &new)?;
+                if moves_replicas {
+                    self.apply_replica_properties(&mut new, name)?;
+                }
+                new.consistency = consistency.unwrap_or(old.consistency);
+                if let Some(description) = &description {
+                    let schema = Arc::make_mut(&mut new.schema);
+                    schema.description.clone_from(description);
+                }
+                Ok(new)
+            })
+        };
+        let changed = self.with_new_nodes(alter);
         changed.await.map_err(|e| with_client_name(e, name))?;
         // A shorter time to live may make merges worthwhile.
         self.merge_work.announce(id);

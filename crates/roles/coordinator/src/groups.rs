@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use holdfast_meta::{DEFAULT_RESOURCE_GROUP, LoadSpec, collection_not_loaded, not_enough_nodes};
@@ -14,6 +15,11 @@ use holdfast_node_api::{
 use holdfast_types::{Code, Failure};
 
 use crate::{CoordinatorService, collections::with_client_name};
+
+/// A query-node is ready as soon as it is in the metadata store. The coordinator looks for it this
+/// many more times, with these pauses, before it says that there are too few.
+const NEW_NODE_LOOKS: u32 = 20;
+const NEW_NODE_PAUSE: Duration = Duration::from_millis(50);
 
 impl CoordinatorService {
     pub(crate) async fn change_groups(&self, request: &ChangeGroupsRequest) -> Result<(), Failure> {
@@ -108,6 +114,22 @@ impl CoordinatorService {
         Ok(())
     }
 
+    /// Repeats a change for a moment if it lacks query-nodes, which may just have joined.
+    pub(crate) async fn with_new_nodes<T, F>(&self, change: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let is_standalone = self.parts.queries.nodes().is_empty();
+        let mut looks = if is_standalone { 0 } else { NEW_NODE_LOOKS };
+        loop {
+            match change().await {
+                Err(e) if e.code == Code::ResourceGroupLacksNodes && looks > 0 => looks -= 1,
+                done => return done,
+            }
+            tokio::time::sleep(NEW_NODE_PAUSE).await;
+        }
+    }
+
     /// Refuses a load if one of its groups has too few nodes.
     pub(crate) fn check_group_sizes(&self, load: &LoadSpec) -> Result<(), Failure> {
         let snapshot = self.parts.catalog.snapshot();
@@ -117,8 +139,12 @@ impl CoordinatorService {
         for (group, replicas) in replicas_per_group(load) {
             groups.get(group)?;
             let has = assignment.nodes_of(group).count();
-            if has < replicas as usize {
-                return Err(not_enough_nodes(group, has, replicas as usize));
+            let needed = match replicas {
+                LoadSpec::ON_ALL_NODES => 1,
+                replicas => replicas as usize,
+            };
+            if has < needed {
+                return Err(not_enough_nodes(group, has, needed));
             }
         }
         Ok(())
@@ -127,6 +153,11 @@ impl CoordinatorService {
 
 /// Checks the groups of this many replicas, and returns them as the catalog stores them.
 pub(crate) fn check_groups(groups: &[String], replicas: u32) -> Result<Vec<String>, Failure> {
+    if groups.len() > 1 && replicas == LoadSpec::ON_ALL_NODES {
+        return Err(Failure::invalid(
+            "a collection with a replica on every query-node has one resource group",
+        ));
+    }
     if groups.len() > 1 && groups.len() != replicas as usize {
         return Err(Failure::invalid(format!(
             "replica=[{replicas}] resource group=[{}], resource group num can only be 0, 1 or same as replica number",
@@ -166,6 +197,11 @@ fn groups_after(load: &LoadSpec, transfer: &TransferRequest) -> Result<Vec<Strin
         return Err(Failure::invalid(format!(
             "source resource group and target resource group should not be the same, resource group: {from}"
         )));
+    }
+    if load.replicas == LoadSpec::ON_ALL_NODES {
+        return Err(Failure::invalid(
+            "the collection has a replica on every query-node of its group: transfer nodes, or set collection.resource_groups",
+        ));
     }
     let mut replicas = replicas_per_group(load);
     let has = replicas.get(from.as_str()).copied().unwrap_or(0);

@@ -27,16 +27,19 @@ impl CoordinatorService {
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let snapshot = self.parts.catalog.snapshot();
         let database = snapshot.database_by_id(meta.database);
-        let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
-            let spec = new_spec(old, &with_default_replicas(old, database, load))?;
-            if old.load.as_ref() != Some(&spec) {
-                self.check_group_sizes(&spec)?;
-            }
-            check_indexes(old, &spec.fields, &name.collection)?;
-            let mut new = old.clone();
-            new.load = Some(spec);
-            Ok(new)
-        });
+        let change = || {
+            self.parts.catalog.update_collection(meta.id, None, |old| {
+                let spec = new_spec(old, &with_default_replicas(old, database, load))?;
+                if old.load.as_ref() != Some(&spec) {
+                    self.check_group_sizes(&spec)?;
+                }
+                check_indexes(old, &spec.fields, &name.collection)?;
+                let mut new = old.clone();
+                new.load = Some(spec);
+                Ok(new)
+            })
+        };
+        let changed = self.with_new_nodes(change);
         changed.await.map_err(|e| with_client_name(e, name))?;
         self.parts.queries.load(meta.id).await?;
         tracing::info!(collection = %meta.id, name = meta.name, "collection loaded");

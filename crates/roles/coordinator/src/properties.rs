@@ -8,7 +8,7 @@ mod known;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_meta::{CollectionMeta, DatabaseMeta, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec, NameOf, check_name};
 use holdfast_runtime::Clock;
 use holdfast_types::{CollectionSchema, DataType, Failure, Timestamp};
 
@@ -33,7 +33,7 @@ pub(crate) const DATABASE_REPLICAS: &str = "database.replica.number";
 /// Of a database: the resource groups of those replicas.
 pub(crate) const DATABASE_RESOURCE_GROUPS: &str = "database.resource_groups";
 /// The same two for one collection. They take precedence over those of its database.
-pub(crate) const COLLECTION_REPLICAS: &str = "collection.replica.number";
+pub(crate) const COLLECTION_REPLICAS: &str = LoadSpec::REPLICAS_PROPERTY;
 pub(crate) const COLLECTION_RESOURCE_GROUPS: &str = "collection.resource_groups";
 
 /// A hundred years, the same limit as in Milvus.
@@ -95,11 +95,23 @@ fn check_warmup(key: &str, value: &str) -> Result<(), Failure> {
     }
 }
 
+/// Whether a property asks for a replica on every query-node.
+pub(crate) fn asks_for_all_nodes(key: &str, value: &str) -> bool {
+    [COLLECTION_REPLICAS, DATABASE_REPLICAS].contains(&key) && value == LoadSpec::ON_ALL_NODES_VALUE
+}
+
 fn replicas_of(key: &str, value: &str) -> Result<u32, Failure> {
-    let replicas = value.trim().parse().ok().filter(|&n| n > 0);
+    if value == LoadSpec::ON_ALL_NODES_VALUE {
+        return Ok(LoadSpec::ON_ALL_NODES);
+    }
+    let replicas = value
+        .trim()
+        .parse()
+        .ok()
+        .filter(|n| (1..LoadSpec::ON_ALL_NODES).contains(n));
     replicas.ok_or_else(|| {
         Failure::invalid(format!(
-            "invalid {key} value: {value}, expected: a number from 1"
+            "invalid {key} value: {value}, expected: a number from 1, or all"
         ))
     })
 }

@@ -264,6 +264,7 @@ impl Task {
                 self.step(NodeEvent::Disconnected { caller });
             }
             Input::Request(caller, request) => {
+                metrics::counter!("holdfast_log_node_requests_total").increment(1);
                 if self.reopen_with.is_some() || !self.callers.contains_key(&caller) {
                     // Either the peer sends its request again, or its session has ended: requests
                     // that follow a refused hello are ignored.

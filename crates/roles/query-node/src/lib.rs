@@ -20,6 +20,7 @@
 //! | [`warm_up`]    | loading that in the background, if it fits                           |
 //! | [`room`]       | room in the local cache, and closing segments to make some           |
 //! | [`reading`]    | the segments of one read, batch by batch                             |
+//! | [`recent`]     | the number of searches in the last minute                            |
 //! | [`opening`]    | segments that are opened, in advance or when a read needs them       |
 //! | [`loader`]     | from entries of a manifest to open segments                          |
 //! | [`startup`]    | what a starting node has yet to load                                 |
@@ -47,6 +48,7 @@ mod opening;
 mod options;
 mod policy;
 mod reading;
+mod recent;
 mod records;
 mod replica;
 mod room;

@@ -120,6 +120,15 @@ impl QueryNodeService {
         self.0.is_idle(collection)
     }
 
+    /// Searches of a collection that this node took part in, in about the last minute.
+    #[must_use]
+    pub fn recent_searches(&self, collection: CollectionId) -> u64 {
+        let now = self.0.components.clock.monotonic();
+        self.0
+            .first_shard(collection)
+            .map_or(0, |shard| shard.searches.lock().total(now))
+    }
+
     /// The logs that could not be read when this node started, so that it continued without them.
     #[must_use]
     pub fn unreadable_logs(&self) -> Vec<ChannelId> {
@@ -138,6 +147,10 @@ impl QueryNodeService {
 }
 
 impl Node {
+    fn first_shard(&self, collection: CollectionId) -> Option<Arc<ServedShard>> {
+        self.shards(collection).ok()?.first().cloned()
+    }
+
     /// Waits until the shard serves this version or a later one, or fails. Returns the newest
     /// version.
     async fn wait_for_version(
@@ -553,6 +566,12 @@ impl Reader for QueryNodeService {
                 }),
             };
             found.push(holdfast_scan::search(&self.0.components.pool, segments, &spec).await?);
+        }
+        if let Some(shard) = self.0.first_shard(view.collection) {
+            shard
+                .searches
+                .lock()
+                .add(self.0.components.clock.monotonic());
         }
         Ok(holdfast_segment::merge_hit_lists(found, &spec))
     }

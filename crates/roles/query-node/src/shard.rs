@@ -26,6 +26,7 @@ use crate::{
     applied::AppliedLog,
     deletes::Deletes,
     opening::{OpeningKey, Openings, Requested},
+    recent::RecentCount,
     unsettled::Unsettled,
     view::{Extent, OpenSegment, View},
     warm_up::WarmUp,
@@ -128,6 +129,8 @@ pub(crate) struct ServedShard {
     pub(crate) warm_up: Mutex<WarmUp>,
     /// When it was last read, in milliseconds of the monotonic clock.
     last_read: AtomicU64,
+    /// A collection's first shard counts the searches of all.
+    pub(crate) searches: Mutex<RecentCount>,
     /// Raised when its manifest or its collection's definition has changed.
     pub(crate) changed: Notify,
     /// When to look for assigned segments that are not open. Not needed while nothing changes.
@@ -171,6 +174,7 @@ impl ServedShard {
             applied: AppliedLog::default(),
             warm_up: Mutex::default(),
             last_read: AtomicU64::new(0),
+            searches: Mutex::default(),
             changed: Notify::new(),
             check_at: Mutex::new(Some(Duration::ZERO)),
             unsettled: unsettled.clone(),

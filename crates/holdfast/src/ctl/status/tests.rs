@@ -26,9 +26,9 @@ CHANNEL  EPOCH  OWNER  STANDBY (RECORDS BEHIND)  MOVED TO
 the archive is 2.3 s behind (channel 0)
 channels that are not archived: 1
 
-COLLECTION  ROWS  REPLICAS  SEGMENTS BY QUERY-NODE
-books       1200  2         q: 3 (1 being opened)
-shop.cold   ?     0         -
+COLLECTION  ROWS  REPLICAS  SEGMENTS BY QUERY-NODE  SEARCHES
+books       1200  2         q: 3 (1 being opened)   q: 100%
+shop.cold   ?     0         -                       -
 not all rows could be counted: the coordinator or a stream-node failed, or did not answer in time
 collection films can't be served by q, s1, s2, s3: segments/7 is missing
 the object store failed the last time that it was asked by q: their logs say how, holdfast store check says more

@@ -386,6 +386,7 @@ impl Cluster {
                     rows: served.rows,
                     bytes: served.bytes,
                     opening: served.opening,
+                    searches: served.searches,
                 });
             }
         }
