@@ -127,6 +127,7 @@ impl Gate {
         begin: Begin,
         only: &mut Option<CollectionId>,
     ) -> Result<Outgoing, Failure> {
+        metrics::counter!("holdfast_node_rpc_calls_total").increment(1);
         let caller = Handshake::check(metadata, self.cluster)?;
         self.catalog_sync
             .wait_for(handshake::revision(metadata))
