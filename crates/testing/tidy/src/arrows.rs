@@ -124,6 +124,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // Servers for tests. They share no code with the product.
     ("mock-etcd", ""),
     ("mock-s3", ""),
+    ("sim-os", ""),
+    ("sim", "types runtime proto settings holdfast sim-os mock-etcd mock-s3"),
     // Drills with real processes. Nothing depends on it. A separate crate so that fault injection
     // is never part of the product.
     ("drill", "types runtime proto meta meta-etcd members wal-protocol wal quorum-wal log-store \

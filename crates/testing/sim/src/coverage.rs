@@ -1,0 +1,194 @@
+//! Which calls are drawn, and what a sweep has reached.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use rand::{SeedableRng, rngs::StdRng};
+
+use crate::{History, Kind, Layout, Operation, Record, disasters};
+
+/// Work that servers do by themselves, and the log line that shows it.
+const BACKGROUND_WORK: &[(&str, &str)] = &[
+    ("merge", "segments merged"),
+    ("index build", "index built"),
+    ("fold", "delete logs folded"),
+    ("direct import", "imported as segments"),
+    ("garbage collection", "unreachable objects deleted"),
+    ("take-over", "taking over"),
+    ("change of coordinator", "is no longer active"),
+    ("upload of the log", "uploaded a log segment"),
+    ("interrupted commit", "a commit was interrupted"),
+];
+
+/// How the names of calls begin that change nothing.
+const READ_ONLY: &[&str] = &[
+    "Get",
+    "List",
+    "Describe",
+    "BatchDescribe",
+    "Show",
+    "Has",
+    "Select",
+    "Read",
+    "Check",
+    "Status",
+    "Search",
+    "HybridSearch",
+    "Query",
+    "Connect",
+    "Dummy",
+    "AllocTimestamp",
+    "BackupRBAC",
+    "RunAnalyzer",
+    "ComputePhraseMatchSlop",
+];
+
+/// Calls and services that no operation uses, each with the reason.
+const EXCUSED: &[(&str, &str)] = &[
+    ("AddCollectionFunction", "it needs a model server"),
+    ("AlterCollectionFunction", "it needs a model server"),
+    ("DropCollectionFunction", "it needs a model server"),
+];
+
+/// Another test holds this page to the code.
+const COMPATIBILITY: &str = include_str!("../../../../docs/compatibility.md");
+
+/// The calls that are neither drawn, read-only, unbuilt nor excused, and the names in those lists
+/// that are no calls.
+pub fn unaccounted_calls() -> anyhow::Result<Vec<String>> {
+    let drawn = Operation::all()
+        .flat_map(|operation| operation.calls)
+        .copied();
+    let excused = EXCUSED
+        .iter()
+        .chain(disasters::EXCUSED)
+        .map(|(call, _)| *call);
+    let mut listed: BTreeSet<&str> = drawn.chain(excused).collect();
+    let is_unbuilt = |name: &str| COMPATIBILITY.contains(&format!("| `{name}` | no |"));
+    let mut unaccounted = Vec::new();
+    for descriptor in [
+        holdfast_proto::FILE_DESCRIPTOR_SET,
+        holdfast_proto::admin::FILE_DESCRIPTOR_SET,
+    ] {
+        let files = FileDescriptorSet::decode(descriptor)?.file;
+        for service in files.iter().flat_map(|file| &file.service) {
+            let is_skipped = listed.remove(service.name()) || is_unbuilt(service.name());
+            for method in service.method.iter().map(|method| method.name()) {
+                let call = format!("{}/{method}", service.name()).replace("MilvusService/", "");
+                let is_read_only = READ_ONLY.iter().any(|start| method.starts_with(start));
+                if !(listed.remove(&*call) || is_skipped || is_read_only || is_unbuilt(&call)) {
+                    unaccounted.push(call);
+                }
+            }
+        }
+    }
+    unaccounted.extend(
+        listed
+            .into_iter()
+            .map(|name| format!("{name}, which is no call")),
+    );
+    Ok(unaccounted)
+}
+
+pub(crate) fn count_background_work(history: &History, log: &str) {
+    for (event, _) in BACKGROUND_WORK
+        .iter()
+        .filter(|(_, line)| log.contains(line))
+    {
+        history.count(event);
+        history.overlap(event);
+    }
+}
+
+/// The sum of many runs.
+#[derive(Default)]
+pub struct Coverage {
+    events: BTreeMap<String, u64>,
+    overlaps: BTreeMap<(String, String), u64>,
+}
+
+impl Coverage {
+    /// Adds a run.
+    pub fn add(&mut self, record: &Record) {
+        for (event, count) in &record.events {
+            *self.events.entry(event.clone()).or_default() += count;
+        }
+        for pair in &record.overlaps {
+            *self.overlaps.entry(pair.clone()).or_default() += 1;
+        }
+    }
+
+    /// Operations that never got through, public calls that were never made, and events that never
+    /// happened.
+    pub fn missing_events(&self) -> BTreeSet<&'static str> {
+        let mut expected: BTreeSet<&str> =
+            BACKGROUND_WORK.iter().map(|(event, _)| *event).collect();
+        for operation in Operation::all().filter(|operation| operation.weight > 0) {
+            expected.insert(operation.name);
+            expected.extend(operation.events);
+            expected.extend(operation.calls.iter().filter(|call| !call.contains('/')));
+        }
+        expected.retain(|event| !self.events.contains_key(*event));
+        expected
+    }
+
+    /// How many of the pairs that can meet have overlapped.
+    pub fn summary(&self) -> String {
+        let pairs = self.pairs();
+        let share = |faults: usize| {
+            let is_fault = |operation: &&&Operation| operation.kind == Kind::Fault;
+            let pairs = pairs
+                .iter()
+                .filter(|(pair, _)| pair.iter().filter(is_fault).count() == faults);
+            format!(
+                "{} of {}",
+                pairs.clone().filter(|(_, runs)| *runs > 0).count(),
+                pairs.count()
+            )
+        };
+        format!(
+            "pairs that overlapped: two operations {}, operation and fault {}, two faults {}",
+            share(0),
+            share(1),
+            share(2)
+        )
+    }
+
+    /// Each event with its count, and each pair with the number of runs in which it overlapped.
+    pub fn details(&self) -> String {
+        let mut overlaps = self.overlaps.clone();
+        overlaps.extend(
+            self.pairs()
+                .into_iter()
+                .map(|([a, b], runs)| ((a.name.to_owned(), b.name.to_owned()), runs)),
+        );
+        let events = self
+            .events
+            .iter()
+            .map(|(event, count)| format!("{count}\t{event}\n"));
+        let pairs = overlaps
+            .iter()
+            .map(|((a, b), runs)| format!("{runs}\t{a}\t{b}\n"));
+        events.chain(pairs).collect()
+    }
+
+    /// The pairs that have a layout in common.
+    fn pairs(&self) -> Vec<([&'static Operation; 2], u64)> {
+        let rng = &mut StdRng::seed_from_u64(0);
+        let layouts: Vec<Layout> = (0..500).map(|_| Layout::draw(rng)).collect();
+        let mut pairs = Vec::new();
+        for a in Operation::all() {
+            for b in Operation::all().filter(|b| a.name < b.name) {
+                if layouts
+                    .iter()
+                    .any(|layout| (a.applies)(layout) && (b.applies)(layout))
+                {
+                    let runs = self.overlaps.get(&(a.name.to_owned(), b.name.to_owned()));
+                    pairs.push(([a, b], runs.copied().unwrap_or(0)));
+                }
+            }
+        }
+        pairs
+    }
+}

@@ -1,0 +1,53 @@
+//! Runs whole deployments of the shipping program under one seed, and checks what their clients see.
+//! docs/design/simulation.md explains how.
+//!
+//! | module                           | responsibility                                          |
+//! |----------------------------------|---------------------------------------------------------|
+//! | `layout`, `plan`                 | what a seed draws                                       |
+//! | `world`, `site`, `node`, `stores`, `program` | machines, their processes, and commands     |
+//! | `client`, [`rows`]               | calls, and what is in them                              |
+//! | `operation`, `operations`        | the table of steps; those of applications, and faults   |
+//! | `disasters`                      | the steps of operators: recovery and regions            |
+//! | [`model`], `history`             | what may be seen, and what has happened                 |
+//! | [`run`], `liveness`, `scenario`  | one run, its last checks, and scripts in place of plans |
+//! | [`sweep`], [`coverage`]          | many runs, and what they have reached                   |
+#![expect(
+    clippy::missing_errors_doc,
+    reason = "under faults nearly every step can fail, for any reason"
+)]
+
+#[macro_use]
+mod client;
+#[macro_use]
+mod operation;
+
+pub mod coverage;
+mod disasters;
+mod history;
+mod layout;
+mod liveness;
+pub mod model;
+mod node;
+mod operations;
+mod plan;
+mod program;
+pub mod rows;
+pub mod run;
+mod scenario;
+mod site;
+mod stores;
+pub mod sweep;
+mod world;
+
+pub use client::{CallError, Client, DENIED};
+pub use history::{History, Invariant, Record, Violation};
+pub use holdfast_proto::milvus::common::ConsistencyLevel;
+pub use holdfast_sim_os::now;
+pub use layout::{Layout, Settings, Shape};
+pub use node::{Node, STANDALONE};
+pub use operation::{Body, Context, Done, Kind, Operation};
+pub use plan::{Plan, Step};
+pub use scenario::Scenario;
+pub use site::Site;
+pub use stores::{Bucket, Etcd};
+pub use world::{Output, ROOT_LOGIN, World};

@@ -1,0 +1,198 @@
+//! The command line of the simulator.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+use clap::Parser;
+use holdfast_sim::{
+    Plan,
+    coverage::Coverage,
+    run::{Case, Report, run},
+    sweep::{describe_failure, run_child, shrink},
+};
+
+/// A sweep of this many seeds must have seen every expected event.
+const FULL_SWEEP: u64 = 500;
+
+/// Runs whole deployments with faults on simulated machines. Exits with 0 if every invariant held.
+#[derive(Debug, Parser)]
+#[command(name = "simulate")]
+struct Flags {
+    /// The first seed [default: a random one]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// How many seeds to run [default: 1]
+    #[arg(long, value_name = "COUNT")]
+    seeds: Option<u64>,
+    /// Begin new seeds for this long
+    #[arg(long, value_name = "M")]
+    minutes: Option<f64>,
+    /// Run each seed twice, and fail if the hashes differ
+    #[arg(long)]
+    twice: bool,
+    /// Go on after a seed has failed
+    #[arg(long)]
+    keep_going: bool,
+    /// Skip seeds unless their layout or their operations have all these words, such as Combined,pause
+    #[arg(
+        long,
+        value_name = "WORDS",
+        value_delimiter = ',',
+        conflicts_with = "scenario"
+    )]
+    only: Vec<String>,
+    /// Run a script in place of the seed's plan
+    #[arg(long, value_name = "NAME")]
+    scenario: Option<String>,
+    /// Run only these steps of the plan
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', num_args = 0..=1, requires = "seed")]
+    steps: Option<Vec<usize>>,
+    /// How many runs may be spent on shrinking a failure
+    #[arg(long, value_name = "RUNS", default_value_t = 40)]
+    shrink: usize,
+    /// How many lines of a failure's history to print
+    #[arg(long, value_name = "COUNT", default_value_t = 80)]
+    lines: usize,
+    /// Print the history and the servers' logs as they happen, and shrink nothing
+    #[arg(long)]
+    verbose: bool,
+    /// Write the counts of all events and overlapping pairs to a file
+    #[arg(long, value_name = "FILE")]
+    coverage: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    child: Option<String>,
+}
+
+fn main() -> anyhow::Result<ExitCode> {
+    holdfast_sim_os::disable_address_randomization();
+    let flags = Flags::parse();
+    if let Some(case) = &flags.child {
+        println!(
+            "{}",
+            serde_json::to_string(&run(serde_json::from_str(case)?)?)?
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
+    Ok(if sweep(&flags)? {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+/// Says whether all went well.
+fn sweep(flags: &Flags) -> anyhow::Result<bool> {
+    let began = Instant::now();
+    let count = flags
+        .seeds
+        .unwrap_or(if flags.minutes.is_some() { u64::MAX } else { 1 });
+    let mut next = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let (mut runs, mut hash, mut failed) = (0, 0_u64, Vec::new());
+    let (mut simulated, mut cpu) = (Duration::ZERO, Duration::ZERO);
+    let mut coverage = Coverage::default();
+    while runs < count && (failed.is_empty() || flags.keep_going) {
+        let seed = find_seed(next, &flags.only)?;
+        let (report, has_passed) = run_seed(flags, seed)?;
+        next = seed.wrapping_add(1);
+        runs += 1;
+        hash = hash.rotate_left(1) ^ report.hash;
+        simulated += report.simulated;
+        cpu += report.cpu;
+        coverage.add(&report.record);
+        failed.extend((!has_passed).then_some(seed));
+        if flags
+            .minutes
+            .is_some_and(|minutes| began.elapsed().as_secs_f64() >= minutes * 60.0)
+        {
+            break;
+        }
+    }
+    if let Some(path) = &flags.coverage {
+        fs::write(path, coverage.details())?;
+    }
+    let missing = coverage.missing_events();
+    let is_drawn = flags.scenario.is_none() && flags.steps.is_none();
+    if runs > 1 && is_drawn {
+        println!("{}\nnever happened: {missing:?}", coverage.summary());
+    }
+    let lacks_events =
+        runs >= FULL_SWEEP && is_drawn && flags.only.is_empty() && !missing.is_empty();
+    let verdict = match (failed.is_empty(), lacks_events) {
+        (false, _) => format!("FAILED {failed:?}"),
+        (true, true) => "FAILED, as expected events never happened".to_owned(),
+        (true, false) => "every invariant held".to_owned(),
+    };
+    println!(
+        "seeds: {runs}, {:.1} simulated seconds per CPU second",
+        simulated.div_duration_f64(cpu)
+    );
+    println!("{verdict}; hash {hash:016x}");
+    Ok(failed.is_empty() && !lacks_events)
+}
+
+/// The first seed from `first` on whose plan has all `words`.
+fn find_seed(first: u64, words: &[String]) -> anyhow::Result<u64> {
+    let fits = |seed: &u64| {
+        let Plan { layout, steps } = Plan::draw(*seed);
+        let has = |word: &String| {
+            layout.to_string().contains(word)
+                || steps.iter().any(|step| step.operation.name == word)
+        };
+        words.iter().all(has)
+    };
+    let found = (first..=u64::MAX).take(20_000).find(fits);
+    found.ok_or_else(|| anyhow::anyhow!("no plan has all of {words:?}"))
+}
+
+fn run_seed(flags: &Flags, seed: u64) -> anyhow::Result<(Report, bool)> {
+    // This path stays valid when a build replaces the program during a sweep.
+    let program = Path::new("/proc/self/exe");
+    let case = Case {
+        seed,
+        scenario: flags.scenario.clone(),
+        steps: flags.steps.clone(),
+        verbose: flags.verbose,
+    };
+    let report = run_child(program, &case)?;
+    let Report {
+        layout,
+        simulated,
+        cpu,
+        hash,
+        ..
+    } = &report;
+    println!("seed {seed}: {layout}; {simulated:.0?} in {cpu:.1?} of CPU time; hash {hash:016x}");
+    let mut has_passed = report.record.violation.is_none();
+    if !has_passed {
+        let runs = if flags.verbose || case.scenario.is_some() {
+            0
+        } else {
+            flags.shrink
+        };
+        let (case, report) = shrink(program, case.clone(), report.clone(), runs)?;
+        let lines = if flags.verbose { 0 } else { flags.lines };
+        println!(
+            "{}",
+            describe_failure(&case, &report, lines).unwrap_or_default()
+        );
+    }
+    if flags.twice {
+        let again = run_child(program, &case)?;
+        if again.hash != report.hash {
+            has_passed = false;
+            println!(
+                "seed {seed} is not repeatable: the second hash is {:016x}",
+                again.hash
+            );
+            let mut lines = report.record.lines.iter().zip(&again.record.lines);
+            if let Some((first, second)) = lines.find(|(first, second)| first != second) {
+                println!("the histories part at\n{first}\n{second}");
+            }
+        }
+    }
+    Ok((report, has_passed))
+}

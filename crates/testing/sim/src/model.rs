@@ -1,0 +1,379 @@
+//! What the collections may contain, judged only by what clients have sent and received.
+
+mod registers;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::Range,
+    rc::Rc,
+    time::Duration,
+};
+
+use registers::Registers;
+pub use registers::{Contents, Item, LossId, Outcome, Value, View, WriteId};
+
+use crate::{now, rows::Row};
+
+/// The scope of the definitions that belong to no collection.
+const GLOBAL: usize = 0;
+
+/// What never changes about a collection.
+#[derive(Clone, Copy, Debug)]
+pub struct Spec {
+    /// The number of shards.
+    pub shards: i32,
+    /// Whether the server generates primary keys. Each `key` is then written only once, so a write
+    /// that takes effect twice leaves two rows.
+    pub auto_id: bool,
+    /// Whether `key` is a partition key.
+    pub partition_key: bool,
+}
+
+/// A collection, through its renames and restores in place. No other ever gets one of its names.
+pub type Table = Rc<TableState>;
+
+/// See [`Table`].
+#[derive(Debug)]
+pub struct TableState {
+    pub(crate) scope: usize,
+    /// Its database.
+    pub database: String,
+    /// What never changes about it.
+    pub spec: Spec,
+    /// When the model first heard of it.
+    pub created: Duration,
+    /// When it was known to exist.
+    pub(crate) published: Cell<Option<Duration>>,
+    /// All names that it may have, with the most likely one last.
+    pub names: RefCell<Vec<String>>,
+    /// Whether it may be gone. It is then neither used nor checked.
+    pub is_retired: Cell<bool>,
+    /// Partitions that may not be loaded.
+    pub(crate) released: RefCell<Vec<Range<i64>>>,
+}
+
+impl TableState {
+    /// Its name, as far as clients know.
+    pub fn name(&self) -> String {
+        self.names.borrow().last().cloned().unwrap_or_default()
+    }
+
+    /// Says that it exists: operations use it from here on, and it must be there at the end.
+    pub fn publish(&self) {
+        self.published.set(Some(now()));
+    }
+}
+
+/// `database.name`, as commands take it.
+impl fmt::Display for TableState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.database, self.name())
+    }
+}
+
+/// The model. A change is announced before its call is sent, and ended with the call's outcome.
+pub struct Model {
+    clock: fn() -> Duration,
+    registers: RefCell<Registers>,
+    tables: RefCell<Vec<Table>>,
+    /// The added fields that the rows of each serial number have a value for.
+    fields: RefCell<BTreeMap<i64, Vec<i64>>>,
+    /// Writes of which a reader sees all rows in a shard, or none.
+    atomic: RefCell<BTreeSet<WriteId>>,
+    serial: Cell<i64>,
+}
+
+impl Model {
+    /// An empty model that takes the time from `clock`.
+    pub fn new(clock: fn() -> Duration) -> Self {
+        let mut registers = Registers::default();
+        registers.add_scope(Contents::new());
+        Self {
+            clock,
+            registers: registers.into(),
+            tables: RefCell::default(),
+            fields: RefCell::default(),
+            atomic: RefCell::default(),
+            serial: Cell::new(0),
+        }
+    }
+
+    /// A number that was not used before, for a write or a name.
+    pub fn serial(&self) -> i64 {
+        self.serial.set(self.serial.get() + 1);
+        self.serial.get()
+    }
+
+    /// Adds an empty collection, or a branch or restored one. See [`TableState::publish`].
+    pub fn add_table(&self, database: &str, name: &str, spec: Spec, contents: Contents) -> Table {
+        let table = Rc::new(TableState {
+            scope: self.registers.borrow_mut().add_scope(contents),
+            database: database.to_owned(),
+            spec,
+            created: (self.clock)(),
+            published: Cell::new(None),
+            names: vec![name.to_owned()].into(),
+            is_retired: Cell::new(false),
+            released: RefCell::default(),
+        });
+        self.tables.borrow_mut().push(Rc::clone(&table));
+        table
+    }
+
+    /// The collections in use, oldest first.
+    pub fn tables(&self) -> Vec<Table> {
+        let mut tables = self.all_tables();
+        tables.retain(|table| table.published.get().is_some() && !table.is_retired.get());
+        tables
+    }
+
+    /// Also those that were dropped, or may never have existed.
+    pub fn all_tables(&self) -> Vec<Table> {
+        self.tables.borrow().clone()
+    }
+
+    /// The rows, fields and partitions that a collection may have had.
+    pub fn contents(&self, table: &Table, view: &View) -> Contents {
+        let registers = self.registers.borrow();
+        let possible = |item: &Item| (item.clone(), registers.possible(table.scope, item, view));
+        registers.items(table.scope).map(possible).collect()
+    }
+
+    /// The registers of a collection, or those of none, that a write has named.
+    pub fn items(&self, table: Option<&Table>) -> Vec<Item> {
+        self.registers
+            .borrow()
+            .items(scope(table))
+            .cloned()
+            .collect()
+    }
+
+    /// The values that a register may have had.
+    pub fn possible(&self, table: Option<&Table>, item: &Item, view: &View) -> BTreeSet<Value> {
+        self.registers.borrow().possible(scope(table), item, view)
+    }
+
+    /// Announces a change of some registers.
+    pub fn begin(
+        &self,
+        table: Option<&Table>,
+        changes: impl IntoIterator<Item = (Item, Value)>,
+    ) -> WriteId {
+        let mut registers = self.registers.borrow_mut();
+        let write = registers.begin((self.clock)());
+        for (item, value) in changes {
+            registers.set(write, scope(table), item, value);
+        }
+        write
+    }
+
+    /// Announces whole rows with a serial number, or with `None` their deletion.
+    pub fn begin_rows(
+        &self,
+        table: &Table,
+        keys: &[i64],
+        serial: Value,
+        fields: &[i64],
+    ) -> WriteId {
+        self.fields
+            .borrow_mut()
+            .extend(serial.map(|serial| (serial, fields.to_vec())));
+        let items = keys
+            .iter()
+            .flat_map(|key| [Item::Row(*key), Item::Note(*key)]);
+        self.begin(Some(table), items.map(|item| (item, serial)))
+    }
+
+    /// Demands that readers see all rows of a write in a shard, or none.
+    pub fn expect_atomic(&self, write: WriteId) {
+        self.atomic.borrow_mut().insert(write);
+    }
+
+    /// Announces a restore in place.
+    pub fn begin_replace(&self, table: &Table, contents: Contents) -> WriteId {
+        let write = self.begin(None, []);
+        self.registers
+            .borrow_mut()
+            .replace(write, table.scope, contents);
+        write
+    }
+
+    /// Announces the deletion of all rows.
+    pub fn begin_truncate(&self, table: &Table) -> WriteId {
+        let write = self.begin(None, []);
+        self.registers.borrow_mut().truncate(write, table.scope);
+        write
+    }
+
+    /// Ends a change. One that is never ended has an unknown outcome. Fails if it was rejected
+    /// although a read has seen it.
+    pub fn end(&self, write: WriteId, outcome: Outcome) -> Result<(), String> {
+        self.registers
+            .borrow_mut()
+            .end(write, outcome, (self.clock)())
+    }
+
+    /// Permits the loss of all changes that had not ended before `since`, up to [`Self::end_loss`].
+    /// They may also come back, unless a later write has replaced them.
+    pub fn permit_loss(&self, since: Duration) -> LossId {
+        self.registers.borrow_mut().permit_loss(since)
+    }
+
+    /// Changes that begin from here on must survive again.
+    pub fn end_loss(&self, loss: LossId) {
+        self.registers.borrow_mut().end_loss(loss, (self.clock)());
+    }
+
+    /// Takes the permission back, because nothing was lost or all has been recovered.
+    pub fn revoke_loss(&self, loss: LossId) {
+        self.registers.borrow_mut().revoke_loss(loss);
+    }
+
+    /// Lets the changes that may be lost come back even over later ones.
+    pub fn permit_repeats(&self) {
+        self.registers.borrow_mut().permit_repeats();
+    }
+
+    /// Whether a change between these times may be lost.
+    pub fn has_loss(&self, from: Duration, to: Duration) -> bool {
+        self.registers.borrow().has_loss(from, to)
+    }
+
+    /// Checks the value that a read has returned for a register.
+    pub fn check(
+        &self,
+        table: Option<&Table>,
+        item: &Item,
+        value: Value,
+        view: &View,
+    ) -> Result<(), String> {
+        self.registers
+            .borrow_mut()
+            .observe(scope(table), item, value, view)
+            .map(drop)
+    }
+
+    /// Checks that these are all rows of a collection, with every field.
+    pub fn check_rows(&self, table: &Table, rows: &[Row], view: &View) -> Result<(), String> {
+        self.check_rows_among(table, rows, view, &|_| true)
+    }
+
+    /// The same for a read that asked only for some keys.
+    pub fn check_rows_among(
+        &self,
+        table: &Table,
+        rows: &[Row],
+        view: &View,
+        is_asked: &dyn Fn(i64) -> bool,
+    ) -> Result<(), String> {
+        let named = |text| format!("{table}: {text}");
+        let mut found = BTreeMap::new();
+        for row in rows {
+            self.check_fields(row).map_err(named)?;
+            if found.insert(row.key, Some(row)).is_some() || !is_asked(row.key) {
+                return Err(named(format!(
+                    "{row:?} is there twice, or was not asked for"
+                )));
+            }
+        }
+        for key in self.keys(table) {
+            if is_asked(key) && !may_be_released(table, key) {
+                found.entry(key).or_insert(None);
+            }
+        }
+        let mut registers = self.registers.borrow_mut();
+        let mut shards = vec![view.clone(); table.spec.shards as usize];
+        let shard = |key| crate::rows::shard(table.spec, key);
+        // The first pass finds the writes that the read saw, and the second demands all of each, and
+        // all that its shard had before.
+        for (key, row) in &found {
+            let seen = registers.observe(
+                table.scope,
+                &Item::Row(*key),
+                row.map(|row| row.serial),
+                view,
+            );
+            if let (Some(write), Some(shard)) = (seen.map_err(named)?, shard(*key))
+                && !registers.may_be_lost(write)
+            {
+                let view = &mut shards[shard];
+                view.from = view.from.max(registers.began(write));
+                view.including.extend(self.atomic.borrow().get(&write));
+            }
+        }
+        for (key, row) in &found {
+            let view = shard(*key).map_or(view, |shard| &shards[shard]);
+            registers
+                .observe(
+                    table.scope,
+                    &Item::Note(*key),
+                    row.map(|row| row.note),
+                    view,
+                )
+                .map_err(named)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the number of rows of a collection.
+    pub fn check_count(&self, table: &Table, count: usize, view: &View) -> Result<(), String> {
+        let (mut least, mut most) = (0, 0);
+        for key in self.keys(table) {
+            let possible = self.possible(Some(table), &Item::Row(key), view);
+            least += usize::from(!possible.contains(&None) && !may_be_released(table, key));
+            most += usize::from(possible.iter().any(Option::is_some));
+        }
+        if (least..=most).contains(&count) {
+            return Ok(());
+        }
+        Err(format!(
+            "{table}: the count is {count}, but there are {least} to {most} rows"
+        ))
+    }
+
+    /// All keys that were ever sent to a collection.
+    pub fn keys(&self, table: &Table) -> Vec<i64> {
+        let key = |item: &Item| match item {
+            Item::Row(key) => Some(*key),
+            _ => None,
+        };
+        self.registers
+            .borrow()
+            .items(table.scope)
+            .filter_map(key)
+            .collect()
+    }
+
+    fn check_fields(&self, row: &Row) -> Result<(), String> {
+        let fields = self.fields.borrow();
+        let written = fields
+            .get(&row.serial)
+            .ok_or_else(|| format!("nobody wrote {row:?}"))?;
+        let mut expected = Row::new(row.key, row.serial, written);
+        // A note is from a partial upsert unless its number is that of whole rows.
+        if !fields.contains_key(&row.note) {
+            expected.note = row.note;
+        }
+        let value = |field: &i64| (*field, expected.added.get(field).copied().flatten());
+        expected.added = row.added.keys().map(value).collect();
+        if *row == expected {
+            return Ok(());
+        }
+        Err(format!("{row:?} was written as {expected:?}"))
+    }
+}
+
+fn scope(table: Option<&Table>) -> usize {
+    table.map_or(GLOBAL, |table| table.scope)
+}
+
+fn may_be_released(table: &Table, key: i64) -> bool {
+    let partition = crate::rows::partition_of(key);
+    table
+        .released
+        .borrow()
+        .iter()
+        .any(|released| released.contains(&partition))
+}

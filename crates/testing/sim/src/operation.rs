@@ -1,0 +1,202 @@
+//! What a plan is made of: calls of clients, commands of operators, and faults.
+
+use std::{cell::RefCell, fmt::Display, ops::Deref, ops::Range, rc::Rc, time::Duration};
+
+use anyhow::Context as _;
+use futures::future::LocalBoxFuture;
+use rand::{Rng, SeedableRng, distr::uniform::SampleUniform, rngs::StdRng, seq::IteratorRandom};
+
+use crate::{Client, Invariant, Layout, World, disasters, model::Table, operations};
+
+/// How an operation ends. An error only says that it did not get through, which faults may cause.
+/// What must never happen goes to [`Context::violation`].
+pub type Done = anyhow::Result<()>;
+
+/// The code of an operation or a scenario.
+pub type Body = fn(Context) -> LocalBoxFuture<'static, Done>;
+
+/// Each kind has its own share of the steps of a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Reads and writes of rows: several a second.
+    Rows,
+    /// Other calls of applications: about one a second.
+    Definition,
+    /// Commands of operators: about one in two seconds.
+    Admin,
+    /// A few in a run. A fault ends before its operation returns.
+    Fault,
+}
+
+/// A row of the table from which plans are drawn.
+#[derive(Clone, Copy, Debug)]
+pub struct Operation {
+    /// Its name in plans and reports.
+    pub name: &'static str,
+    /// Its kind.
+    pub kind: Kind,
+    /// How often it is drawn, among those of its kind. 10 is usual.
+    pub weight: u32,
+    /// Whether it makes sense in a layout.
+    pub applies: fn(&Layout) -> bool,
+    /// The calls with which it changes something: `Insert`, or `Backups/Start` for those of operators.
+    pub calls: &'static [&'static str],
+    /// The events that it counts, and that a sweep must see.
+    pub events: &'static [&'static str],
+    /// Its code.
+    pub body: Body,
+}
+
+/// An [`Operation`] that is named after its `async fn(Context) -> Done`, such as
+/// `operation!(Admin, 10, switchover, applies: Layout::has_regions, calls: &["Regions/Run"])`.
+macro_rules! operation {
+    ($kind:ident, $weight:expr, $body:ident $(, $field:ident: $value:expr)* $(,)?) => {
+        $crate::Operation {
+            $($field: $value,)*
+            ..$crate::Operation::new(stringify!($body), $crate::Kind::$kind, $weight, |cx| Box::pin($body(cx)))
+        }
+    };
+}
+
+impl Operation {
+    pub(crate) const fn new(name: &'static str, kind: Kind, weight: u32, body: Body) -> Self {
+        Self {
+            name,
+            kind,
+            weight,
+            applies: |_| true,
+            calls: &[],
+            events: &[],
+            body,
+        }
+    }
+
+    /// The whole table.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        let tables = operations::OPERATIONS.iter().chain(disasters::OPERATIONS);
+        tables.copied().flatten()
+    }
+}
+
+/// The world as one step sees it. Each step has its own random numbers, so that it does much the
+/// same when other steps are dropped.
+#[derive(Clone)]
+pub struct Context {
+    /// The sites, the model and the history.
+    pub world: Rc<World>,
+    label: Rc<str>,
+    rng: Rc<RefCell<StdRng>>,
+}
+
+impl Deref for Context {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+impl Context {
+    pub(crate) fn new(world: &Rc<World>, label: &str, seed: u64) -> Self {
+        Self {
+            world: Rc::clone(world),
+            label: label.into(),
+            rng: Rc::new(RefCell::new(StdRng::seed_from_u64(seed))),
+        }
+    }
+
+    /// A random number.
+    pub fn range<T: SampleUniform + PartialOrd>(&self, range: Range<T>) -> T {
+        self.rng.borrow_mut().random_range(range)
+    }
+
+    /// True with this probability.
+    pub fn chance(&self, probability: f64) -> bool {
+        self.rng.borrow_mut().random_bool(probability)
+    }
+
+    /// One of the choices. Fails if there is none.
+    pub fn pick<T>(&self, choices: impl IntoIterator<Item = T>) -> anyhow::Result<T> {
+        let choices: Vec<T> = choices.into_iter().collect();
+        let chosen = choices.into_iter().choose(&mut *self.rng.borrow_mut());
+        chosen.context("there is nothing to choose from")
+    }
+
+    /// Waits for a random number of milliseconds.
+    pub async fn sleep(&self, millis: Range<u64>) {
+        tokio::time::sleep(Duration::from_millis(self.range(millis))).await;
+    }
+
+    /// A collection that is in use. The oldest is chosen most often, so that operations meet.
+    pub fn table(&self) -> anyhow::Result<Table> {
+        let among = if self.chance(0.4) { 1 } else { usize::MAX };
+        self.pick(self.model.tables().into_iter().take(among))
+    }
+
+    /// A client of a running proxy at any site that takes clients.
+    pub fn client(&self) -> anyhow::Result<Client> {
+        let open = self
+            .sites()
+            .into_iter()
+            .filter(|site| site.takes_clients.get());
+        let proxies = open.flat_map(|site| site.with_role("proxy"));
+        let proxy = self.pick(proxies.filter(|node| node.is_running()))?;
+        Ok(Client::new(self, &proxy))
+    }
+
+    /// A client of a running proxy of one site.
+    pub fn client_at(&self, site: usize) -> anyhow::Result<Client> {
+        let proxies = self.site(site).with_role("proxy").into_iter();
+        let proxy = self.pick(proxies.filter(|node| node.is_running()))?;
+        Ok(Client::new(self, &proxy))
+    }
+
+    /// Adds a line to the history.
+    pub fn note(&self, text: impl Display) {
+        self.history.note(&self.label, text);
+    }
+
+    /// Counts an event.
+    pub fn count(&self, event: &str) {
+        self.history.count(event);
+    }
+
+    /// Fails the run, and ends it.
+    pub fn violation(&self, invariant: Invariant, text: impl Display) {
+        self.history.violation(&self.label, invariant, text);
+    }
+
+    /// Fails the run if the model has objected.
+    pub fn verify(&self, invariant: Invariant, checked: Result<(), String>) {
+        if let Err(text) = checked {
+            self.violation(invariant, text);
+        }
+    }
+
+    /// Runs an operation of the table.
+    pub async fn run(&self, name: &str) -> Done {
+        let operation = Operation::all().find(|operation| operation.name == name);
+        let operation = operation.unwrap_or_else(|| panic!("there is no operation {name}"));
+        self.history.begin(operation);
+        let done = (operation.body)(self.clone()).await;
+        self.history.end(operation, done.is_ok());
+        done
+    }
+
+    /// Repeats `attempt` until it succeeds. After `limit` it returns the last error.
+    pub async fn retry<T>(
+        &self,
+        limit: Duration,
+        mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let deadline = crate::now() + limit;
+        let mut pause = Duration::from_millis(100);
+        loop {
+            match attempt().await {
+                Err(_) if crate::now() < deadline => tokio::time::sleep(pause).await,
+                result => return result,
+            }
+            pause = (pause * 3 / 2).min(Duration::from_secs(2));
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Databases, collections, and their names.
+
+use anyhow::ensure;
+use holdfast_proto::{
+    kv::pair,
+    milvus::milvus::{BoolResponse, ListDatabasesResponse},
+};
+use prost::Message;
+
+use crate::{
+    Client, ConsistencyLevel, Context, Done, Invariant, Operation,
+    model::{Contents, Item, Outcome, Spec, Table, View},
+    now, rows,
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Definition, 10, create_collection, calls: &["CreateCollection"]),
+    operation!(Definition, 6, drop_collection, calls: &["DropCollection"]),
+    operation!(Definition, 5, rename_collection, calls: &["RenameCollection"]),
+    operation!(Definition, 5, move_alias, calls: &["CreateAlias", "AlterAlias", "DropAlias"]),
+    operation!(Definition, 5, use_database, calls: &["CreateDatabase", "AlterDatabase", "DropDatabase"]),
+];
+
+/// With more collections, operations would rarely meet.
+const TABLES_MAX: usize = 4;
+/// Milvus's code for a database that does not exist.
+const NO_DATABASE: i32 = 800;
+
+async fn create_collection(cx: Context) -> Done {
+    ensure!(
+        cx.model.tables().len() < TABLES_MAX,
+        "there are enough collections"
+    );
+    let client = cx.client()?;
+    client.write(&client.create_table("default").await?).await
+}
+
+async fn drop_collection(cx: Context) -> Done {
+    let table = cx.pick(cx.model.tables().into_iter().skip(1))?;
+    cx.client()?.drop_table(&table).await
+}
+
+async fn rename_collection(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, cx.table()?);
+    let name = format!("renamed_{}", cx.model.serial());
+    client.note(format_args!("{table} to {name}"));
+    table.names.borrow_mut().insert(0, name.clone());
+    let request = request!(RenameCollectionRequest {
+        db_name: table.database.clone(),
+        old_name: table.name(),
+        new_name: name.clone(),
+        new_db_name: table.database.clone(),
+    });
+    client.change("RenameCollection", request).await?;
+    table.names.borrow_mut().sort_by_key(|other| *other == name);
+    Ok(())
+}
+
+async fn move_alias(cx: Context) -> Done {
+    let (client, first, created) = (cx.client()?, cx.table()?, now());
+    let second = cx.pick(
+        cx.model
+            .tables()
+            .into_iter()
+            .filter(|table| table.database == first.database),
+    )?;
+    let alias = format!("alias_{}", cx.model.serial());
+    let check = async |table: &Table| -> Done {
+        cx.sleep(0..1500).await;
+        let began = now();
+        let rows = client
+            .read_all(&table.database, &alias, ConsistencyLevel::Strong)
+            .await?;
+        if !cx.model.has_loss(created, now()) {
+            cx.verify(
+                Invariant::Consistency,
+                cx.model
+                    .check_rows(table, &rows, &View::strong(began, now())),
+            );
+        }
+        Ok(())
+    };
+    client.note(format_args!("{alias} for {first}, then for {second}"));
+    client
+        .change(
+            "CreateAlias",
+            request!(CreateAliasRequest for first { alias: alias.clone() }),
+        )
+        .await?;
+    check(&first).await?;
+    client
+        .change(
+            "AlterAlias",
+            request!(AlterAliasRequest for second { alias: alias.clone() }),
+        )
+        .await?;
+    check(&second).await?;
+    let request = request!(DropAliasRequest {
+        db_name: first.database.clone(),
+        alias
+    });
+    Ok(client.change("DropAlias", request).await?)
+}
+
+async fn use_database(cx: Context) -> Done {
+    let (client, name) = (cx.client()?, format!("database_{}", cx.model.serial()));
+    client.note(&name);
+    let begin = |value| cx.model.begin(None, [(Item::Named(name.clone()), value)]);
+    let request = request!(CreateDatabaseRequest {
+        db_name: name.clone()
+    });
+    client.end(
+        begin(Some(1)),
+        client.change("CreateDatabase", request).await,
+    )?;
+    let properties = vec![pair("database.max.collections", "100")];
+    client
+        .change(
+            "AlterDatabase",
+            request!(AlterDatabaseRequest {
+                db_name: name.clone(),
+                properties
+            }),
+        )
+        .await?;
+    if cx.model.tables().len() < TABLES_MAX && cx.chance(0.6) {
+        return client.write(&client.create_table(&name).await?).await;
+    }
+    cx.sleep(0..3000).await;
+    let request = request!(DropDatabaseRequest {
+        db_name: name.clone()
+    });
+    Ok(client.end(begin(None), client.change("DropDatabase", request).await)?)
+}
+
+impl Client {
+    /// Creates and loads a collection of a random kind. The first has keys of the client.
+    pub async fn create_table(&self, database: &str) -> anyhow::Result<Table> {
+        let cx = &self.cx;
+        let spec = Spec {
+            shards: cx.range(1..3),
+            auto_id: !cx.model.tables().is_empty() && cx.chance(0.4),
+            partition_key: cx.chance(0.2),
+        };
+        self.create_table_with(database, spec).await
+    }
+
+    /// Creates and loads a collection.
+    pub async fn create_table_with(&self, database: &str, spec: Spec) -> anyhow::Result<Table> {
+        let name = format!("books_{}", self.cx.model.serial());
+        let table = self
+            .cx
+            .model
+            .add_table(database, &name, spec, Contents::new());
+        self.note(format_args!("creates {table} with {spec:?}"));
+        let request = request!(CreateCollectionRequest for table {
+            schema: rows::schema(&name, spec).encode_to_vec().into(),
+            shards_num: spec.shards,
+            num_partitions: if spec.partition_key { 3 } else { 0 },
+        });
+        self.change("CreateCollection", request).await?;
+        table.publish();
+        self.load(database, &name).await?;
+        Ok(table)
+    }
+
+    /// Drops a collection.
+    pub async fn drop_table(&self, table: &Table) -> Done {
+        self.note(format_args!("drops {table}"));
+        let was_retired = table.is_retired.replace(true);
+        let dropped = self
+            .change(
+                "DropCollection",
+                request!(DropCollectionRequest for table {}),
+            )
+            .await;
+        table
+            .is_retired
+            .set(was_retired || Outcome::of(&dropped) != Outcome::Rejected);
+        Ok(dropped?)
+    }
+
+    /// Finds out which of its names a collection has, and says whether it has any.
+    pub async fn locate(&self, table: &Table) -> anyhow::Result<bool> {
+        let names = table.names.borrow().clone();
+        for name in names.iter().rev() {
+            let request = request!(HasCollectionRequest {
+                db_name: table.database.clone(),
+                collection_name: name.clone()
+            });
+            match self.call::<BoolResponse>("HasCollection", request).await {
+                Ok(answer) if answer.value => {
+                    table.names.borrow_mut().sort_by_key(|other| other == name);
+                    return Ok(true);
+                }
+                Err(error) if error.code != NO_DATABASE => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// Compares the list of databases with the model.
+    pub(crate) async fn check_databases(&self, view: &View) -> Done {
+        let listed: ListDatabasesResponse = self.call("ListDatabases", ()).await?;
+        for item in self.cx.model.items(None) {
+            if let Item::Named(name) = &item
+                && name.starts_with("database_")
+            {
+                let value = listed.db_names.contains(name).then_some(1);
+                self.cx.verify(
+                    Invariant::Durability,
+                    self.cx.model.check(None, &item, value, view),
+                );
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,367 @@
+//! Faults of processes, links, clocks, disks, etcd and buckets. None destroys what was synced.
+
+use std::{rc::Rc, time::Duration};
+
+use futures::future::join_all;
+use holdfast_mock_etcd::Faults as EtcdFaults;
+use holdfast_mock_s3::Faults as BucketFaults;
+use holdfast_sim_os::{Disk, Machine};
+use tokio::time::timeout;
+
+use crate::{Context, Done, Etcd, Layout, Node, Operation};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Fault, 15, crash),
+    operation!(Fault, 10, lose_power),
+    operation!(Fault, 4, lose_power_at_site, applies: Layout::has_cluster),
+    operation!(Fault, 6, restart),
+    operation!(Fault, 10, pause),
+    operation!(Fault, 15, isolate_node, applies: Layout::has_cluster),
+    operation!(Fault, 15, cut_some_links, applies: has_links),
+    operation!(Fault, 12, cut_sites, applies: Layout::has_regions),
+    operation!(Fault, 8, slow_links, applies: has_links),
+    operation!(Fault, 6, reset_connections, applies: has_links),
+    operation!(Fault, 6, wrong_clock),
+    operation!(Fault, 5, full_disk),
+    operation!(Fault, 4, failing_disk),
+    operation!(Fault, 6, slow_disk),
+    operation!(Fault, 6, etcd_outage, applies: has_etcd),
+    operation!(Fault, 10, late_watches, applies: Layout::has_cluster),
+    operation!(Fault, 8, lost_etcd_replies, applies: has_etcd),
+    operation!(Fault, 6, expire_sessions, applies: Layout::has_cluster),
+    operation!(Fault, 3, compact_etcd, applies: Layout::has_cluster),
+    operation!(Fault, 6, bucket_outage, applies: Layout::has_bucket),
+    operation!(Fault, 8, lost_bucket_replies, applies: Layout::has_bucket),
+    operation!(Fault, 6, late_puts, applies: Layout::has_bucket),
+    operation!(Fault, 8, slow_bucket, applies: Layout::has_bucket),
+];
+
+fn has_links(layout: &Layout) -> bool {
+    layout.has_bucket() || layout.has_regions()
+}
+
+fn has_etcd(layout: &Layout) -> bool {
+    layout.has_cluster() || layout.witness
+}
+
+async fn crash(cx: Context) -> Done {
+    let node = victim(&cx)?;
+    cx.pick(node.process())?.kill();
+    node.hold(downtime(&cx)).await;
+    Ok(())
+}
+
+async fn lose_power(cx: Context) -> Done {
+    let node = victim(&cx)?;
+    node.machine.lose_power();
+    node.hold(downtime(&cx)).await;
+    Ok(())
+}
+
+async fn lose_power_at_site(cx: Context) -> Done {
+    let site = cx.pick(cx.sites())?;
+    cx.note(site.name);
+    let running = site.nodes.iter().filter(|node| node.is_running());
+    let outages = running.map(|node| {
+        node.machine.lose_power();
+        node.hold(cx.sleep(0..2000))
+    });
+    join_all(outages).await;
+    Ok(())
+}
+
+/// Stops a server as Kubernetes does.
+async fn restart(cx: Context) -> Done {
+    let node = victim(&cx)?;
+    let process = cx.pick(node.process())?;
+    process.terminate();
+    let stopped = node
+        .hold(timeout(Duration::from_secs(30), process.wait()))
+        .await;
+    stopped.inspect_err(|_| process.kill())?;
+    Ok(())
+}
+
+async fn pause(cx: Context) -> Done {
+    let process = cx.pick(victim(&cx)?.process())?;
+    process.pause();
+    downtime(&cx).await;
+    process.resume();
+    Ok(())
+}
+
+/// Clients still reach it.
+async fn isolate_node(cx: Context) -> Done {
+    let node = victim(&cx)?;
+    cx.cut(&[node.machine], &some_machines(&cx, 1.0), a_while(&cx))
+        .await;
+    Ok(())
+}
+
+async fn cut_some_links(cx: Context) -> Done {
+    delay_some_links(&cx, Duration::MAX).await
+}
+
+async fn slow_links(cx: Context) -> Done {
+    delay_some_links(&cx, Duration::from_millis(cx.range(10..500))).await
+}
+
+async fn delay_some_links(cx: &Context, delay: Duration) -> Done {
+    let (mut from, mut to) = (vec![victim(cx)?.machine], some_machines(cx, 0.6));
+    if cx.chance(0.5) {
+        cx.note("only what it receives");
+        std::mem::swap(&mut from, &mut to);
+    }
+    cx.delay(&from, &to, delay, a_while(cx)).await;
+    Ok(())
+}
+
+async fn cut_sites(cx: Context) -> Done {
+    let site = cx.pick(cx.sites())?;
+    let others = cx
+        .sites()
+        .into_iter()
+        .filter(|other| other.index != site.index);
+    let mut others: Vec<Machine> = others.flat_map(|other| other.machines()).collect();
+    let witness = cx.witness.as_ref().filter(|_| cx.chance(0.5));
+    others.extend(witness.map(|witness| witness.machine));
+    cx.note(format_args!(
+        "{}{}",
+        site.name,
+        witness.map_or("", |_| ", also from the witness")
+    ));
+    cx.cut(&site.machines(), &others, cx.sleep(1000..12_000))
+        .await;
+    Ok(())
+}
+
+/// Answers are slow meanwhile, so that some are lost after their calls have taken effect.
+async fn reset_connections(cx: Context) -> Done {
+    let (machine, others) = (victim(&cx)?.machine, some_machines(&cx, 0.7));
+    let resets = async {
+        for _ in 0..cx.range(1..10) {
+            cx.sleep(0..600).await;
+            for other in &others {
+                holdfast_sim_os::reset_connections(machine, *other);
+            }
+        }
+    };
+    cx.delay(&others, &[machine], Duration::from_millis(40), resets)
+        .await;
+    Ok(())
+}
+
+async fn wrong_clock(cx: Context) -> Done {
+    let machine = victim(&cx)?.machine;
+    let offset = cx.pick([800, 10_000, 3_600_000])? * cx.pick([-1, 1])?;
+    cx.note(format_args!("by {offset} ms"));
+    machine.set_clock(offset, cx.range(-500..500));
+    a_while(&cx).await;
+    machine.set_clock(0, 0);
+    Ok(())
+}
+
+async fn full_disk(cx: Context) -> Done {
+    break_disk(&cx, Disk::Full).await.map(drop)
+}
+
+/// A log does not trust a disk again after a failed sync, so the operator restarts the server.
+async fn failing_disk(cx: Context) -> Done {
+    let node = break_disk(&cx, Disk::Failing).await?;
+    if let Some(process) = node.process() {
+        process.kill();
+    }
+    node.supervise();
+    Ok(())
+}
+
+async fn slow_disk(cx: Context) -> Done {
+    break_disk(&cx, Disk::Slow(Duration::from_millis(cx.range(5..200))))
+        .await
+        .map(drop)
+}
+
+async fn break_disk(cx: &Context, disk: Disk) -> anyhow::Result<Rc<Node>> {
+    let node = victim(cx)?;
+    node.machine.set_disk(disk);
+    a_while(cx).await;
+    node.machine.set_disk(Disk::Healthy);
+    Ok(node)
+}
+
+async fn etcd_outage(cx: Context) -> Done {
+    break_etcd(
+        &cx,
+        EtcdFaults {
+            unavailable: true,
+            ..EtcdFaults::default()
+        },
+    )
+    .await
+}
+
+async fn late_watches(cx: Context) -> Done {
+    let watch_delay = Duration::from_millis(cx.range(50..4000));
+    break_etcd(
+        &cx,
+        EtcdFaults {
+            watch_delay,
+            ..EtcdFaults::default()
+        },
+    )
+    .await
+}
+
+async fn lost_etcd_replies(cx: Context) -> Done {
+    let delay = Duration::from_millis(cx.range(0..50));
+    break_etcd(
+        &cx,
+        EtcdFaults {
+            lost_replies: 0.3,
+            delay,
+            ..EtcdFaults::default()
+        },
+    )
+    .await
+}
+
+async fn expire_sessions(cx: Context) -> Done {
+    etcd(&cx)?.mock.expire_leases();
+    cx.sleep(500..1000).await;
+    Ok(())
+}
+
+/// A node comes back to find that its watches can't resume.
+async fn compact_etcd(cx: Context) -> Done {
+    let (etcd, node) = (etcd(&cx)?, victim(&cx)?);
+    cx.cut(&[node.machine], &[etcd.machine], downtime(&cx))
+        .await;
+    etcd.mock.compact();
+    holdfast_sim_os::reset_connections(node.machine, etcd.machine);
+    Ok(())
+}
+
+async fn break_etcd(cx: &Context, faults: EtcdFaults) -> Done {
+    let etcd = etcd(cx)?;
+    etcd.mock.set_faults(faults);
+    a_while(cx).await;
+    etcd.mock.set_faults(EtcdFaults::default());
+    Ok(())
+}
+
+async fn bucket_outage(cx: Context) -> Done {
+    let silent = cx.chance(0.5);
+    break_bucket(
+        &cx,
+        BucketFaults {
+            silent,
+            unavailable: !silent,
+            ..BucketFaults::default()
+        },
+    )
+    .await
+}
+
+async fn lost_bucket_replies(cx: Context) -> Done {
+    break_bucket(
+        &cx,
+        BucketFaults {
+            errors: 0.15,
+            lost_replies: 0.3,
+            ..BucketFaults::default()
+        },
+    )
+    .await
+}
+
+async fn late_puts(cx: Context) -> Done {
+    let late_by = Duration::from_millis(cx.range(2100..6000));
+    break_bucket(
+        &cx,
+        BucketFaults {
+            late_puts: 0.2,
+            late_by,
+            ..BucketFaults::default()
+        },
+    )
+    .await?;
+    tokio::time::sleep(late_by).await;
+    Ok(())
+}
+
+async fn slow_bucket(cx: Context) -> Done {
+    let [read_delay, write_delay] = [(); 2].map(|()| Duration::from_millis(cx.range(5..300)));
+    break_bucket(
+        &cx,
+        BucketFaults {
+            read_delay,
+            write_delay,
+            ..BucketFaults::default()
+        },
+    )
+    .await
+}
+
+async fn break_bucket(cx: &Context, faults: BucketFaults) -> Done {
+    let sites = cx.sites();
+    let buckets = sites
+        .iter()
+        .flat_map(|site| site.bucket.iter().chain(&site.second_bucket));
+    let bucket = cx.pick(buckets)?;
+    cx.note(bucket.machine.name());
+    bucket.mock.set_faults(faults);
+    a_while(cx).await;
+    bucket.mock.set_faults(BucketFaults::default());
+    Ok(())
+}
+
+/// A running server. Stream-nodes have the most to lose, so they are chosen more often.
+fn victim(cx: &Context) -> anyhow::Result<Rc<Node>> {
+    let site = cx.pick(cx.sites())?;
+    let nodes = if cx.chance(0.4) {
+        site.with_role("stream-node")
+    } else {
+        site.nodes.clone()
+    };
+    let node = cx.pick(nodes.into_iter().filter(|node| node.is_running()))?;
+    cx.note(&node.name);
+    Ok(node)
+}
+
+fn etcd(cx: &Context) -> anyhow::Result<Etcd> {
+    let of_sites = cx.sites().into_iter().filter_map(|site| site.etcd.clone());
+    let etcd = cx.pick(of_sites.chain(cx.witness.clone()))?;
+    cx.note(etcd.machine.name());
+    Ok(etcd)
+}
+
+/// A share of all servers and stores.
+fn some_machines(cx: &Context, share: f64) -> Vec<Machine> {
+    let sites = cx.sites();
+    let nodes = sites
+        .iter()
+        .flat_map(|site| &site.nodes)
+        .map(|node| node.machine);
+    let buckets = sites
+        .iter()
+        .flat_map(|site| site.bucket.iter().chain(&site.second_bucket));
+    let etcds = sites.iter().flat_map(|site| &site.etcd).chain(&cx.witness);
+    let machines: Vec<Machine> = nodes
+        .chain(buckets.map(|bucket| bucket.machine))
+        .chain(etcds.map(|etcd| etcd.machine))
+        .filter(|_| cx.chance(share))
+        .collect();
+    let names: Vec<String> = machines.iter().map(|machine| machine.name()).collect();
+    cx.note(format_args!("its links with {}", names.join(", ")));
+    machines
+}
+
+/// Mostly short, since a standalone server does nothing meanwhile; sometimes longer than a session.
+async fn downtime(cx: &Context) {
+    cx.sleep(if cx.chance(0.7) { 0..1500 } else { 1500..9000 })
+        .await;
+}
+
+async fn a_while(cx: &Context) {
+    cx.sleep(500..8000).await;
+}

@@ -1,0 +1,309 @@
+//! Reads of rows, and what each consistency level promises.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use holdfast_proto::{
+    kv::pair,
+    milvus::{
+        common::{PlaceholderGroup, PlaceholderType, PlaceholderValue},
+        milvus::{QueryRequest, QueryResults, SearchResults, search_request::SearchInput},
+        schema::FieldData,
+    },
+};
+use prost::Message;
+
+use crate::{
+    CallError, Client,
+    ConsistencyLevel::{self, Bounded, Eventually, Session, Strong},
+    Context, Done, Invariant, Operation,
+    model::{Table, View, WriteId},
+    now,
+    rows::{self, Row},
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Rows, 15, query, events: &["read that must be fresh"]),
+    operation!(Rows, 5, get),
+    operation!(Rows, 5, count),
+    operation!(Rows, 10, search),
+    operation!(Rows, 10, read_after_write),
+    operation!(Rows, 2, iterate),
+];
+
+/// How old the rows of any read of a healthy site may be.
+const HEALTHY_LAG_MAX: Duration = Duration::from_millis(200);
+/// How old those of a Bounded read may be at worst.
+const BOUNDED_LAG_MAX: Duration = Duration::from_secs(5);
+/// More than a collection has rows, so that a search finds all of them.
+const TOP_K: &str = "1000";
+
+async fn query(cx: Context) -> Done {
+    cx.client()?
+        .check_level(&cx.table()?, draw_level(&cx)?)
+        .await
+}
+
+async fn get(cx: Context) -> Done {
+    let read = Read::draw(&cx)?;
+    let first = cx.pick(cx.model.keys(&read.table))?;
+    let keys: Vec<i64> = (first..first + 6).collect();
+    let field = if read.table.spec.auto_id || cx.chance(0.3) {
+        "key"
+    } else {
+        "id"
+    };
+    let rows = read
+        .client
+        .query(read.request(&format!("{field} in {keys:?}"), "*"))
+        .await?;
+    read.check(&rows, &read.view(), &|key| keys.contains(&key));
+    Ok(())
+}
+
+async fn count(cx: Context) -> Done {
+    Read::draw(&cx)?.count().await
+}
+
+async fn search(cx: Context) -> Done {
+    Read::draw(&cx)?.search().await
+}
+
+/// The first read leaves a point in the log that the proxy might use again for too long.
+async fn read_after_write(cx: Context) -> Done {
+    let (reader, table, level) = (cx.client()?, cx.table()?, draw_level(&cx)?);
+    Read::begin(&reader, &table, level).count().await?;
+    if cx.chance(0.5) {
+        reader.write(&table).await?;
+    } else {
+        cx.client()?.write(&table).await?;
+        if matches!(level, Bounded | Eventually) {
+            tokio::time::sleep(HEALTHY_LAG_MAX).await;
+        }
+    }
+    reader.check_level(&table, level).await
+}
+
+/// All pages must show the moment of the first, whatever is written or merged in between.
+async fn iterate(cx: Context) -> Done {
+    let mut read = Read::begin(&cx.client()?, &cx.table()?, Strong);
+    let (mut rows, mut first_view, mut after) = (Vec::new(), None, -1);
+    loop {
+        let mut request = read.request(&format!("id > {after}"), "*");
+        request.query_params = vec![pair("iterator", "True"), pair("limit", "16")];
+        let page: QueryResults = read.client.call("Query", request).await?;
+        let view = first_view.get_or_insert_with(|| {
+            read.timestamp = page.session_ts;
+            read.view()
+        });
+        rows.extend(read.client.decode(&page.fields_data));
+        let ids = page
+            .fields_data
+            .iter()
+            .filter(|column| column.field_name == "id");
+        let Some(last) = ids.flat_map(rows::integers).max() else {
+            read.check(&rows, view, &|_| true);
+            return Ok(());
+        };
+        after = *last;
+        cx.sleep(0..2000).await;
+    }
+}
+
+fn draw_level(cx: &Context) -> anyhow::Result<ConsistencyLevel> {
+    cx.pick([Strong, Strong, Strong, Session, Bounded, Eventually])
+}
+
+/// A read, with what was known when it began.
+struct Read {
+    client: Client,
+    table: Table,
+    level: ConsistencyLevel,
+    began: Duration,
+    timestamp: u64,
+    including: BTreeSet<WriteId>,
+}
+
+impl Read {
+    fn draw(cx: &Context) -> anyhow::Result<Self> {
+        Ok(Self::begin(&cx.client()?, &cx.table()?, draw_level(cx)?))
+    }
+
+    fn begin(client: &Client, table: &Table, level: ConsistencyLevel) -> Self {
+        client.note(format_args!("{level:?} read of {table}"));
+        let state = &client.cx.operations;
+        let mut including = BTreeSet::new();
+        // A standby site acknowledges the writes that it forwards before it has them.
+        if level != Strong && !client.cx.layout.has_regions() {
+            including.extend(
+                state
+                    .acknowledged
+                    .borrow()
+                    .get(&client.process())
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        let session = state
+            .sessions
+            .borrow()
+            .get(&table.scope)
+            .copied()
+            .filter(|_| level == Session);
+        including.extend(session.map(|(write, _)| write));
+        let timestamp = session.map_or(0, |(_, timestamp)| timestamp);
+        Self {
+            client: client.clone(),
+            table: table.clone(),
+            level,
+            began: now(),
+            timestamp,
+            including,
+        }
+    }
+
+    /// What it has to see, if it ends at this moment.
+    fn view(&self) -> View {
+        let cx = &self.client.cx;
+        let lag = match self.level {
+            Strong => return View::strong(self.began, now()),
+            _ if cx.is_healthy_since(self.began) => {
+                cx.count("read that must be fresh");
+                HEALTHY_LAG_MAX
+            }
+            Bounded if !cx.layout.has_regions() => BOUNDED_LAG_MAX,
+            _ => Duration::MAX,
+        };
+        View {
+            including: self.including.clone(),
+            ..View::between(self.began.saturating_sub(lag), now())
+        }
+    }
+
+    fn request(&self, filter: &str, output: &str) -> QueryRequest {
+        let table = &self.table;
+        request!(QueryRequest for table {
+            expr: filter.to_owned(),
+            output_fields: vec![output.to_owned()],
+            consistency_level: self.level.into(),
+            guarantee_timestamp: self.timestamp,
+        })
+    }
+
+    fn check(&self, rows: &[Row], view: &View, is_asked: &dyn Fn(i64) -> bool) {
+        self.verify(
+            self.client
+                .cx
+                .model
+                .check_rows_among(&self.table, rows, view, is_asked),
+        );
+    }
+
+    fn verify(&self, checked: Result<(), String>) {
+        let Client { cx, node, .. } = &self.client;
+        let checked =
+            checked.map_err(|text| format!("{:?} read at {} of {text}", self.level, node.name));
+        cx.verify(Invariant::Consistency, checked);
+    }
+
+    async fn count(self) -> Done {
+        let answer: QueryResults = self
+            .client
+            .call("Query", self.request("", "count(*)"))
+            .await?;
+        let count: i64 = answer.fields_data.iter().flat_map(rows::integers).sum();
+        self.verify(
+            self.client
+                .cx
+                .model
+                .check_count(&self.table, count as usize, &self.view()),
+        );
+        Ok(())
+    }
+
+    /// Searches from the origin.
+    async fn search(self) -> Done {
+        let table = &self.table;
+        let origin = PlaceholderValue {
+            tag: "$0".to_owned(),
+            r#type: PlaceholderType::FloatVector.into(),
+            values: vec![vec![0; 4 * rows::DIM].into()],
+            element_level: false,
+        };
+        let vectors = PlaceholderGroup {
+            placeholders: vec![origin],
+        }
+        .encode_to_vec();
+        let request = request!(SearchRequest for table {
+            search_input: Some(SearchInput::PlaceholderGroup(vectors.into())),
+            nq: 1,
+            output_fields: vec!["*".to_owned()],
+            search_params: vec![pair("anns_field", "vector"), pair("topk", TOP_K)],
+            consistency_level: self.level.into(),
+            guarantee_timestamp: self.timestamp,
+        });
+        let answer: SearchResults = self.client.call("Search", request).await?;
+        let hits = answer.results.unwrap_or_default();
+        let rows = self.client.decode(&hits.fields_data);
+        self.check(&rows, &self.view(), &|_| true);
+        let distances: Vec<f32> = rows
+            .iter()
+            .map(|row| row.vector.iter().map(|x| x * x).sum())
+            .collect();
+        if distances != hits.scores || !distances.is_sorted() {
+            self.verify(Err(format!(
+                "{table}: hits at {distances:?} have the scores {:?}",
+                hits.scores
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// All rows under any name, unchecked.
+    pub async fn read_all(
+        &self,
+        database: &str,
+        name: &str,
+        level: ConsistencyLevel,
+    ) -> Result<Vec<Row>, CallError> {
+        let request = request!(QueryRequest {
+            db_name: database.to_owned(),
+            collection_name: name.to_owned(),
+            expr: "serial > 0".to_owned(),
+            output_fields: vec!["*".to_owned()],
+            consistency_level: level.into(),
+        });
+        self.query(request).await
+    }
+
+    /// Compares a Strong read of all rows with the model.
+    pub async fn check_table(&self, table: &Table) -> Done {
+        self.check_level(table, Strong).await
+    }
+
+    /// The same at any level.
+    pub async fn check_level(&self, table: &Table, level: ConsistencyLevel) -> Done {
+        let read = Read::begin(self, table, level);
+        let rows = self.query(read.request("serial > 0", "*")).await?;
+        read.check(&rows, &read.view(), &|_| true);
+        Ok(())
+    }
+
+    /// Compares a Strong count and a Strong search with the model.
+    pub async fn check_count_and_search(&self, table: &Table) -> Done {
+        Read::begin(self, table, Strong).count().await?;
+        Read::begin(self, table, Strong).search().await
+    }
+
+    async fn query(&self, request: QueryRequest) -> Result<Vec<Row>, CallError> {
+        let answer: QueryResults = self.call("Query", request).await?;
+        Ok(self.decode(&answer.fields_data))
+    }
+
+    fn decode(&self, columns: &[FieldData]) -> Vec<Row> {
+        let rows = Row::from_columns(columns);
+        rows.inspect_err(|error| self.cx.violation(Invariant::Durability, error))
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,218 @@
+//! Writes of rows.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use holdfast_proto::milvus::milvus::MutationResult;
+
+use crate::{
+    CallError, Client, ConsistencyLevel, Context, Done, Operation,
+    model::{Item, Table, WriteId},
+    rows::{self, Row},
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Rows, 20, insert, calls: &["Insert"]),
+    operation!(Rows, 10, upsert, calls: &["Upsert"]),
+    operation!(Rows, 8, partial_upsert),
+    operation!(Rows, 8, delete, calls: &["Delete"]),
+    operation!(Rows, 3, delete_by_filter),
+    operation!(Definition, 3, insert_large_rows),
+    operation!(Definition, 5, truncate, calls: &["TruncateCollection"]),
+];
+
+async fn insert(cx: Context) -> Done {
+    cx.client()?.write(&cx.table()?).await
+}
+
+async fn insert_large_rows(cx: Context) -> Done {
+    let table = cx.table()?;
+    let keys = cx.draw_keys(&table, 4..12);
+    cx.client()?
+        .insert(&table, &keys, rows::LARGE + cx.model.serial())
+        .await
+}
+
+async fn upsert(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, table_with_own_keys(&cx)?);
+    let keys = cx.draw_keys(&table, 1..6);
+    let (write, rows) = client.begin_rows(&table, &keys, cx.model.serial());
+    cx.model.expect_atomic(write);
+    let request = request!(UpsertRequest for table {
+        partition_name: partition_name(&keys),
+        fields_data: rows::to_columns(&rows, table.spec),
+        num_rows: rows.len() as u32,
+    });
+    client
+        .end_rows(&table, write, client.call("Upsert", request).await)
+        .await
+}
+
+async fn partial_upsert(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, table_with_own_keys(&cx)?);
+    let (keys, note) = (cx.draw_keys(&table, 1..3), cx.model.serial());
+    client.note(format_args!("note {note} for {keys:?} of {table}"));
+    let write = cx.model.begin(
+        Some(&table),
+        keys.iter().map(|key| (Item::Note(*key), Some(note))),
+    );
+    cx.model.expect_atomic(write);
+    let request = request!(UpsertRequest for table {
+        partition_name: partition_name(&keys),
+        fields_data: vec![
+            rows::integer_column("id", keys.clone()),
+            rows::integer_column("note", vec![note; keys.len()]),
+        ],
+        num_rows: keys.len() as u32,
+        partial_update: true,
+    });
+    client
+        .end_rows(&table, write, client.call("Upsert", request).await)
+        .await
+}
+
+async fn delete(cx: Context) -> Done {
+    let table = table_with_own_keys(&cx)?;
+    cx.client()?
+        .delete_keys(&table, &cx.draw_keys(&table, 1..4))
+        .await
+}
+
+async fn delete_by_filter(cx: Context) -> Done {
+    let table = cx.table()?;
+    // A filter finds no rows in partitions that are released.
+    let keys = cx.model.keys(&table).into_iter();
+    let first = cx.pick(keys.filter(|key| rows::partition_of(*key) == 0))?;
+    cx.client()?
+        .delete(&table, "key", &[first, first + 1, first + 2])
+        .await
+}
+
+async fn truncate(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, cx.table()?);
+    client.note(&table);
+    let write = cx.model.begin_truncate(&table);
+    let request = request!(TruncateCollectionRequest for table {});
+    Ok(client.end(write, client.call("TruncateCollection", request).await)?)
+}
+
+fn table_with_own_keys(cx: &Context) -> anyhow::Result<Table> {
+    cx.pick(
+        cx.model
+            .tables()
+            .into_iter()
+            .filter(|table| !table.spec.auto_id),
+    )
+}
+
+pub(super) fn partition_name(keys: &[i64]) -> String {
+    rows::partition_name(rows::partition_of(keys[0]))
+}
+
+impl Context {
+    /// Keys of one partition.
+    pub(super) fn draw_keys(&self, table: &Table, count: Range<usize>) -> Vec<i64> {
+        let count = self.range(count);
+        if table.spec.auto_id {
+            return (0..count.min(24)).map(|_| self.model.serial()).collect();
+        }
+        let named = self
+            .pick(self.partitions(table))
+            .ok()
+            .filter(|_| self.chance(0.4));
+        let keys = (0..count).map(|_| self.range(rows::keys_of(named.unwrap_or(0))));
+        keys.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+impl Client {
+    /// Inserts a few rows.
+    pub async fn write(&self, table: &Table) -> Done {
+        self.write_keys(table, &self.cx.draw_keys(table, 1..8))
+            .await
+    }
+
+    /// Inserts rows with these keys of one partition.
+    pub async fn write_keys(&self, table: &Table, keys: &[i64]) -> Done {
+        self.insert(table, keys, self.cx.model.serial()).await
+    }
+
+    /// Deletes the rows with these keys.
+    pub async fn delete_keys(&self, table: &Table, keys: &[i64]) -> Done {
+        self.delete(table, if table.spec.auto_id { "key" } else { "id" }, keys)
+            .await
+    }
+
+    async fn insert(&self, table: &Table, keys: &[i64], serial: i64) -> Done {
+        let (write, rows) = self.begin_rows(table, keys, serial);
+        self.cx.model.expect_atomic(write);
+        let request = request!(InsertRequest for table {
+            partition_name: partition_name(keys),
+            fields_data: rows::to_columns(&rows, table.spec),
+            num_rows: rows.len() as u32,
+        });
+        self.end_rows(table, write, self.call("Insert", request).await)
+            .await
+    }
+
+    async fn delete(&self, table: &Table, field: &str, keys: &[i64]) -> Done {
+        let expr = format!("{field} in {keys:?}");
+        self.note(format_args!("deletes {expr} of {table}"));
+        let write = self.cx.model.begin_rows(table, keys, None, &[]);
+        let request = request!(DeleteRequest for table { expr, consistency_level: ConsistencyLevel::Strong.into() });
+        let result = self.call("Delete", request).await;
+        if field != "id" {
+            // It writes nothing for the rows that it does not find, so it orders no later read.
+            return Ok(self.end(write, result.map(drop))?);
+        }
+        self.cx.model.expect_atomic(write);
+        self.end_rows(table, write, result).await
+    }
+
+    pub(super) fn begin_rows(
+        &self,
+        table: &Table,
+        keys: &[i64],
+        serial: i64,
+    ) -> (WriteId, Vec<Row>) {
+        let mut fields = self.cx.fields(table);
+        fields.retain(|_| self.cx.chance(0.8));
+        self.note(format_args!("writes {serial} to {keys:?} of {table}"));
+        let rows = keys
+            .iter()
+            .map(|key| Row::new(*key, serial, &fields))
+            .collect();
+        (
+            self.cx.model.begin_rows(table, keys, Some(serial), &fields),
+            rows,
+        )
+    }
+
+    async fn end_rows(
+        &self,
+        table: &Table,
+        write: WriteId,
+        result: Result<MutationResult, CallError>,
+    ) -> Done {
+        let result = self.end(write, result);
+        if result
+            .as_ref()
+            .is_err_and(|error| error.code == super::NOT_FOUND)
+        {
+            self.locate(table).await?;
+        }
+        let state = &self.cx.operations;
+        state
+            .sessions
+            .borrow_mut()
+            .insert(table.scope, (write, result?.timestamp));
+        if self.node.is_running() {
+            state
+                .acknowledged
+                .borrow_mut()
+                .entry(self.process())
+                .or_default()
+                .insert(write);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! All that a seed decides before its run begins.
+
+use std::time::Duration;
+
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+
+use crate::{Kind, Layout, Operation};
+
+/// One operation of a plan. It begins at its time, whether or not earlier ones have ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Step {
+    /// Counted from when the sites are ready.
+    pub at: Duration,
+    /// What it does.
+    pub operation: &'static Operation,
+    /// The seed of its own choices.
+    pub seed: u64,
+}
+
+/// A layout, and steps in the order of their times.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The sites and their settings.
+    pub layout: Layout,
+    /// The steps.
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    /// The plan of a seed.
+    pub fn draw(seed: u64) -> Self {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let layout = Layout::draw(rng);
+        let seconds = rng.random_range(15..30);
+        let counts = [
+            (Kind::Admin, rng.random_range(0..seconds * 2 / 3)),
+            (Kind::Definition, seconds),
+            (Kind::Fault, rng.random_range(0..8)),
+            (Kind::Rows, seconds * 5),
+        ];
+        let mut steps: Vec<Step> = Vec::new();
+        for (kind, count) in counts {
+            let weights = draw_weights(rng, &layout, kind);
+            for _ in 0..count {
+                let Ok((operation, _)) = weights.choose_weighted(rng, |(_, weight)| *weight) else {
+                    break;
+                };
+                // Most calls take milliseconds, and would hardly ever meet at independent times.
+                let at = match steps.choose(rng).filter(|_| rng.random_bool(0.6)) {
+                    Some(other) => near(rng, other.at),
+                    None => Duration::from_millis(rng.random_range(0..seconds * 1000)),
+                };
+                steps.push(Step {
+                    at,
+                    operation,
+                    seed: rng.random(),
+                });
+            }
+        }
+        steps.sort_by_key(|step| step.at);
+        Self { layout, steps }
+    }
+}
+
+/// Each run leaves some operations out and favors others, which reaches states that an even mix
+/// does not (swarm testing).
+fn draw_weights(rng: &mut StdRng, layout: &Layout, kind: Kind) -> Vec<(&'static Operation, u32)> {
+    let factors = if kind == Kind::Rows {
+        [1, 1, 2, 3]
+    } else {
+        [0, 1, 1, 4]
+    };
+    Operation::all()
+        .filter(|operation| operation.kind == kind && (operation.applies)(layout))
+        .map(|operation| {
+            (
+                operation,
+                operation.weight * factors[rng.random_range(0..factors.len())],
+            )
+        })
+        .collect()
+}
+
+fn near(rng: &mut StdRng, time: Duration) -> Duration {
+    let scale = 4_u64 << rng.random_range(0..8);
+    (time + Duration::from_millis(rng.random_range(0..scale)))
+        .saturating_sub(Duration::from_millis(scale / 4))
+}

@@ -1,0 +1,297 @@
+//! The schema of all collections, and rows whose every value follows from key and serial number.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use anyhow::{Context as _, bail, ensure};
+use holdfast_proto::{
+    kv::pair,
+    milvus::schema::{
+        CollectionSchema, DataType, FieldData, FieldSchema, FloatArray, LongArray, ScalarField,
+        StringArray, VectorField, field_data::Field, scalar_field::Data, vector_field,
+    },
+};
+use holdfast_types::Pk;
+use serde_json::{Value, json};
+
+use crate::model::Spec;
+
+/// The dimension of the vectors. Their elements are small integers, so distances are exact.
+pub(crate) const DIM: usize = 4;
+/// Each partition has its own range of keys. The default one is number 0.
+const PARTITION_KEYS: i64 = 1_000_000;
+
+/// Rows with a serial number from this one on have 60 kB.
+pub(crate) const LARGE: i64 = 1_000_000;
+
+/// A row.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    /// Also the primary key `id`, unless the server generates that.
+    pub key: i64,
+    /// The number of its write.
+    pub serial: i64,
+    /// The same, or the number of a later partial upsert.
+    pub note: i64,
+    /// A text.
+    pub text: String,
+    /// A vector.
+    pub vector: Vec<f32>,
+    /// The nullable fields `added_N` that it was written or read with.
+    pub added: BTreeMap<i64, Option<i64>>,
+}
+
+impl Row {
+    /// The row that a write has for a key, with values for these added fields.
+    pub fn new(key: i64, serial: i64, fields: &[i64]) -> Self {
+        Self {
+            key,
+            serial,
+            note: serial,
+            text: format!("{key:>9} {serial:>10}").repeat(if serial >= LARGE { 3000 } else { 1 }),
+            vector: [key % 7, key % 11, serial % 13, serial % 5]
+                .map(|x| x as f32)
+                .to_vec(),
+            added: fields
+                .iter()
+                .map(|field| (*field, Some(serial * 1000 + field)))
+                .collect(),
+        }
+    }
+
+    /// Reads a JSON object, as exports and the change stream have them.
+    pub fn from_json(row: &Value) -> anyhow::Result<Self> {
+        let parse = || {
+            let added =
+                |(name, value): (&String, &Value)| Some((field_number(name)?, value.as_i64()));
+            let elements = row["vector"].as_array()?.iter();
+            Some(Self {
+                key: row["key"].as_i64()?,
+                serial: row["serial"].as_i64()?,
+                note: row["note"].as_i64()?,
+                text: row["text"].as_str()?.to_owned(),
+                vector: elements
+                    .map(|x| Some(x.as_f64()? as f32))
+                    .collect::<Option<_>>()?,
+                added: row.as_object()?.iter().filter_map(added).collect(),
+            })
+        };
+        parse().with_context(|| format!("a field is missing in {row}"))
+    }
+
+    /// As an import takes it.
+    pub fn to_json(&self, spec: Spec) -> Value {
+        let Self {
+            key,
+            serial,
+            note,
+            text,
+            vector,
+            added,
+        } = self;
+        let mut row =
+            json!({"key": key, "serial": serial, "note": note, "text": text, "vector": vector});
+        if !spec.auto_id {
+            row["id"] = json!(key);
+        }
+        for (field, value) in added {
+            row[field_name(*field)] = json!(value);
+        }
+        row
+    }
+
+    /// Reads the columns of an answer.
+    pub fn from_columns(columns: &[FieldData]) -> anyhow::Result<Vec<Self>> {
+        let named = |name: &str| columns.iter().find(|column| column.field_name == name);
+        let numbers = |name: &str| named(name).map(integers).unwrap_or_default();
+        let (keys, serials, notes) = (numbers("key"), numbers("serial"), numbers("note"));
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let values = |name: &str| named(name).and_then(|column| column.field.as_ref());
+        let Some(Field::Scalars(ScalarField {
+            data: Some(Data::StringData(texts)),
+            ..
+        })) = values("text")
+        else {
+            bail!("the answer has no texts");
+        };
+        let Some(Field::Vectors(VectorField {
+            data: Some(vector_field::Data::FloatVector(vectors)),
+            ..
+        })) = values("vector")
+        else {
+            bail!("the answer has no vectors");
+        };
+        let lengths = [
+            serials.len(),
+            notes.len(),
+            texts.data.len(),
+            vectors.data.len() / DIM,
+        ];
+        ensure!(
+            lengths == [keys.len(); 4],
+            "{} keys have {lengths:?} values",
+            keys.len()
+        );
+        let row = |at: usize| {
+            let added = |column: &FieldData| {
+                let is_valid = column.valid_data.get(at) != Some(&false);
+                Some((
+                    field_number(&column.field_name)?,
+                    integers(column).get(at).copied().filter(|_| is_valid),
+                ))
+            };
+            Self {
+                key: keys[at],
+                serial: serials[at],
+                note: notes[at],
+                text: texts.data[at].clone(),
+                vector: vectors.data[at * DIM..][..DIM].to_vec(),
+                added: columns.iter().filter_map(added).collect(),
+            }
+        };
+        Ok((0..keys.len()).map(row).collect())
+    }
+}
+
+/// The columns of a write, whose rows all have the same fields.
+pub(crate) fn to_columns(rows: &[Row], spec: Spec) -> Vec<FieldData> {
+    let numbers = |name: &str, value: &dyn Fn(&Row) -> i64| {
+        integer_column(name, rows.iter().map(value).collect())
+    };
+    let texts = StringArray {
+        data: rows.iter().map(|row| row.text.clone()).collect(),
+    };
+    let elements = FloatArray {
+        data: rows.iter().flat_map(|row| row.vector.clone()).collect(),
+    };
+    let vectors = VectorField {
+        dim: DIM as i64,
+        data: Some(vector_field::Data::FloatVector(elements)),
+        ..VectorField::default()
+    };
+    let mut columns = vec![
+        numbers("key", &|row| row.key),
+        numbers("serial", &|row| row.serial),
+        numbers("note", &|row| row.note),
+        column("text", DataType::VarChar, scalars(Data::StringData(texts))),
+        column("vector", DataType::FloatVector, Field::Vectors(vectors)),
+    ];
+    if !spec.auto_id {
+        columns.push(numbers("id", &|row| row.key));
+    }
+    for field in rows[0].added.keys() {
+        let values = numbers(&field_name(*field), &|row| {
+            row.added[field].unwrap_or_default()
+        });
+        columns.push(FieldData {
+            valid_data: vec![true; rows.len()],
+            ..values
+        });
+    }
+    columns
+}
+
+pub(crate) fn integer_column(name: &str, data: Vec<i64>) -> FieldData {
+    column(
+        name,
+        DataType::Int64,
+        scalars(Data::LongData(LongArray { data })),
+    )
+}
+
+pub(crate) fn integers(column: &FieldData) -> &[i64] {
+    match &column.field {
+        Some(Field::Scalars(ScalarField {
+            data: Some(Data::LongData(values)),
+            ..
+        })) => &values.data,
+        _ => &[],
+    }
+}
+
+fn scalars(data: Data) -> Field {
+    Field::Scalars(ScalarField {
+        data: Some(data),
+        ..ScalarField::default()
+    })
+}
+
+fn column(name: &str, data_type: DataType, values: Field) -> FieldData {
+    FieldData {
+        field_name: name.to_owned(),
+        r#type: data_type.into(),
+        field: Some(values),
+        ..FieldData::default()
+    }
+}
+
+pub(crate) fn schema(name: &str, spec: Spec) -> CollectionSchema {
+    let fields = vec![
+        FieldSchema {
+            is_primary_key: true,
+            auto_id: spec.auto_id,
+            ..field("id", DataType::Int64)
+        },
+        FieldSchema {
+            is_partition_key: spec.partition_key,
+            ..field("key", DataType::Int64)
+        },
+        field("serial", DataType::Int64),
+        field("note", DataType::Int64),
+        FieldSchema {
+            type_params: vec![pair("max_length", "61000")],
+            ..field("text", DataType::VarChar)
+        },
+        FieldSchema {
+            type_params: vec![pair("dim", DIM.to_string())],
+            ..field("vector", DataType::FloatVector)
+        },
+    ];
+    CollectionSchema {
+        name: name.to_owned(),
+        fields,
+        ..CollectionSchema::default()
+    }
+}
+
+pub(crate) fn field(name: &str, data_type: DataType) -> FieldSchema {
+    FieldSchema {
+        name: name.to_owned(),
+        data_type: data_type.into(),
+        ..FieldSchema::default()
+    }
+}
+
+pub(crate) fn field_name(number: i64) -> String {
+    format!("added_{number}")
+}
+
+fn field_number(name: &str) -> Option<i64> {
+    name.strip_prefix("added_")?.parse().ok()
+}
+
+/// Empty for the default partition.
+pub(crate) fn partition_name(number: i64) -> String {
+    if number == 0 {
+        String::new()
+    } else {
+        format!("part_{number}")
+    }
+}
+
+pub(crate) fn partition_of(key: i64) -> i64 {
+    key / PARTITION_KEYS
+}
+
+/// The keys that clients choose from in a partition. They are few, so that writes meet.
+pub(crate) fn keys_of(partition: i64) -> Range<i64> {
+    let first = partition * PARTITION_KEYS;
+    first..first + if partition == 0 { 32 } else { 8 }
+}
+
+/// The shard of a row, if clients can know it.
+pub(crate) fn shard(spec: Spec, key: i64) -> Option<usize> {
+    let shard = Pk::Int(key).stable_hash() % spec.shards as u64;
+    (spec.shards == 1 || !spec.auto_id).then_some(shard as usize)
+}

@@ -1,0 +1,25 @@
+//! Scripts that run in place of a drawn plan. A seed means something else after the next commit, so
+//! each fault that a seed has found gets one.
+
+mod found;
+
+use crate::{Body, Layout, disasters};
+
+/// A script. It begins with ready sites and one collection with some rows, and is followed by the
+/// same checks as a plan. It fails if its body returns an error.
+#[derive(Clone, Copy, Debug)]
+pub struct Scenario {
+    /// Its name, and that of its test.
+    pub name: &'static str,
+    /// Its sites and settings.
+    pub layout: fn() -> Layout,
+    /// Its code.
+    pub body: Body,
+}
+
+impl Scenario {
+    /// All of them.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        found::SCENARIOS.iter().chain(disasters::SCENARIOS)
+    }
+}

@@ -1,0 +1,77 @@
+//! Fixed seeds and all scenarios, each in a child process; the table of calls; and the model.
+
+mod model;
+
+use std::{path::Path, process::ExitCode};
+
+use holdfast_sim::{
+    Scenario, coverage,
+    run::{Case, Report},
+    sweep::{describe_failure, run_child},
+};
+use libtest_mimic::{Arguments, Failed, Trial};
+
+/// Seeds with different layouts.
+const SEEDS: &[u64] = &[];
+/// Seeds that run twice.
+const REPEATED_SEEDS: &[u64] = &[];
+
+fn main() -> ExitCode {
+    let mut trials = model::trials();
+    trials.push(Trial::test(
+        "every_call_is_drawn_or_excused",
+        every_call_is_drawn_or_excused,
+    ));
+    for &seed in SEEDS {
+        let case = Case {
+            seed,
+            ..Case::default()
+        };
+        trials.push(Trial::test(format!("seed::{seed}"), move || {
+            pass(&case).map(drop)
+        }));
+    }
+    for &seed in REPEATED_SEEDS {
+        trials.push(Trial::test(format!("same_hash_twice::{seed}"), move || {
+            same_hash_twice(seed)
+        }));
+    }
+    for scenario in Scenario::all() {
+        let case = Case {
+            scenario: Some(scenario.name.to_owned()),
+            ..Case::default()
+        };
+        trials.push(Trial::test(
+            format!("scenario::{}", scenario.name),
+            move || pass(&case).map(drop),
+        ));
+    }
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+fn every_call_is_drawn_or_excused() -> Result<(), Failed> {
+    let calls = coverage::unaccounted_calls()?;
+    assert!(
+        calls.is_empty(),
+        "give these an operation, or a reason in EXCUSED: {calls:?}"
+    );
+    Ok(())
+}
+
+fn same_hash_twice(seed: u64) -> Result<(), Failed> {
+    let case = Case {
+        seed,
+        ..Case::default()
+    };
+    let (first, second) = (pass(&case)?, pass(&case)?);
+    for (first, second) in first.record.lines.iter().zip(&second.record.lines) {
+        assert_eq!(first, second);
+    }
+    assert_eq!(first.hash, second.hash);
+    Ok(())
+}
+
+fn pass(case: &Case) -> Result<Report, Failed> {
+    let report = run_child(Path::new(env!("CARGO_BIN_EXE_holdfast-sim")), case)?;
+    describe_failure(case, &report, 80).map_or(Ok(report), |failure| Err(failure.into()))
+}
