@@ -234,14 +234,19 @@ impl History {
         Base::from_keys(self.read(entry).await?)
     }
 
-    /// Deletes a damaged base of all collections other than the oldest, so that replays begin at the one
-    /// before it. Returns whether the entry is such a base.
+    /// Deletes a damaged base that only shortens replays: one of all collections other than the oldest,
+    /// or the one that goes with a drop. Returns whether the entry is such a base.
     ///
     /// # Errors
     /// A store is unreachable.
     pub async fn discard_base(&self, entry: Entry) -> Result<bool, LoadError> {
-        let oldest = self.list().await?.oldest_base();
-        let is_spare = entry.kind == Kind::Base(None) && oldest.is_some_and(|it| it < entry);
+        let (listing, inventory) = self.list_expected().await?;
+        let is_of_drop = |id| {
+            let change = inventory.get(Subject::Collection(id), entry.ts);
+            change.is_some_and(|it| !it.is_creation)
+        };
+        let is_spare = matches!(entry.kind, Kind::Base(only) if only.is_none_or(is_of_drop))
+            && listing.oldest_base().is_some_and(|it| it < entry);
         if is_spare {
             let name = entry.name(self.era().await?);
             self.manifests.store().delete_named(&name).await?;
