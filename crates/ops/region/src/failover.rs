@@ -90,6 +90,7 @@ impl Region {
             for channel in self.channels_of(&held) {
                 fork.positions.insert(channel, self.log_end(channel).await?);
             }
+            self.rewind_imports(&held.name, &fork.positions).await?;
             // Other sites have other records from there on, and must salvage them.
             if let Some(diverged) = &held.failover.diverged {
                 for (channel, lsn) in &mut fork.positions {

@@ -14,6 +14,7 @@
 //! | `past`     | the recovery window and snapshots at a standby site     |
 //! | `followed` | how far a standby site is                               |
 //! | `watermark` | notices that a primary has lost definitions            |
+//! | `imports`  | imports whose progress has arrived before their rows    |
 //! | `incomplete` | restored collections that lack rows at this site      |
 //! | `forwarding` | what the proxy needs to forward calls                 |
 //! | `holding`  | a switchover waits for the calls that have begun        |
@@ -42,6 +43,7 @@ mod forwarding;
 mod gauges;
 mod holding;
 mod homes;
+mod imports;
 mod incomplete;
 mod past;
 mod protection;

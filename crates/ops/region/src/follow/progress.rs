@@ -13,7 +13,7 @@ use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Follower;
-use crate::Followed;
+use crate::{Followed, imports::Ends};
 
 /// Time between two stored reports while nothing but records arrives.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
@@ -84,6 +84,13 @@ impl Progress {
 
     pub(super) fn ends(&self) -> Vec<(ChannelId, Lsn)> {
         self.logs.iter().map(|(id, log)| (*id, log.end)).collect()
+    }
+
+    /// Where the logs of the primary ended at its last report.
+    pub(super) fn reported_ends(&self) -> Ends {
+        let logs = self.logs.iter();
+        logs.filter_map(|(id, log)| Some((*id, log.newest?.0)))
+            .collect()
     }
 
     /// All writes up to here are in the logs.

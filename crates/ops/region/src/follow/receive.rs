@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     copy::{Keys, Messages, is_definition},
+    imports::Ends,
     past::OwnSnapshots,
 };
 
@@ -146,9 +147,7 @@ impl Follower {
             Body::Base(part) => self.copier.select(part.keys, base)?,
             Body::BaseEnd(end) => {
                 self.append(batch).await?;
-                let is_redefined = self
-                    .store_base(std::mem::take(base), end.has_snapshots)
-                    .await?;
+                let is_redefined = self.store_base(std::mem::take(base), &end).await?;
                 let watermark = end.watermark.filter(|_| is_redefined);
                 self.progress
                     .send_modify(|progress| progress.stored(end.revision, watermark));
@@ -159,7 +158,8 @@ impl Follower {
                 let mut changes = Keys::new();
                 self.copier.select(change.keys, &mut changes)?;
                 let _in_turn = self.pending.storing.lock().await;
-                self.store_changes(changes).await?;
+                let ends = self.progress.borrow().reported_ends();
+                self.store_changes(changes, &ends).await?;
                 self.progress
                     .send_modify(|progress| progress.stored(change.revision, change.watermark));
             }
@@ -248,7 +248,11 @@ impl Follower {
     }
 
     /// Returns whether a definition has changed.
-    async fn store_base(&self, mut base: Keys, has_snapshots: bool) -> Result<bool, Failure> {
+    async fn store_base(
+        &self,
+        mut base: Keys,
+        end: &pb::ReplicatedBaseEnd,
+    ) -> Result<bool, Failure> {
         let (region, group) = (&self.region, &self.copier.group);
         let _in_turn = self.pending.storing.lock().await;
         self.has_all_keys.store(false, Ordering::Relaxed);
@@ -258,7 +262,7 @@ impl Follower {
             meta: &*region.meta,
             topology: &*region.topology()?,
             group,
-            are_sent: has_snapshots,
+            are_sent: end.has_snapshots,
         };
         Box::pin(snapshots.keep(&mut base, &region.store, false)).await?;
         // The same last change can come with new definitions, if it is one of another group.
@@ -271,15 +275,26 @@ impl Follower {
         self.pending
             .retain(|key| changes.get(key).is_some_and(Option::is_some));
         let is_redefined = changes.keys().any(|key| is_definition(key));
-        self.store_changes(changes).await?;
+        let ends: Ends = end
+            .logs
+            .iter()
+            .map(|log| (ChannelId(log.channel), Lsn(log.last)))
+            .collect();
+        self.store_changes(changes, &ends).await?;
         self.has_all_keys.store(true, Ordering::Relaxed);
         self.backfill.window.request();
         self.backfill.snapshots.request();
         Ok(is_redefined)
     }
 
-    /// Stores all keys but new pointers, which wait for their objects.
-    async fn store_changes(&self, mut changes: Keys) -> Result<(), Failure> {
+    /// Stores all keys but new pointers, which wait for their objects. The primary's logs had these `ends`
+    /// after the imports among them were saved.
+    async fn store_changes(&self, mut changes: Keys, ends: &Ends) -> Result<(), Failure> {
+        let (group, ours) = (
+            &self.copier.group,
+            Ends::from_iter(self.progress.borrow().ends()),
+        );
+        Box::pin(self.region.note_arriving(group, &changes, &ours, ends)).await?;
         let mut now = Keys::new();
         while let Some((key, value)) = changes.pop_first() {
             match value {

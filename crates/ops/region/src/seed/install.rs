@@ -29,6 +29,7 @@ use super::{
 use crate::{
     Followed,
     copy::{Copier, topology},
+    imports::forget_arriving,
     past::{OwnSnapshots, install_history},
 };
 
@@ -165,6 +166,7 @@ impl Seeder<'_> {
             lacks_snapshots: true,
             ..Followed::default()
         };
+        forget_arriving(&**self.meta, name).await?;
         followed.store(&**self.meta, name).await?;
         let known = topology(self.catalog)?;
         let finishing = self.catalog.update_topology(|now| {

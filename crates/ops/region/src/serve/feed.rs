@@ -31,6 +31,8 @@ use crate::{Region, watermark::Watermark};
 
 /// Time between two reports of progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
+/// How long keys wait for the owner of a channel to say where its log ends.
+const POINT_MAX: Duration = Duration::from_secs(3);
 /// A message ends once it has this many bytes.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// Messages that wait for a slow reader.
@@ -142,9 +144,20 @@ impl Feed {
         Box::pin(self.bridge_outage(group, request, &mut logs)).await?;
         watermark.check(request).await?;
         let revision = self.send_base().await?;
+        // The rows that the imports of the base count are before these.
+        let points = self.points(group, POINT_MAX).await;
+        let ends: Vec<_> = points
+            .into_iter()
+            .map(|point| pb::ReplicatedLog {
+                channel: point.channel,
+                last: point.lsn,
+                ..pb::ReplicatedLog::default()
+            })
+            .collect();
         let end = pb::ReplicatedBaseEnd {
             has_snapshots: true,
             revision,
+            logs: ends,
             watermark: watermark.advance().await,
             ..pb::ReplicatedBaseEnd::default()
         };
@@ -152,6 +165,7 @@ impl Feed {
         let watch = Watch::new(
             self.region.meta.watch("", revision).await?,
             revision,
+            group,
             watermark,
         );
         // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
@@ -348,25 +362,30 @@ impl Feed {
         group: &Group,
         closed: &watch::Sender<Vec<pb::ReplicatedPoint>>,
     ) -> Infallible {
-        let region = &self.region;
         loop {
-            let now = Timestamp::from_unix_ms(region.clock.unix_ms());
-            let mut asked = Vec::new();
-            for channel in region.channels_of(group) {
-                let streams = Arc::clone(&region.streams);
-                asked.push(async move {
-                    let point = streams.point_of_channel(channel, now).await.ok()?;
-                    Some(pb::ReplicatedPoint {
-                        channel: channel.0,
-                        lsn: point.lsn.0,
-                        ts: point.ts.0,
-                    })
-                });
-            }
-            let points = join_all(asked).await;
-            closed.send_replace(points.into_iter().flatten().collect());
+            closed.send_replace(self.points(group, Duration::MAX).await);
             tokio::time::sleep(PROGRESS_PERIOD).await;
         }
+    }
+
+    /// Closes the present timestamp in the channels whose owners answer in time.
+    async fn points(&self, group: &Group, limit: Duration) -> Vec<pb::ReplicatedPoint> {
+        let region = &self.region;
+        let now = Timestamp::from_unix_ms(region.clock.unix_ms());
+        let mut asked = Vec::new();
+        for channel in region.channels_of(group) {
+            let streams = Arc::clone(&region.streams);
+            asked.push(async move {
+                let asking = tokio::time::timeout(limit, streams.point_of_channel(channel, now));
+                let point = asking.await.ok()?.ok()?;
+                Some(pb::ReplicatedPoint {
+                    channel: channel.0,
+                    lsn: point.lsn.0,
+                    ts: point.ts.0,
+                })
+            });
+        }
+        join_all(asked).await.into_iter().flatten().collect()
     }
 }
 

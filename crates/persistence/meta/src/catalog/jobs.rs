@@ -126,6 +126,14 @@ impl Job {
         !matches!(self.state, JobState::Pending | JobState::Running)
     }
 
+    /// Adds it to a transaction, for a site that may not change it through its catalog yet.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if it is too large.
+    pub fn add_to(&self, txn: Txn) -> Result<Txn, Failure> {
+        Ok(put(txn, &self.key(), self)?)
+    }
+
     /// Its state as operators and metrics name it.
     #[must_use]
     pub fn state_name(&self) -> &'static str {

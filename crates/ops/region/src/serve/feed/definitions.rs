@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use holdfast_meta::{Changes, Expect, MetaError, Txn, TxnOutcome, WatchStream, keys};
+use holdfast_meta::{
+    Changes, Expect, MetaError, Txn, TxnOutcome, WatchStream, keys, topology::Group,
+};
 use holdfast_node_api::stream_node::ChannelCheck;
 use holdfast_proto::admin::{self as pb, follow_message::Body};
 use holdfast_types::Failure;
@@ -15,7 +17,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Feed, Watermark, is_sent};
+use super::{Feed, POINT_MAX, Watermark, is_sent};
 use crate::forwarding::BARRIER;
 
 /// How long records wait for the metadata store before the owner is asked.
@@ -30,15 +32,22 @@ pub(super) struct Watch {
     pub(super) revision: u64,
     /// The metadata store has failed to answer, and has sent no change since.
     is_store_down: bool,
+    group: Group,
     watermark: Watermark,
 }
 
 impl Watch {
-    pub(super) fn new(changes: WatchStream, revision: u64, watermark: Watermark) -> Self {
+    pub(super) fn new(
+        changes: WatchStream,
+        revision: u64,
+        group: &Group,
+        watermark: Watermark,
+    ) -> Self {
         Self {
             changes: read_ahead(changes),
             revision,
             is_store_down: false,
+            group: group.clone(),
             watermark,
         }
     }
@@ -63,6 +72,13 @@ impl Feed {
                 is_awaited = true;
                 self.send(Body::Topology(value)).await?;
             }
+        }
+        if keys.iter().any(|it| it.key.starts_with(keys::IMPORTS)) {
+            // So that the standby site can tell when it has the rows that the import counts.
+            let revision = watch.revision;
+            let points = self.points(&watch.group, POINT_MAX).await;
+            self.send(Body::Progress(pb::ReplicationProgress { points, revision }))
+                .await?;
         }
         if is_awaited || !keys.is_empty() {
             let watermark = watch.watermark.advance_for(&keys).await;
