@@ -56,12 +56,18 @@ def test_no_byte_of_a_deleted_or_replaced_row_is_left(start_server):
         [replaced] = rows("replaced", 1)
         client.insert("books", [*rows("kept", 50), *rows("SECRET", 1), replaced | {"text": "SECRET"}])
         client.flush("books")
-        [touched] = stored() - {untouched}
         assert files_with(server.data_dir / "objects", b"SECRET")
         client.delete("books", ids=["SECRET-0"])
         client.upsert("books", [replaced])
         client.flush("books")
-        wait_until("the segment is rewritten", lambda: touched not in stored(), timeout=120, interval=0.2)
+
+        def is_rewritten() -> bool:
+            # The first rewrite may keep a row that has only just died. A base would then hold that for a minute.
+            present = stored()
+            files = files_with(server.data_dir / "objects" / "data", b"SECRET")
+            return present.isdisjoint(int(path.parent.name.partition(".")[0]) for path in files)
+
+        wait_until("the segment is rewritten", is_rewritten, timeout=120, interval=0.2)
         assert untouched in stored()
 
     # A start writes the next base of the window at once.
