@@ -206,19 +206,6 @@ impl GrowingSegment {
         let oldest_read = Timestamp::ZERO;
         SealPlan::select(&[self], SealedRows::Readable { oldest_read }, cancel)?.write(0, cancel)
     }
-
-    /// [`SealPlan::new`] for this segment alone.
-    ///
-    /// # Errors
-    /// [`SegmentError::Cancelled`].
-    pub fn plan_seal(
-        &self,
-        rows: SealedRows,
-        size: SegmentSize,
-        cancel: &Cancel,
-    ) -> Result<SealPlan, SegmentError> {
-        SealPlan::new(&[self], rows, size, cancel)
-    }
 }
 
 fn vectors_of(

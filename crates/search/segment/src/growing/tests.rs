@@ -259,7 +259,7 @@ fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
             rows: rows_max,
             bytes: u64::MAX,
         };
-        let plan = segment.plan_seal(rows, size, &cancel).unwrap();
+        let plan = SealPlan::new(&[&segment], rows, size, &cancel).unwrap();
         let open = |i| crate::fixture::open(&plain(), 2, plan.write(i, &cancel).unwrap());
         let sealed: Vec<_> = (0..plan.sizes().len()).map(open).collect();
         let sizes: Vec<_> = sealed.iter().map(|s| (s.len(), s.deleted())).collect();

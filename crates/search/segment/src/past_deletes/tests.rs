@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    QuerySpec, SegmentFiles,
+    QuerySpec, SealPlan, SegmentFiles,
     fixture::{ID, field, growing, ints_of, open, query_spec, rows, schema_of, vector},
 };
 
@@ -84,7 +84,7 @@ fn check(changes: &[(i64, bool)], sealed: usize, at: u64) {
         bytes: u64::MAX,
     };
     let visible = crate::SealedRows::VisibleAt(Timestamp(at));
-    let fresh = segment.plan_seal(visible, size, &Cancel::new()).unwrap();
+    let fresh = SealPlan::new(&[&segment], visible, size, &Cancel::new()).unwrap();
     if expect.is_empty() {
         assert!(fresh.sizes().is_empty());
     } else {
