@@ -76,6 +76,7 @@ pub struct Space {
     /// The free bytes at the last look.
     pub(crate) free: AtomicU64,
     is_trimmed: AtomicBool,
+    refusals: AtomicU64,
     wanted: Notify,
     /// After each round that a write has asked for: whether more space may come free.
     rounds: watch::Sender<bool>,
@@ -109,6 +110,17 @@ impl Space {
     pub fn unflushed_max(&self) -> u64 {
         let room = self.free.load(Relaxed).saturating_sub(self.reserve());
         room.max(self.reserve()) / 4
+    }
+
+    /// How often the log or the store has refused a write because its disk was full.
+    #[must_use]
+    pub fn refusals(&self) -> u64 {
+        self.refusals.load(Relaxed)
+    }
+
+    /// Adds one to [`Self::refusals`].
+    pub fn count_refusal(&self) {
+        self.refusals.fetch_add(1, Relaxed);
     }
 
     /// Whether a loop answers [`Self::ask_for_room`].

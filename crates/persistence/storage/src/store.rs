@@ -237,7 +237,11 @@ impl Store {
     /// # Cancel safety
     /// If the future is dropped, the outcome is as after `Unavailable`.
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> Result<ObjectInfo, StorageError> {
-        Operation::start("put").done(self.put_new(path, bytes).await)
+        let done = Operation::start("put").done(self.put_new(path, bytes).await);
+        if let Err(StorageError::Full { .. }) = done {
+            self.space.count_refusal();
+        }
+        done
     }
 
     async fn put_new(&self, path: &ObjectPath, bytes: Bytes) -> Result<ObjectInfo, StorageError> {

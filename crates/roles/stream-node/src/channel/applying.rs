@@ -115,10 +115,13 @@ impl Channel {
     pub(super) fn refused(&self, error: &AppendError) -> Failure {
         let failure = error.to_failure();
         match error {
-            AppendError::Full(_) => failure.within(
+            AppendError::Full(_) => {
+                self.node.components.store.space().count_refusal();
+                failure.within(
                 "quota exceeded[reason=disk]: the write was refused and nothing of it is stored; \
-                 free space on the log's disk and send it again",
-            ),
+                     free space on the log's disk and send it again",
+            )
+            }
             AppendError::Fenced { newer } => {
                 tracing::info!(
                     channel = %self.id, epoch = %self.epoch, %newer,

@@ -31,8 +31,11 @@ impl OwnedChannel {
             if self.is_flush_overdue() {
                 Box::pin(self.flush_while_it_fits()).await;
             }
+            let refusals = space.refusals();
             match write(request.clone()).await {
-                Err(failure) if is_disk_full(&failure) => {}
+                // A lack of memory has the same code.
+                Err(failure)
+                    if failure.code == Code::QuotaExceeded && space.refusals() > refusals => {}
                 decided => return decided,
             }
             may_wait = space
@@ -104,10 +107,4 @@ impl OwnedChannel {
             awaits_retries: may_flush && position.lsn < upto,
         })
     }
-}
-
-/// Whether a write was refused for a lack of disk space. A lack of memory has the same code.
-fn is_disk_full(failure: &Failure) -> bool {
-    let says = |words| failure.message.contains(words);
-    failure.code == Code::QuotaExceeded && (says("[reason=disk]") || says("no space left"))
 }
