@@ -149,7 +149,7 @@ def copy(uri: str, target: Server, *words: str) -> dict[str, dict]:
     reports = {report["collection"]: report for report in json.loads(done.stdout)["collections"]}
     for name, report in reports.items():
         print(f"  {name}: {report['error'] or 'verified'}; {report['written']} written", *report["notes"], flush=True)
-    assert bool(done.returncode) == any(report["error"] for report in reports.values()), done.stderr
+    assert bool(done.returncode) == any(it["error"] or it["not_copied"] for it in reports.values()), done.stderr
     return reports
 
 

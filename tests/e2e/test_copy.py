@@ -167,7 +167,7 @@ def test_an_update_drops_the_properties_and_indexes_that_the_source_has_dropped(
         client.drop_index(name, index)
     add_index("v", index_type="FLAT", metric_type="IP")
 
-    ttl, scalar, vector = target.copy(name, "--update", "--load")["notes"]
+    ttl, scalar, vector = target.copy(name, "--update", "--load", fails=True)["notes"]
 
     assert "collection.ttl.seconds=86400 is dropped" in ttl
     assert "index gone of j is dropped" in scalar
@@ -176,6 +176,20 @@ def test_an_update_drops_the_properties_and_indexes_that_the_source_has_dropped(
     assert "collection.ttl.seconds" not in properties
     assert properties.items() >= (own | {"owner": "me"}).items()
     assert sorted(target.client.list_indexes(name)) == ["kept", "v"]
+
+
+def test_a_refused_alias_fails_every_run_until_it_is_copied(client, name, new_name, target):
+    create_small(client, name)
+    client.insert(name, small(range(3)))
+    client.create_alias(name, alias := new_name("alias"))
+    create_small(target.client, alias)
+    for _ in range(2):
+        report = target.copy(name, fails=True)
+        [lacking] = report["not_copied"]
+        assert f"alias {alias}" in lacking and report["comparison"]["equal"] == 3
+    target.client.drop_collection(alias)
+    target.copy(name, "--update")
+    assert target.copy(name)["notes"] == []
 
 
 def test_a_collection_that_is_no_copy_is_not_touched(client, name, target):

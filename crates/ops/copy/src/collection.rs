@@ -131,6 +131,8 @@ impl<'a> Steps<'a> {
         }
         if is_unfinished || updates {
             definition.finish(target, &mut self.report.notes).await?;
+        } else {
+            definition.compare(target, &mut self.report.notes).await?;
         }
         if is_unfinished {
             definitions::remove_property(target, CHECKPOINT).await?;

@@ -9,7 +9,7 @@ use holdfast_proto::milvus::milvus::{
 use crate::{
     collection,
     definitions::{is_limit, is_placement},
-    report::{CollectionReport, Report},
+    report::{CollectionReport, Notes, Report},
     server::{Collection, Server, Unreachable},
 };
 
@@ -150,7 +150,7 @@ async fn create(
     source: &Server,
     target: &Server,
     is_new: bool,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> anyhow::Result<()> {
     let name = &source.database;
     if is_new {
@@ -167,7 +167,7 @@ async fn create(
     let properties = match source.call_if_known(describe.clone()).await {
         Ok(described) => described.unwrap_or_default().properties,
         Err(error) => {
-            notes.push(format!("database {name}: properties not copied: {error}"));
+            notes.fail(format!("database {name}: properties not copied: {error}"));
             return Ok(());
         }
     };
@@ -190,7 +190,7 @@ async fn create(
                 ..AlterDatabaseRequest::default()
             };
             if let Err(refused) = target.ask(alter).await? {
-                notes.push(format!("{left_out}: {refused}"));
+                notes.fail(format!("{left_out}: {refused}"));
             }
         }
     }

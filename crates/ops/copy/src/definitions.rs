@@ -15,6 +15,7 @@ use prost::Message;
 use tokio::time::sleep;
 
 use crate::{
+    report::Notes,
     rows::DYNAMIC,
     server::{Collection, PAUSE, Refused, request},
 };
@@ -51,7 +52,7 @@ impl Definition {
     pub(crate) async fn read(
         source: Collection<'_>,
         skipped_fields: &[String],
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> anyhow::Result<Self> {
         let mut described = describe(source).await?;
         let mut schema = described.schema.take().context("it has no schema")?;
@@ -180,19 +181,20 @@ impl Definition {
     pub(crate) async fn prune(
         &self,
         target: Collection<'_>,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> anyhow::Result<()> {
-        let mut note = |what: String, refused: Option<Refused>| {
-            notes.push(match refused {
-                None => format!("{what} is dropped, because the source does not have it"),
-                Some(why) => format!("{what} stays, although the source does not have it: {why}"),
-            });
+        let mut note = |what: String, refused: Option<Refused>| match refused {
+            None => notes.push(format!(
+                "{what} is dropped, because the source does not have it"
+            )),
+            Some(why) => notes.fail(format!(
+                "{what} stays, although the source does not have it: {why}"
+            )),
         };
         let copy = describe(target).await?;
         for KeyValuePair { key, value } in &copy.properties {
-            let is_never_copied = is_own(key) || is_placement(key) || is_limit(key, value);
             let is_in_source = kv::get(&self.described.properties, key).is_some();
-            if is_in_source || is_never_copied || OF_TARGET.contains(&key.as_str()) {
+            if is_in_source || is_never_copied(key, value) || OF_TARGET.contains(&key.as_str()) {
                 continue;
             }
             let alter = request!(AlterCollectionRequest, target, delete_keys: vec![key.clone()]);
@@ -222,7 +224,7 @@ impl Definition {
     pub(crate) async fn prepare(
         &self,
         target: Collection<'_>,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> anyhow::Result<()> {
         let present = describe(target).await?.properties;
         for property in &self.described.properties {
@@ -243,7 +245,7 @@ impl Definition {
                     "{left_out}: it would limit the copy; set it afterwards"
                 ));
             } else if let Err(refused) = target.server.ask(alter).await? {
-                notes.push(format!("{left_out}: {refused}"));
+                notes.fail(format!("{left_out}: {refused}"));
             }
         }
         if self.generates_keys() {
@@ -262,7 +264,7 @@ impl Definition {
     async fn create_indexes(
         &self,
         target: Collection<'_>,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> anyhow::Result<()> {
         let present = indexes(target).await?;
         for index in &self.indexes {
@@ -270,7 +272,7 @@ impl Definition {
             let is_it = |i: &IndexDescription| i.index_name == *name && i.field_name == *field;
             if let Some(earlier) = present.iter().find(|&i| is_it(i)) {
                 if !is_copy(earlier, index) {
-                    notes.push(format!(
+                    notes.fail(format!(
                         "index {name} of {field} has another type or metric than in the source: to replace it, drop it in the target and run the command with --update"
                     ));
                 }
@@ -283,7 +285,7 @@ impl Definition {
                 extra_params: params.cloned().collect(),
             );
             if let Err(refused) = target.server.ask(create).await? {
-                notes.push(format!("index {name} of {field} is left out: {refused}"));
+                notes.fail(format!("index {name} of {field} is left out: {refused}"));
             }
         }
         // The rows are verified by queries, and a load needs an index on every vector field.
@@ -316,11 +318,49 @@ impl Definition {
         Ok(())
     }
 
+    /// Names what a finished copy lacks. Changes nothing.
+    pub(crate) async fn compare(
+        &self,
+        target: Collection<'_>,
+        notes: &mut Notes,
+    ) -> anyhow::Result<()> {
+        let (copy, present) = (describe(target).await?, indexes(target).await?);
+        let mut lacks = |what: String| notes.fail(format!("the copy lacks {what}"));
+        for KeyValuePair { key, value } in &self.described.properties {
+            if !is_never_copied(key, value) && kv::get(&copy.properties, key).is_none() {
+                lacks(format!("property {key}={value}"));
+            }
+        }
+        for index in &self.indexes {
+            if !present.iter().any(|it| is_copy(it, index)) {
+                lacks(format!(
+                    "index {} of {}",
+                    index.index_name, index.field_name
+                ));
+            }
+        }
+        let functions = copy.schema.unwrap_or_default().functions;
+        for FunctionSchema { name, .. } in &self.late_functions {
+            if functions.iter().all(|it| it.name != *name) {
+                lacks(format!("function {name}"));
+            }
+        }
+        for alias in self
+            .described
+            .aliases
+            .iter()
+            .filter(|it| !copy.aliases.contains(it))
+        {
+            lacks(format!("alias {alias}"));
+        }
+        Ok(())
+    }
+
     /// After the rows: functions and aliases. Keys are generated again.
     pub(crate) async fn finish(
         &self,
         target: Collection<'_>,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> anyhow::Result<()> {
         let copy = describe(target).await?;
         let functions = copy.schema.unwrap_or_default().functions;
@@ -338,7 +378,7 @@ impl Definition {
             let add =
                 request!(AddCollectionFunctionRequest, target, function_schema: Some(function));
             if let Err(refused) = target.server.ask(add).await? {
-                notes.push(format!(
+                notes.fail(format!(
                     "function {name} is left out, and its output is an ordinary field: {refused}"
                 ));
             }
@@ -348,7 +388,7 @@ impl Definition {
             if !copy.aliases.contains(alias)
                 && let Err(refused) = target.server.ask(create).await?
             {
-                notes.push(format!("alias {alias} is left out: {refused}"));
+                notes.fail(format!("alias {alias} is left out: {refused}"));
             }
         }
         if self.generates_keys() {
@@ -387,6 +427,10 @@ fn is_copy(index: &IndexDescription, original: &IndexDescription) -> bool {
     index.index_name == original.index_name
         && index.field_name == original.field_name
         && ["index_type", "metric_type"].into_iter().all(agrees)
+}
+
+fn is_never_copied(key: &str, value: &str) -> bool {
+    is_own(key) || is_placement(key) || is_limit(key, value)
 }
 
 /// Whether a property holds the state of a copy, or repeats that the schema has a dynamic field.

@@ -14,7 +14,8 @@ pub(crate) const KEYS_MAX: usize = 20;
 pub struct Report {
     pub(crate) collections: Vec<CollectionReport>,
     /// Properties of databases that were not copied.
-    pub(crate) notes: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) notes: Notes,
     /// Why the copy has stopped before the last collection.
     pub(crate) error: Option<String>,
 }
@@ -27,9 +28,31 @@ pub(crate) struct CollectionReport {
     pub(crate) written: u64,
     pub(crate) comparison: Option<Comparison>,
     /// What was left out or is different, other than rows.
-    pub(crate) notes: Vec<String>,
+    #[serde(flatten)]
+    pub(crate) notes: Notes,
     /// Why the collection is not a verified copy.
     pub(crate) error: Option<String>,
+}
+
+/// Remarks about definitions.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Notes {
+    #[serde(rename = "notes")]
+    all: Vec<String>,
+    /// Those that say what should have been copied, and was not.
+    not_copied: Vec<String>,
+}
+
+impl Notes {
+    pub(crate) fn push(&mut self, note: String) {
+        self.all.push(note);
+    }
+
+    /// Adds a note that fails the command.
+    pub(crate) fn fail(&mut self, note: String) {
+        self.not_copied.push(note.clone());
+        self.all.push(note);
+    }
 }
 
 /// The rows of both sides.
@@ -87,7 +110,7 @@ impl Report {
     /// Checks that every collection is a verified copy.
     ///
     /// # Errors
-    /// How many are not, or why the copy has stopped.
+    /// How many are not, how many definitions differ, or why the copy has stopped.
     pub fn outcome(&self) -> anyhow::Result<()> {
         if let Some(error) = &self.error {
             anyhow::bail!("{error}: run the command again to resume");
@@ -97,6 +120,16 @@ impl Report {
         anyhow::ensure!(
             failed == 0,
             "{failed} of {all} collections are not verified copies"
+        );
+        let notes = self
+            .collections
+            .iter()
+            .map(|c| &c.notes)
+            .chain([&self.notes]);
+        let count: usize = notes.map(|notes| notes.not_copied.len()).sum();
+        anyhow::ensure!(
+            count == 0,
+            "all rows are verified, but {count} of the indexes, aliases, functions and properties are not as in the source: the report names them"
         );
         Ok(())
     }
@@ -110,7 +143,7 @@ impl fmt::Display for Report {
         if self.collections.is_empty() && self.error.is_none() {
             writeln!(f, "the source shows no collections to this user")?;
         }
-        for note in &self.notes {
+        for note in &self.notes.all {
             writeln!(f, "{note}")?;
         }
         writeln!(
@@ -150,6 +183,7 @@ impl fmt::Display for CollectionReport {
             }
         }
         self.notes
+            .all
             .iter()
             .try_for_each(|note| writeln!(f, "  {note}"))
     }
