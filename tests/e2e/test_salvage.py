@@ -1,6 +1,7 @@
 """Salvages where both sites have changed definitions, have imported the same file, or have lost their old records."""
 
 import json
+import re
 import time
 
 import pytest
@@ -91,7 +92,7 @@ def test_rows_come_back_after_both_sites_have_changed_definitions(start_regions)
             assert change in listed
         code, applied = apply(west)
         failed = {name for name, it in applied.items() if it["problem"]}
-        assert (code, failed) == (1, {"daily", "clash", "live"}), applied
+        assert (code, failed) == (1, {"daily", "clash", "live", "*"}), applied
         expected = {"id": 1, "a": 7, "b": None, "only": True, "note": "longer"}
         assert query(west, "renamed", *expected) == [expected]
         assert query(west, "daily", "id", partition_names=["today"]) == [{"id": 1}]
@@ -104,11 +105,47 @@ def test_rows_come_back_after_both_sites_have_changed_definitions(start_regions)
         new.create_partition("daily", "oldest")
         new.rename_collection("live", "retired")
         new.drop_collection_field("clash", "a")
+        with pytest.raises(RuntimeError) as left:
+            west.operate("region", "salvage", "apply", "--overwrite")
+        assert sorted(re.findall("repeat by hand: (.*)", str(left.value))) == [
+            "collection default.daily: alias news added",
+            "role obsolete was dropped",
+            "user leaver was dropped",
+        ]
+        new.create_alias("daily", "news")
+        new.drop_user("leaver")
+        new.drop_role("obsolete")
         code, applied = apply(west, "--overwrite")
         assert code == 0, applied
         assert (applied["live"]["rows"], rows(west, "retired")) == (1, {})
         assert rows(west, "daily") == {1: "lost", 2: "lost"}
         assert query(west, "clash", "a") == [{"id": 1, "a": 7}]
+
+
+def test_a_lost_truncate_and_a_lost_restore_remove_only_rows_from_before_the_failover(start_regions):
+    with start_regions({}) as regions:
+        (east, west), names = regions.sites, ("books", "restored")
+        for name in names:
+            create(east, name)
+            put(east, range(3), "both", name)
+        then = moment()
+        put(east, [2, 3, 4], "mistake", "restored")
+        regions.add_standby()
+        west.kill9()
+        for name in names:
+            put(east, [5], "mistake", name)
+        call(east, "collections/truncate", collectionName="books")
+        east.operate("restore", "collection", "restored", "--at", then)
+        for name in names:
+            put(east, [0], "lost", name)
+        fail_over(east, west)
+        for name in names:
+            put(west, [1, 4], "new", name)
+        east.start(TIMEOUT).wait_for("standby")
+        for _ in range(2):
+            west.region("salvage", "apply")
+            assert rows(west) == {0: "lost", 1: "new", 4: "new"}
+            assert rows(west, "restored") == {0: "lost", 1: "new", 2: "both", 4: "new"}
 
 
 def test_an_import_that_both_sites_have_finished_is_there_once(tmp_path, start_regions):

@@ -123,8 +123,8 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         call(east, "entities/delete", collectionName="copy", filter="id in [1]")
         east.kill9()
 
-        changed = restart(west).region("failover", "--assume-dead")
-        assert changed["incomplete"] == ["default.copy", "default.given_up"]
+        with pytest.raises(RuntimeError, match=r"west is the primary .* read: default\.copy, default\.given_up"):
+            restart(west).region("failover", "--assume-dead")
         assert "default.copy is incomplete" in west.operate("region", "status")
         assert "a failover has left default.copy" in west.ask("/check")[1]
         with pytest.raises(Refused, match="is incomplete"):

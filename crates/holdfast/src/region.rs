@@ -130,7 +130,17 @@ pub(crate) async fn run(
             }
             verified.to_string()
         }
-        "switchover" | "failover" => role_change(&serde_json::from_str(json).context(unknown)?),
+        "switchover" | "failover" => {
+            let change: RoleChange = serde_json::from_str(json).context(unknown)?;
+            if name == "failover" && !change.incomplete.is_empty() {
+                outcome = Err(anyhow!(
+                    "{} is the primary and takes writes, but these collections can't be read: {}",
+                    change.primary,
+                    change.incomplete.join(", ")
+                ));
+            }
+            role_change(&change)
+        }
         "move" => {
             let RoleChange { group, primary, .. } = serde_json::from_str(json).context(unknown)?;
             format!("{primary} is the home of database {group}\n")
@@ -139,7 +149,9 @@ pub(crate) async fn run(
         "salvage/apply" => {
             let all: Vec<Applied> = serde_json::from_str(json).context(unknown)?;
             if all.iter().any(|it| !it.problem.is_empty()) {
-                outcome = Err(anyhow!("not everything has come back"));
+                outcome = Err(anyhow!(
+                    "not everything has come back: do what the report says and run this again, or discard the salvage to do without"
+                ));
             }
             let request = Request {
                 name: "salvage/list".to_owned(),

@@ -8,6 +8,7 @@
 //! | `save`        | a fenced site saves what only it has, before seeding    |
 //! | `copies`      | saves all rows where records don't tell what is lacking |
 //! | `definitions` | the changes of definitions, in words                    |
+//! | `outstanding` | those of them that the primary still lacks              |
 //! | `restored`    | finds the restored collections that only this site has  |
 //! | `apply`       | writes the rows again, except keys that changed since   |
 //! | `target`      | the collection, fields and partitions that take them    |
@@ -20,6 +21,7 @@ mod apply;
 mod copies;
 mod definitions;
 mod imports;
+mod outstanding;
 mod pending;
 mod requests;
 mod restored;
@@ -196,15 +198,10 @@ impl Region {
                 peer.answer(APPLY_MAX, asking).await?.collections
             };
             if missing > 0 {
-                collections.push(AppliedCollection {
-                    database: "*".to_owned(),
-                    collection: "*".to_owned(),
-                    problem: format!(
-                        "{missing} records are missing, and their rows are only at {}",
-                        summary.site
-                    ),
-                    ..AppliedCollection::default()
-                });
+                collections.push(general_problem(format!(
+                    "{missing} records are missing, and their rows are only at {}",
+                    summary.site
+                )));
             }
             applied.extend(collections.into_iter().map(|it| Applied {
                 id: id.clone(),
@@ -381,6 +378,16 @@ fn applied_prefix(id: &str) -> String {
 fn add_problem(report: &mut AppliedCollection, problem: impl std::fmt::Display) {
     let separator = if report.problem.is_empty() { "" } else { "; " };
     report.problem += &format!("{separator}{problem}");
+}
+
+/// Reports something that has not come back, and is not about the rows of one collection.
+fn general_problem(problem: String) -> AppliedCollection {
+    AppliedCollection {
+        database: "*".to_owned(),
+        collection: "*".to_owned(),
+        problem,
+        ..AppliedCollection::default()
+    }
 }
 
 fn shown(summary: Summary, definitions: Vec<String>) -> Result<Salvage, Failure> {

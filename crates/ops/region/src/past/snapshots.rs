@@ -59,8 +59,7 @@ impl OwnSnapshots<'_> {
             }
         }
         if known.as_ref() != Some(&unshared) {
-            let ids: Vec<u8> = unshared.iter().flat_map(|id| id.to_le_bytes()).collect();
-            let txn = Txn::new().put(self.key(), envelope::seal(&self.key(), &ids));
+            let txn = listing(self.group, &unshared);
             self.meta.txn(txn).await.map(drop)?;
         }
         Ok(())
@@ -68,17 +67,22 @@ impl OwnSnapshots<'_> {
 
     /// The snapshots that no other site has had; `None` before the first comparison with one.
     async fn unshared(&self) -> Result<Option<BTreeSet<i64>>, Failure> {
-        let Some(stored) = self.meta.get(&self.key()).await? else {
+        let Some(stored) = self.meta.get(&key_of(self.group)).await? else {
             return Ok(None);
         };
         let payload = envelope::open(&stored.key, &stored.value)?;
         let ids = payload.as_chunks().0.iter().copied();
         Ok(Some(ids.map(i64::from_le_bytes).collect()))
     }
+}
 
-    fn key(&self) -> String {
-        format!("coordinator/unshared-snapshots/{}", self.group)
-    }
+fn key_of(group: &str) -> String {
+    format!("coordinator/unshared-snapshots/{group}")
+}
+
+fn listing(group: &str, unshared: &BTreeSet<i64>) -> Txn {
+    let ids: Vec<u8> = unshared.iter().flat_map(|id| id.to_le_bytes()).collect();
+    Txn::new().put(key_of(group), envelope::seal(&key_of(group), &ids))
 }
 
 async fn salvage(store: &Arc<Store>, snapshot: &CollectionSnapshot) -> Result<(), Failure> {
@@ -97,4 +101,18 @@ async fn salvage(store: &Arc<Store>, snapshot: &CollectionSnapshot) -> Result<()
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_unshared_snapshots_keep_their_bytes() {
+        let golden = envelope::seal(
+            "coordinator/unshared-snapshots/shop",
+            b"\x07\0\0\0\0\0\0\0\x02\x01\0\0\0\0\0\0",
+        );
+        assert_eq!(listing("shop", &[258, 7].into()).puts[0].1, golden);
+    }
 }

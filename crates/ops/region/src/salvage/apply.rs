@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_history::Change;
-use holdfast_meta::{Txn, topology::Topology};
+use holdfast_meta::{CollectionMeta, Txn, topology::Topology};
 use holdfast_node_api::write::WriteRequest;
 use holdfast_proto::{
     admin::{AppliedCollection, ReadRecordsRequest},
@@ -24,7 +24,7 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 use holdfast_wal::record::Record;
 
 use super::{
-    Found, READ_MAX, add_problem, applied_prefix, damaged, definition,
+    Found, READ_MAX, add_problem, applied_prefix, damaged, definition, general_problem,
     imports::Imports,
     pending::{Pending, Step},
 };
@@ -88,7 +88,8 @@ impl Region {
         let mut reports = Box::pin(replay.prepare()).await?;
         Box::pin(replay.read_salvage()).await?;
         Box::pin(replay.reduce_copies()).await;
-        replay.prefer_restored();
+        let replaced = replay.prefer_restored();
+        Box::pin(replay.remove_earlier_rows()).await;
         if !overwrites {
             Box::pin(replay.leave_newer_changes()).await?;
         }
@@ -102,6 +103,9 @@ impl Region {
                 }
             }
             reports.push(pending.report);
+        }
+        for change in Box::pin(self.outstanding(summary, &replaced)).await? {
+            reports.push(general_problem(format!("repeat by hand: {change}")));
         }
         tracing::info!(id, ?reports, "a salvage was written again");
         Ok(reports)
@@ -134,12 +138,6 @@ impl Replay<'_> {
             if !has_writes && !salvaged.is_new && region.catalog.latest(old.id).await?.is_none() {
                 continue;
             }
-            if salvaged.truncates > 0 {
-                let site = &summary.site;
-                report.notes.push(format!(
-                    "{site} has truncated it, which is not repeated: it still has the rows from before the failover"
-                ));
-            }
             let placing = async {
                 let imports = Imports::of(old.id, &summary.imports, &jobs)?;
                 let target = region.target_of(summary, salvaged, self.overwrites, &mut report);
@@ -156,8 +154,16 @@ impl Replay<'_> {
                             self.copies.push(old.id);
                         }
                     }
-                    self.collections
-                        .insert(old.id, Pending::new(target, imports, report));
+                    // A copy has no record of a truncate.
+                    let is_truncated = salvaged.is_copy
+                        && salvaged.truncates > 0
+                        && target.meta.id == old.id
+                        && !self.copies.contains(&old.id);
+                    let mut pending = Pending::new(target, imports, report);
+                    if is_truncated || pending.target.is_replaced {
+                        pending.emptied.extend(&pending.target.meta.shards);
+                    }
+                    self.collections.insert(old.id, pending);
                 }
                 Err(failure) => {
                     add_problem(&mut report, failure.message);
@@ -220,20 +226,46 @@ impl Replay<'_> {
     }
 
     /// After a restore in place that the primary has missed, both states lead to the collection that
-    /// has the name here. The restored one is the later.
-    fn prefer_restored(&mut self) {
-        let mut pairs = Vec::new();
-        for (id, Pending { target, .. }) in &self.collections {
-            if target.meta.id != *id && target.old.is_restored() {
-                pairs.push((*id, target.meta.id));
-            }
+    /// has the name here. The restored one is the later. Returns it for each collection that it has replaced.
+    fn prefer_restored(&mut self) -> BTreeMap<CollectionId, Arc<CollectionMeta>> {
+        let targets = self
+            .collections
+            .values()
+            .map(|it| &it.target)
+            .filter(|it| it.is_replaced);
+        let replaced = BTreeMap::from_iter(targets.map(|it| (it.meta.id, Arc::clone(&it.old))));
+        for id in replaced.keys() {
+            self.collections.entry(*id).and_modify(Pending::supersede);
         }
-        for (restored, replaced) in pairs {
-            if let Some(mut earlier) = self.collections.remove(&replaced) {
-                if let Some(later) = self.collections.get_mut(&restored) {
-                    later.supersede(&mut earlier);
+        replaced
+    }
+
+    /// Repeats truncates and restores as deletes, so that the rows stay which were written since.
+    async fn remove_earlier_rows(&mut self) {
+        let summary = &self.found.summary;
+        for pending in self.collections.values_mut() {
+            let removed = match (summary.is_fork_dated, self.overwrites) {
+                _ if pending.emptied.is_empty() => continue,
+                (true, _) => {
+                    pending
+                        .remove_earlier_rows(self.region, Timestamp(summary.forked))
+                        .await
                 }
-                self.collections.insert(replaced, earlier);
+                // The log will tell which are newer.
+                (false, false) => {
+                    pending
+                        .remove_earlier_rows(self.region, Timestamp::MAX)
+                        .await
+                }
+                (false, true) => Err(Failure::invalid(
+                    "to tell them from newer ones, apply the salvage without --overwrite",
+                )),
+            };
+            if let Err(why) = removed {
+                add_problem(
+                    &mut pending.report,
+                    why.within("rows that a truncate or a restore had removed may be left"),
+                );
             }
         }
     }
@@ -415,5 +447,27 @@ impl Replay<'_> {
                 _ => return Err(failure),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_an_applied_collection_keeps_its_form() {
+        let log = |last| holdfast_proto::persisted::salvage::Log {
+            last,
+            ..Default::default()
+        };
+        let summary = Summary {
+            id: "east-default-1".to_owned(),
+            logs: vec![log(3), log(4)],
+            ..Summary::default()
+        };
+        assert_eq!(
+            applied_key(&summary, CollectionId(9)),
+            "coordinator/salvaged/east-default-1/7/9"
+        );
     }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_backup::snapshots::salvaged_name;
 use holdfast_meta::{
-    CollectionMeta, CollectionSnapshot, Txn, collection_from_bytes, collection_to_bytes,
-    differences, keys,
+    CatalogSnapshot, CollectionMeta, CollectionSnapshot, Txn, collection_from_bytes,
+    collection_to_bytes, differences, keys,
     topology::{Group, Topology, group_of_key},
 };
 use holdfast_node_api::coordinator::DefinitionsRequest;
@@ -15,7 +15,7 @@ use super::{damaged, database_of, save::Saver};
 use crate::{Region, terms::transitions::UNKNOWN_REVISION};
 
 /// What keys begin with, and what their definitions are called.
-const KINDS: [(&str, &str); 6] = [
+pub(super) const KINDS: [(&str, &str); 6] = [
     (keys::DATABASES, "database"),
     (keys::SCHEDULES, "schedule"),
     (keys::FILE_RESOURCES, "file resource"),
@@ -168,20 +168,52 @@ impl Region {
                 ));
             }
         }
-        // The drop of a collection shows when it is back.
-        for meta in snapshot.collections() {
-            let is_of_group = summary
-                .logs
-                .iter()
-                .any(|log| meta.shards[0].0 == log.channel);
-            if is_of_group
-                && meta.created.0 < summary.forked
-                && !summary.existing.contains(&meta.id.0)
-            {
-                let database = database_of(&snapshot, meta);
-                lines.push(format!("collection {database}.{} was dropped", meta.name));
-            }
-        }
+        lines.extend(lost_drops(&snapshot, summary).map(|(_, line)| line));
         Ok(lines)
+    }
+}
+
+/// The collections that only the former primary has dropped, each with a line that says so.
+pub(super) fn lost_drops(
+    snapshot: &CatalogSnapshot,
+    summary: &Summary,
+) -> impl Iterator<Item = (CollectionId, String)> {
+    let dropped = snapshot.collections().filter(|meta| {
+        let is_of_group = summary
+            .logs
+            .iter()
+            .any(|log| meta.shards[0].0 == log.channel);
+        is_of_group && meta.created.0 < summary.forked && !summary.existing.contains(&meta.id.0)
+    });
+    dropped.map(|meta| {
+        (
+            meta.id,
+            format!(
+                "collection {}.{} was dropped",
+                database_of(snapshot, meta),
+                meta.name
+            ),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tombstones_keep_their_keys() {
+        let topology = Topology::alone(holdfast_meta::topology::Site::default());
+        let txn = Txn::new()
+            .delete("access/user/ann")
+            .delete(keys::collection(CollectionId(7)));
+        let golden = [
+            "coordinator/dropped/access/user/ann",
+            "coordinator/dropped/collections/default",
+        ];
+        assert_eq!(
+            with_tombstones(&topology, &txn).puts,
+            golden.map(|key| (key.to_owned(), Bytes::new()))
+        );
     }
 }

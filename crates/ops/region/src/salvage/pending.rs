@@ -1,7 +1,7 @@
 //! The salvaged changes of one collection that are still to be written: the last one of each key,
 //! unless the primary has changed that key since the fork.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use arrow_array::BooleanArray;
 use arrow_select::filter::filter;
@@ -36,6 +36,8 @@ pub(super) struct Pending {
     pub(super) report: AppliedCollection,
     imports: Imports,
     keys: HashMap<Pk, Last>,
+    /// The channels on which a truncate or a restore has removed all rows from before the fork.
+    pub(super) emptied: BTreeSet<ChannelId>,
 }
 
 impl Pending {
@@ -45,6 +47,7 @@ impl Pending {
             report,
             imports,
             keys: HashMap::new(),
+            emptied: BTreeSet::new(),
         }
     }
 
@@ -68,11 +71,11 @@ impl Pending {
         count
     }
 
-    /// Makes the collection that this one has replaced by a restore leave these keys alone.
-    pub(super) fn supersede(&mut self, replaced: &mut Self) {
-        replaced.skip(|key, _| self.keys.contains_key(key));
-        let note = "it was restored in place: the restored rows are written again, but rows that the restore had removed stay";
-        self.report.notes.push(note.to_owned());
+    /// Leaves out all changes, because a restore in place has replaced the collection afterwards.
+    pub(super) fn supersede(&mut self) {
+        self.emptied.clear();
+        let count = self.skip(|_, _| true);
+        self.report.notes.push(format!("it was restored in place, so the restored rows are written instead of {count} earlier changes"));
     }
 
     /// Adds a record of the salvage.
@@ -85,6 +88,8 @@ impl Pending {
     ) -> Result<(), Failure> {
         let old = &self.target.old;
         if change.truncates {
+            self.emptied
+                .extend((self.target.meta.id == old.id).then_some(channel));
             self.keys
                 .retain(|key, _| old.shards[old.shard_of(key) as usize] != channel);
         }
@@ -150,6 +155,28 @@ impl Pending {
         Pages::export(region, meta, at, Vec::new()).await
     }
 
+    /// Deletes the rows on [`Self::emptied`] channels that were written up to `until`, unless the salvage
+    /// has their keys.
+    pub(super) async fn remove_earlier_rows(
+        &mut self,
+        region: &Region,
+        until: Timestamp,
+    ) -> Result<(), Failure> {
+        let (mut pages, meta) = (self.present(region).await?, &self.target.meta);
+        while let Some(page) = pages.next().await? {
+            for (key, ts) in keys_of(meta, &page.rows)?.into_iter().zip(page.written) {
+                if ts <= until
+                    && self
+                        .emptied
+                        .contains(&meta.shards[meta.shard_of(&key) as usize])
+                {
+                    self.keys.entry(key).or_default();
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Reduces a copy of all rows to what has changed after the fork. A row from before the fork that
     /// the copy lacks was deleted. `shared` has, for some channels, a timestamp that both sites had.
     pub(super) async fn reduce_copy(
@@ -161,11 +188,11 @@ impl Pending {
         let mut pages = self.present(region).await?;
         let Target { old, meta, .. } = &self.target;
         let channel_of = |key: &Pk| meta.shards[meta.shard_of(key) as usize];
-        // Truncates, drops of partitions and a shorter TTL are not repeated.
+        // Drops of partitions and a shorter TTL are not repeated.
         let expired = old
             .expired(|age| region.clock.unix_ms_ago(age))
             .and_then(|it| it.written);
-        let removed = old.truncated.max(expired.unwrap_or_default());
+        let removed = expired.unwrap_or_default();
         while let Some(page) = pages.next().await? {
             let rows = keys_of(meta, &page.rows)?.into_iter().zip(page.written);
             for (key, ts) in rows.filter(|(_, ts)| *ts <= forked) {
@@ -269,6 +296,7 @@ impl Pending {
             meta,
             partitions,
             fields,
+            ..
         } = &self.target;
         let left = |key: &Pk| {
             self.keys

@@ -21,6 +21,8 @@ pub(super) struct Target {
     /// As the former primary had it.
     pub(super) old: Arc<CollectionMeta>,
     pub(super) meta: Arc<CollectionMeta>,
+    /// Whether the former primary has restored `old` in place of `meta`.
+    pub(super) is_replaced: bool,
     /// The partitions and the stored fields that still exist, with their ids of today.
     pub(super) partitions: HashMap<PartitionId, PartitionId>,
     pub(super) fields: HashMap<FieldId, FieldId>,
@@ -62,7 +64,9 @@ impl Region {
             (Some(meta), _) => meta,
             // The former primary had both, so the rows of one must not replace those of the other.
             (None, Some(meta))
-                if !was_dropped && !old.is_restored() && summary.existing.contains(&meta.id.0) =>
+                if !was_dropped
+                    && !has_replaced(summary, &old, &meta)
+                    && summary.existing.contains(&meta.id.0) =>
             {
                 return Err(Failure::invalid(format!(
                     "here its name still leads to a collection that {} has taken it from: rename that one or drop its alias, and apply the salvage again",
@@ -113,6 +117,9 @@ impl Region {
             fitting.add_indexes_and_aliases().await;
         }
         Ok(Target {
+            is_replaced: salvaged.is_copy
+                && !was_dropped
+                && has_replaced(summary, &old, &fitting.meta),
             meta: fitting.meta,
             old,
             partitions,
@@ -377,6 +384,22 @@ impl<'r> Fitting<'r> {
             }
         }
     }
+}
+
+/// Whether a salvaged collection is a restore in place of the one that has its name here. The former
+/// primary has then dropped that one, or has it under the name that a restore gives it.
+fn has_replaced(summary: &Summary, restored: &CollectionMeta, here: &CollectionMeta) -> bool {
+    let mut salvaged = summary
+        .collections
+        .iter()
+        .filter_map(|it| definition(it).ok());
+    restored.is_restored()
+        && restored.id != here.id
+        && match summary.existing.contains(&here.id.0) {
+            true => salvaged
+                .any(|it| it.id == here.id && it.name != here.name && it.name.contains("_before_")),
+            false => here.created.0 < summary.forked,
+        }
 }
 
 fn setting(set: Vec<(String, String)>) -> AlterParams {

@@ -287,3 +287,52 @@ pub(super) fn damaged(problem: impl std::fmt::Display) -> Failure {
     let problem = format!("the staged copy of the primary is damaged: {problem}");
     Failure::new(Code::Corrupt, problem)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn staged_messages_keep_their_bytes() {
+        let keys = vec![pb::ReplicatedKey {
+            key: "k".to_owned(),
+            value: Some("v".into()),
+        }];
+        let seed = pb::StagedSeed {
+            topology: "t".into(),
+            keys: keys.clone(),
+            logs: vec![pb::ReplicatedLog {
+                channel: 1,
+                before: 2,
+                last: 3,
+                closed: 4,
+            }],
+            manifests: vec!["m".into()],
+            records: vec!["r".to_owned()],
+            damaged: vec!["d".to_owned()],
+            past: Some(pb::SeededPast {
+                objects: vec![pb::HistoryObject {
+                    name: "h".to_owned(),
+                    keys,
+                }],
+                complete_since: 5,
+                shared: [(1, 2)].into(),
+            }),
+            has_snapshots: true,
+        };
+        let golden = b"\x0a\x01t\x12\x06\x0a\x01k\x12\x01v\x1a\x0f\x08\x01\x10\x02\x18\x03\x21\x04\0\0\0\0\0\0\0\
+            \x22\x01m\x2a\x01r\x32\x01d\x4a\x1c\x0a\x0b\x0a\x01h\x12\x06\x0a\x01k\x12\x01v\
+            \x11\x05\0\0\0\0\0\0\0\x1a\x04\x08\x01\x10\x02\x50\x01";
+        assert_eq!(seed.encode_to_vec(), golden);
+
+        let batches = vec![pb::ReplicatedRecords {
+            channel: 1,
+            first: 2,
+            payloads: vec!["p".into()],
+        }];
+        assert_eq!(
+            pb::StagedRecords { batches }.encode_to_vec(),
+            b"\x0a\x07\x08\x01\x10\x02\x1a\x01p"
+        );
+    }
+}

@@ -1,0 +1,89 @@
+//! The lost changes of definitions that nobody has repeated at the primary.
+//!
+//! They are left to the operator: clients have gone on with the names, logins and collections that the
+//! primary has.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use holdfast_meta::{
+    CollectionMeta, collection_from_bytes, database_from_bytes, differences, keys,
+};
+use holdfast_proto::persisted::salvage::Summary;
+use holdfast_types::{CollectionId, Failure};
+
+use super::{
+    damaged, database_of,
+    definitions::{KINDS, lost_drops},
+};
+use crate::Region;
+
+impl Region {
+    /// A line for each. `replaced` has the restores that took the place of collections.
+    pub(super) async fn outstanding(
+        &self,
+        summary: &Summary,
+        replaced: &BTreeMap<CollectionId, Arc<CollectionMeta>>,
+    ) -> Result<Vec<String>, Failure> {
+        let (snapshot, mut wanted) = (self.catalog.snapshot(), replaced.clone());
+        for bytes in &summary.redefined {
+            let old = collection_from_bytes(bytes).map_err(damaged)?;
+            wanted.entry(old.id).or_insert_with(|| Arc::new(old));
+        }
+        let drops = lost_drops(&snapshot, summary).filter(|(id, _)| !replaced.contains_key(id));
+        let mut lines: Vec<String> = drops.map(|(_, line)| line).collect();
+        for (id, old) in wanted {
+            let Some(now) = self.catalog.latest(id).await? else {
+                continue;
+            };
+            let mut left = differences(Some(&now), Some(&old));
+            // Each site reserves keys for the rows that it is given.
+            left.retain(|it| !it.starts_with("property auto_id."));
+            // The other differences are changes of the primary.
+            if let Some(shared) = self.definition_at_fork(id, summary).await? {
+                let lost = differences(Some(&shared), Some(&old));
+                left.retain(|it| lost.contains(it));
+            }
+            if !left.is_empty() {
+                let (database, name) = (database_of(&snapshot, &now), &now.name);
+                lines.push(format!("collection {database}.{name}: {}", left.join(", ")));
+            }
+        }
+        for line in &summary.definitions {
+            match stored_change(line) {
+                Some((key, "dropped")) => {
+                    lines.extend(self.meta.get(&key).await?.map(|_| line.clone()))
+                }
+                Some((key, "created or changed")) if !self.has_database(summary, &key) => {
+                    lines.push(format!("{line} (reported until the salvage is discarded)"));
+                }
+                Some(_) | None => {}
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Whether the key is that of a database which is here as the salvage has it.
+    fn has_database(&self, summary: &Summary, key: &str) -> bool {
+        let (snapshot, salvaged) = (self.catalog.snapshot(), summary.collections.iter());
+        let mut databases =
+            salvaged.filter_map(|it| database_from_bytes(&it.database_definition).ok());
+        databases.any(|old| {
+            keys::database(&old.name) == key
+                && snapshot
+                    .database(&old.name)
+                    .is_ok_and(|now| now.properties == old.properties)
+        })
+    }
+}
+
+/// The key that a line of a summary is about, and what happened to it. Summaries have no more than
+/// that, so that they hold no hashes of passwords.
+fn stored_change(line: &str) -> Option<(String, &str)> {
+    KINDS.iter().find_map(|(prefix, kind)| {
+        let (name, what) = line
+            .strip_prefix(kind)?
+            .strip_prefix(' ')?
+            .split_once(" was ")?;
+        Some((format!("{prefix}{name}"), what))
+    })
+}
