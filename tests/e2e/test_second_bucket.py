@@ -4,13 +4,13 @@ import json
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from backups import Operator, moment
 from cluster import ALL_ROLES, run_cluster, share_folder
-from pymilvus import MilvusClient
+from pymilvus import MilvusClient, MilvusException
 from recovery import Ledger, keys, wait_for_archive
 from s3 import S3, S3Proxy
 from server import Server, run_holdfast, wait_until
@@ -130,6 +130,43 @@ def test_the_window_survives_a_bootstrap_and_a_gap_fails_it(start_server, tmp_pa
     server.kill9()
     with closing(MilvusClient(start_server(data_dir=tmp_path / "new").uri)) as client:
         books.check(client, done.stdout, 10)
+
+
+def test_it_catches_up_after_a_trim_that_it_has_missed(start_server, tmp_path):
+    second = tmp_path / "second"
+    server = start_server(env={LOCATION: str(second), "HOLDFAST_WAL__SEGMENT_BYTES": "65536"})
+    operator = Operator(server, None)
+    wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        books = Ledger(client, "books")
+        books.write(client)
+        wait_for_second([server], second)
+        # Nothing can be written below a file.
+        (second / "archive").rename(tmp_path / "archive")
+        (second / "archive").touch()
+        for _ in range(4):
+            books.write(client, text="x" * 10_000)
+        missed = moment()
+        client.delete("books", filter="id >= 40")
+        operator.run("store", "trim", "--keep", "0s")
+        server.stop()
+    # The log deletes its flushed files only after a while.
+    for file in sorted(server.data_dir.glob("wal/channel-0/*.wal"))[:-1]:
+        file.unlink()
+    (second / "archive").unlink()
+    (tmp_path / "archive").rename(second / "archive")
+    with closing(MilvusClient(server.start().uri)) as client:
+        books.write(client)
+        wait_for_second([server], second)
+    with pytest.raises(RuntimeError, match=r"lacks records 2 to .*second_bucket\.retention"):
+        operator.run("store", "scrub", "--repair")
+    server.kill9()
+    done = bootstrap(second, tmp_path / "new")
+    assert done.returncode == 0, done.stderr + done.stdout
+    with closing(MilvusClient(start_server(name="new").uri)) as client:
+        assert keys(client, "books") == [*range(40), *range(50, 60)]
+        with suppress(MilvusException):
+            assert keys(client, f"books@{missed}") == list(range(50))
 
 
 def test_it_reads_nothing_from_the_first_bucket_and_is_never_ahead_of_it(start_server, tmp_path, request):

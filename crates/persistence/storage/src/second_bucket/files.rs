@@ -100,8 +100,14 @@ impl Files {
         let (progress, period) = (&session.parts.progress, session.parts.retention / 4);
         let (mut base_due, mut garbage_due) = (Instant::now(), Instant::now());
         let (mut seen, mut pause) = (None, BACKOFF);
+        let mut known_gaps = 0;
         loop {
             let began = Instant::now();
+            // The next flush mark may close a new gap, and a bootstrap fails until then.
+            let gaps = session.lanes().values().filter(|it| it.has_gap()).count();
+            if gaps > std::mem::replace(&mut known_gaps, gaps) {
+                base_due = began;
+            }
             let mut state = session.state.lock().await;
             if seen == Some(state.version) && began < base_due {
                 drop(state);
