@@ -10,6 +10,7 @@ import pytest
 from backups import Operator, moment
 from cluster import run_cluster
 from conftest import wait_for_indexes
+from files import files_with
 from pymilvus import MilvusClient, MilvusException
 from recovery import keys
 from regions import run_regions
@@ -164,6 +165,60 @@ def test_damage_repairs_itself_from_a_backup_and_an_index_is_rebuilt(start_serve
         operator.run("restore", "collection", "books", "--from", "own", "--as", "again")
         assert nearest(client, "again") == [7, 8]
     assert scrub(server) == (0, [])
+
+
+def test_own_backups_the_oldest_base_and_filtered_records_are_repaired(start_server, tmp_path):
+    second = tmp_path / "second"
+    server = start_server(env=ON_COMMAND | {"HOLDFAST_SECOND_BUCKET__LOCATION": str(second)})
+    store, operator = server.data_dir / "objects", Operator(server, None)
+    for place in (store, second):
+        wait_until("the base has a copy", lambda place=place: list(place.glob("copies/*/*/*.base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+        operator.run("backup", "create", "own")
+        client.create_collection("purged", dimension=2)
+        client.insert("purged", [rows([1])[0] | {"text": "SECRET"}])
+        wait_until("the row is copied", lambda: files_with(second / "archive", b"SECRET"), timeout=120)
+        client.drop_collection("purged")
+    operator.run("store", "purge", "purged")
+    wait_for_copy(server, second)
+    patterns = ("own-backups/own@*/backup", "own-backups/objects/*/*", "history/*/*.base", "archive/*/*/*.filtered")
+    files = [min(store.glob(pattern)) for pattern in patterns]
+    originals = {path: path.read_bytes() for path in [*files, min(second.glob("history/*/*.base"))]}
+    for harm, harmed in ((flip, originals), (Path.unlink, files)):
+        for path in harmed:
+            harm(path)
+        code, findings = scrub(server, "--repair")
+        assert code == 0, findings
+        assert {path: path.read_bytes() for path in originals} == originals
+        assert not files_with(store, b"SECRET")
+    operator.run("backup", "delete", "own")
+    assert not list(store.glob("own-backups/own@*/*"))
+
+
+def test_a_full_pass_ends_although_no_run_of_the_server_is_long_enough(start_server):
+    server = start_server(env={"HOLDFAST_SCRUB__QUICK_INTERVAL": "0s"})
+    with closing(MilvusClient(server.uri)) as client:
+        for n in range(4):
+            fill(client, f"c{n}")
+    total = json.loads(Operator(server, None).run("store", "scrub", "--json"))["bytes"]
+    server.env |= {"HOLDFAST_SCRUB__INTERVAL": "20ms", "HOLDFAST_SCRUB__BYTES_PER_SECOND": str(total // 2)}
+
+    def has_finished() -> bool:
+        return server.log.read_text().count("scrub finished") > 1
+
+    def has_read_most() -> bool:
+        read = re.search(r"^holdfast_scrub_read_bytes_total (\d+)", server.get("/metrics")[1], re.MULTILINE)
+        # Once the rest is short, the pass may end.
+        return has_finished() or bool(read and int(read[1]) > 0.8 * total)
+
+    for _ in range(20):
+        server.kill9()
+        server.start()
+        wait_until("it has read most of the store", has_read_most, timeout=120)
+        if has_finished():
+            break
+    assert has_finished()
 
 
 def test_a_lost_file_fails_what_needs_it_and_nothing_else(start_server, tmp_path):

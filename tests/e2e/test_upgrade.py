@@ -199,6 +199,17 @@ def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unkn
         cluster.stop()
 
 
+def test_the_history_of_the_release_before_gets_an_inventory(start_server, tmp_path):
+    data = unpack("standalone-b55654ea", tmp_path / "data")
+    changes = [path for path in data.glob("objects/history/*/*") if path.suffix != ".base"]
+    server = start_server(data_dir=data, env={"HOLDFAST_RECOVERY__WINDOW": "10000d"})
+    wait_until("it is built", lambda: "added to the inventory" in server.log.read_text(), timeout=120)
+    for path in changes:
+        path.unlink()
+    done = run_holdfast("store", "scrub", "--json", "--server", server.grpc_address, timeout=120)
+    assert {data / "objects" / it["object"] for it in json.loads(done.stdout)["findings"]} == set(changes)
+
+
 def test_sites_finish_an_upgrade_together(tmp_path, request):
     unpack("standalone-b55654ea", tmp_path / "east")
     with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::{
     Backup, Location, Progress,
-    layout::{DELETIONS, begun, damage_note, deleted, deletion, document},
+    layout::{DELETIONS, begun, copy, damage_note, deleted, deletion, document},
     location::REQUESTS,
 };
 
@@ -89,6 +89,9 @@ impl Location {
         }
         for folder in &folders {
             self.note_deleted(folder).await?;
+            if self.is_own() {
+                self.remove(&copy(folder)).await?;
+            }
             self.remove(&document(folder)).await?;
             self.remove(&begun(folder)).await?;
         }

@@ -4,6 +4,7 @@
 //! holdfast-backups                    says that this is such a place
 //! <backup>/begun                      a backup was begun; its text is the attempt
 //! <backup>/backup                     its document; without it, the backup does not exist
+//! <backup>/copy                       in the server's own store: the document and the manifests again
 //! <backup>/deleted                    it was deleted; objects that only it needed may be left
 //! objects/<2 digits>/<hash>           the objects of all backups, named by the BLAKE3 of their bytes
 //! objects/<2 digits>/<hash>.damaged   the object was found damaged
@@ -70,6 +71,10 @@ pub(crate) fn document(folder: &str) -> Path {
     Path::from_iter([folder, "backup"])
 }
 
+pub(crate) fn copy(folder: &str) -> Path {
+    Path::from_iter([folder, "copy"])
+}
+
 pub(crate) fn begun(folder: &str) -> Path {
     Path::from_iter([folder, "begun"])
 }
@@ -106,6 +111,7 @@ pub(crate) fn is_of_backups(file: &Path, has_attempts: bool) -> bool {
     match file.as_ref().split('/').collect::<Vec<_>>()[..] {
         [OBJECTS, _, name] => ObjectFile::parse(name).is_some(),
         [DELETIONS, _] => true,
+        [folder, "copy"] => has_attempts && name_of_folder(folder, true).is_some(),
         [folder, "begun" | "backup" | "deleted"] => name_of_folder(folder, has_attempts).is_some(),
         _ => false,
     }

@@ -21,6 +21,7 @@
 //! | `transition`   | moves what only old backups need to a cheaper storage class         |
 //! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
+//! | `copies`       | second copies of their documents and manifests                      |
 //! | [`snapshots`]  | the backups of snapshots, and copying them between sites            |
 //! | `testing`      | folders as places of backups (feature `testing`)                    |
 //!
@@ -31,6 +32,7 @@
 //! name it is in progress.
 
 mod contents;
+mod copies;
 pub mod create;
 pub mod delete;
 pub mod document;

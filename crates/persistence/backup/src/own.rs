@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::{
     BackedUpState, Backup, Begun, Location, Progress,
-    layout::{begun, document, name_of_folder},
+    layout::{begun, copy, document, name_of_folder},
     location::FoundBackup,
 };
 
@@ -205,11 +205,24 @@ impl OwnBackups {
             match found.iter().find(|found| found.folder == *folder) {
                 Some(found) if found.is_complete => {}
                 Some(_) => {
+                    // Only a backup that was complete has a copy.
+                    if let Some(problems) = self.location.compare_with_copy(folder, true).await? {
+                        tracing::warn!(
+                            backup = name,
+                            ?problems,
+                            "a backup was repaired from its second copy"
+                        );
+                        continue;
+                    }
                     tracing::info!(backup = name, "an unfinished backup is withdrawn");
                     self.location.remove(&begun(folder)).await?;
                 }
                 // Its document came too late, if there is one.
-                None => self.location.remove(&document(folder)).await?,
+                None => {
+                    self.location
+                        .remove_all(vec![copy(folder), document(folder)])
+                        .await?
+                }
             }
         }
         Ok(())

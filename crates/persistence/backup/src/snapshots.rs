@@ -78,7 +78,9 @@ impl SnapshotBackups {
                 .put(&location.object(Digest::of(&bytes)), bytes)
                 .await?;
         }
-        location.publish(&begun, backup).await
+        location.publish(&begun, backup).await?;
+        location.add_copy(&backup.name).await;
+        Ok(())
     }
 
     /// Keeps the rows of a snapshot as an ordinary backup, and returns its name. `None` if they are

@@ -78,6 +78,7 @@ impl FormatLevel {
                 "the property auto_id.reserved",
                 "purging the history of a collection",
                 "a replica on every query-node",
+                "repairs of the oldest base of the history",
                 "repeated full backups to a write-once bucket",
                 "backups that leave out a damaged collection",
             ],

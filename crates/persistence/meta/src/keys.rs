@@ -28,6 +28,7 @@
 //! | `schedule/<name>`                    | a schedule of backups                              |
 //! | `coordinator/schedule/<name>`        | what it has done                                   |
 //! | `coordinator/scrubbed`               | when the last scrub began, if it left no damage    |
+//! | `coordinator/scrubbing`              | how far an unfinished scrub has come               |
 //! | `coordinator/backup-locations`       | where the last backups went                        |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
@@ -107,6 +108,8 @@ pub const SCHEDULES: &str = "schedule/";
 pub const FILE_RESOURCES: &str = "file-resource/";
 /// Key of the time at which the last scrub began; zero if damage was left.
 pub const SCRUBBED: &str = "coordinator/scrubbed";
+/// Key of the checkpoint of an unfinished scrub.
+pub const SCRUBBING: &str = "coordinator/scrubbing";
 /// Key of the locations of the last backups, from which a scrub repairs.
 pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 /// Key of the id allocator.

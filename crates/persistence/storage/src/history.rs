@@ -11,6 +11,8 @@
 //! |-----------|---------------------------------------------------|
 //! | `listing` | the names of the objects, and which may be deleted |
 //! | `inventory` | which objects must exist, and which do not      |
+//! | `upgrade` | the inventory of what earlier releases recorded    |
+//! | `oldest`  | a second copy of the oldest base                   |
 //! | `sites`   | keeps the history of a standby site complete       |
 //! | `eras`    | carries the history over into a later era          |
 //!
@@ -19,9 +21,11 @@
 mod eras;
 mod inventory;
 mod listing;
+mod oldest;
 mod sites;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -320,7 +324,11 @@ impl History {
         horizons: impl IntoIterator<Item = Timestamp>,
         now: Timestamp,
     ) -> Result<Listing, LoadError> {
-        for name in listing.take_obsolete(horizons, now) {
+        let obsolete = listing.take_obsolete(horizons, now);
+        if !obsolete.is_empty() {
+            self.delete_copies_except(listing.oldest_base()).await?;
+        }
+        for name in obsolete {
             self.manifests.store().delete_named(&name).await?;
         }
         Ok(listing)

@@ -89,3 +89,25 @@ impl<'s> Staging<'s> {
         format!("{}/{name}", self.folder)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_seed_keeps_its_names_and_bytes() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open_local(dir.path()).unwrap();
+        let staging = Staging::new(&store, "shop");
+        staging.put_records(b"abc").await.unwrap();
+        staging.put_summary(b"abc").await.unwrap();
+        for name in [
+            "records-6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85",
+            "summary",
+        ] {
+            let stored = store.get_named(&format!("seed/shop/{name}")).await.unwrap();
+            assert_eq!(stored, envelope::seal(*b"HFSD", 1, b"abc"));
+            assert_eq!(staging.get(name).await.unwrap(), "abc");
+        }
+    }
+}

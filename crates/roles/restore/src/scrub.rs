@@ -8,17 +8,19 @@
 //! |---------------|-----------------------------------------------------------|
 //! | `options`     | the settings                                              |
 //! | `background`  | when passes run by themselves                             |
+//! | `checkpoint`  | how far such a pass has come                              |
 //! | `findings`    | the damage that is known                                  |
 //! | `pass`        | one pass, and the order of its parts                      |
 //! | `needed`      | which objects of shards a store must have                 |
 //! | `objects`     | verifies those, and has lost indexes rebuilt              |
 //! | `sources`     | where a good copy of an object may be                     |
 //! | `archive`     | verifies and repairs the archive                          |
-//! | `definitions` | the same for the history and the mirror                   |
+//! | `definitions` | the same for the history, the mirror and own backups      |
 //! | `shared`      | verifies the files that a backup or a branch will rely on |
 
 mod archive;
 mod background;
+mod checkpoint;
 mod definitions;
 mod findings;
 mod needed;

@@ -43,6 +43,8 @@ pub(crate) struct Space {
 struct Passes {
     collector: Collector,
     archives: HashMap<ChannelId, Swept>,
+    /// What the history needed when the store was last measured.
+    surveyed: Option<Retention>,
     /// The bytes that all prompt passes have deleted.
     freed: u64,
 }
@@ -86,6 +88,7 @@ impl Space {
             passes: tokio::sync::Mutex::new(Passes {
                 collector: Collector::new(manifests, pins, policy),
                 archives: HashMap::new(),
+                surveyed: None,
                 freed: 0,
             }),
             pinning: tokio::sync::RwLock::default(),
@@ -105,11 +108,13 @@ impl RestoreService {
         }
         let passes = &mut *self.space.passes.lock().await;
         self.keep_backups().await?;
+        Box::pin(self.repair_oldest_base()).await;
         let checkpoints = self.window.history.checkpoints().await;
         let kept = self.keep_window(Timestamp::ZERO).await?;
         passes.collector.keep_for(kept.replays.clone());
         let report = passes.collector.run_once(self.time_of_pass()).await?;
         tracing::debug!(?report, "looked for unreachable objects");
+        Box::pin(self.window.history.copy_oldest_base()).await;
         self.sweep_archives(passes, &checkpoints?, &kept, Pace::Routine)
             .await
             .map(drop)

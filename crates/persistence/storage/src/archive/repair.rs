@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use holdfast_types::Lsn;
 
-use super::{Archive, ArchivedRecord, Listing, listing::File, names::Kind};
+use super::{Archive, ArchivedRecord, Listing, filter::is_placeholder, listing::File, names::Kind};
 use crate::StorageError;
 
 /// A file of records.
@@ -28,12 +28,6 @@ impl ArchivedFile {
     #[must_use]
     pub fn positions(&self) -> RangeInclusive<Lsn> {
         self.0.first..=self.0.last
-    }
-
-    /// Whether records were removed from it on purpose. A repair would bring them back.
-    #[must_use]
-    pub fn is_filtered(&self) -> bool {
-        !matches!(self.0.name.kind, Kind::Records { .. })
     }
 }
 
@@ -78,7 +72,9 @@ impl Archive {
     ) -> Result<(), StorageError> {
         let (name, positions) = (file.0.name, records.iter().map(|record| record.lsn.0));
         let is_whole = positions.eq(file.0.first.0..=file.0.last.0);
-        let (Kind::Records { start, last, .. }, true) = (name.kind, is_whole) else {
+        let (Kind::Records { start, last, .. } | Kind::Filtered { start, last, .. }, true) =
+            (name.kind, is_whole)
+        else {
             return Err(StorageError::damaged(
                 &name,
                 "other records can't replace it",
@@ -88,9 +84,10 @@ impl Archive {
             era: name.era,
             ..self.clone()
         };
+        let is_filtered = records.iter().any(|it| is_placeholder(&it.payload));
         of_era.put_into(start, records).await?;
-        // It had records after a fork, so the new file has another name.
-        if last != file.0.last {
+        // The new file has another name if the old one had records after a fork, or if only one is filtered.
+        if last != file.0.last || is_filtered != matches!(name.kind, Kind::Filtered { .. }) {
             self.store.delete_named(&file.name()).await?;
         }
         Ok(())

@@ -202,10 +202,8 @@ impl History {
         if txn.deletes.is_empty() {
             return Ok(());
         }
-        for batch in txn.into_batches() {
-            self.manifests.meta().txn(batch).await.map(drop)?;
-        }
-        Ok(())
+        self.delete_copies_except(oldest).await?;
+        self.commit(txn).await
     }
 
     async fn inventory(&self) -> Result<Inventory, LoadError> {

@@ -122,7 +122,7 @@ impl History {
             let (new, txn) = (change(known), Txn::new());
             let txn = match new {
                 _ if new == known => return Ok(new),
-                Some(ts) => txn.put(COMPLETE, envelope::seal(COMPLETE, &ts.0.to_le_bytes())),
+                Some(ts) => txn.put(COMPLETE, encode(ts)),
                 None => txn.delete(COMPLETE),
             };
             let txn = txn.expect_unchanged(COMPLETE, stored.as_ref());
@@ -158,7 +158,7 @@ impl History {
         Ok(())
     }
 
-    async fn commit(&self, txn: Txn) -> Result<(), LoadError> {
+    pub(super) async fn commit(&self, txn: Txn) -> Result<(), LoadError> {
         if !txn.puts.is_empty() || !txn.deletes.is_empty() {
             for batch in txn.into_batches() {
                 self.manifests.meta().txn(batch).await.map(drop)?;
@@ -203,6 +203,7 @@ impl History {
                 owner.is_some_and(|it| it.name == group)
             }));
         }
+        self.delete_copies_except(None).await?;
         self.write_all(&objects).await?;
         kept.extend(objects.keys());
         self.delete_except(&kept).await?;
@@ -224,6 +225,10 @@ impl History {
         let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(era)).collect();
         Ok(store.delete_folder_except(FOLDER, &kept).await?)
     }
+}
+
+fn encode(ts: Timestamp) -> Bytes {
+    envelope::seal(COMPLETE, &ts.0.to_le_bytes())
 }
 
 fn decode(value: &Bytes) -> Result<Timestamp, MetaError> {
@@ -259,6 +264,13 @@ mod tests {
             (Entry { ts, kind }, keys.to_vec())
         };
         all.iter().map(base).collect()
+    }
+
+    #[test]
+    fn the_beginning_of_the_complete_history_keeps_its_bytes() {
+        let golden = envelope::seal("coordinator/history-complete", b"\x02\x01\0\0\0\0\0\0");
+        assert_eq!(encode(Timestamp(258)), golden);
+        assert_eq!(decode(&golden).unwrap(), Timestamp(258));
     }
 
     #[test]

@@ -133,7 +133,9 @@ impl RestoreService {
         }
         verifier.remove_indexes(&meta, &lost?).await?;
         let (meta, note) = self.fit_load(meta);
-        report.notes.extend(note);
+        report
+            .notes
+            .extend(note.into_iter().chain(verifier.unread()));
         Ok(meta)
     }
 

@@ -28,10 +28,7 @@ impl RestoreService {
         check_not_of_snapshot(&new.backup)?;
         self.parts.catalog.check_may_write_to(location).await?;
         let made = match location.as_str() {
-            OWN_STORE => {
-                let made = self.create_own_backup(new, progress, claim).await;
-                made.map(|backup| (backup, None))
-            }
+            OWN_STORE => self.create_own_backup(new, progress, claim).await,
             _ => self.create_copied_backup(new, progress, claim).await,
         };
         let (backup, note) = match made {

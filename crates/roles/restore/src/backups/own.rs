@@ -8,13 +8,14 @@ use super::state::PinnedState;
 use crate::RestoreService;
 
 impl RestoreService {
-    /// Makes a backup that names the objects of the store instead of copying them.
+    /// Makes a backup that names the objects of the store instead of copying them. Also returns a note
+    /// about those that were not read.
     pub(super) async fn create_own_backup(
         &self,
         new: &NewBackup,
         progress: &Progress,
         claim: &Claim,
-    ) -> Result<Backup, Failure> {
+    ) -> Result<(Backup, Option<String>), Failure> {
         let made = self.try_own_backup(new, progress, claim).await;
         if made.is_err()
             && let Err(error) = self.own_backups.withdraw_others().await
@@ -29,7 +30,7 @@ impl RestoreService {
         new: &NewBackup,
         progress: &Progress,
         claim: &Claim,
-    ) -> Result<Backup, Failure> {
+    ) -> Result<(Backup, Option<String>), Failure> {
         let mut making = self.own_backups.begin(&new.backup.name).await?;
         progress.enter("reading the state");
         let (
@@ -39,11 +40,14 @@ impl RestoreService {
             mut left_out,
         ) = self.state_now(new).await?;
         progress.enter("verifying");
-        self.leave_out_damaged(&self.verifier(), &mut state, &mut left_out)
+        let (verifier, place) = (self.verifier(), self.own_backups.place().await?);
+        self.leave_out_damaged(&verifier, &mut state, &mut left_out)
             .await?;
         making.begun.left_out = left_out;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
         let made = self.own_backups.complete(making, &state, pins, progress);
-        made.await
+        let made = made.await?;
+        place.add_copy(&made.name).await;
+        Ok((made, verifier.unread()))
     }
 }

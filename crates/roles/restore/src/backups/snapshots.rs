@@ -92,7 +92,7 @@ impl RestoreService {
                     is_full: false,
                     bytes_per_second: None,
                 };
-                self.create_own_backup(&new, progress, claim).await?
+                self.create_own_backup(&new, progress, claim).await?.0
             }
             made => made?,
         };

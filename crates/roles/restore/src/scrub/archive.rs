@@ -39,13 +39,17 @@ impl Pass<'_> {
         imported: &mut Vec<ObjectInfo>,
     ) -> Result<(), Failure> {
         let archive = &target.archive(channel).await?;
-        let reads = stream::iter(archive.list().await?.files_in_use()).map(|file| async move {
+        let mut files = archive.list().await?.files_in_use();
+        files.retain(|file| !self.was_read(&target.span_of_records(channel, *file), &file.name()));
+        files.sort_by_key(|file| *file.positions().end());
+        let reads = stream::iter(files).map(|file| async move {
             self.acquire(file.size()).await;
             (file, archive.verify(file).await)
         });
         let (mut reads, mut damaged) = (reads.buffered(READS).boxed(), Vec::new());
         while let Some((file, read)) = reads.next().await {
             self.report.lock().objects += 1;
+            let known = damaged.len() + imported.len();
             match read {
                 // It was combined with others, or leaves a gap.
                 Err(StorageError::NotFound { .. }) => {}
@@ -54,12 +58,17 @@ impl Pass<'_> {
                 }
                 read => add_imported(&read?, imported)?,
             }
+            let reads_again = damaged.len() + imported.len() > known;
+            self.advance(&target.span_of_records(channel, file), reads_again)
+                .await;
         }
+        let mut has_written = false;
         for (file, problem) in damaged {
             let mut repair = None;
             if let Some((records, source)) = self.records_of(target, channel, file).await {
                 add_imported(&records, imported)?;
                 archive.rewrite(file, records).await?;
+                has_written = true;
                 repair = Some(format!("copied from {source}"));
             }
             self.note_other(target, file.name(), problem, repair).await;
@@ -74,11 +83,15 @@ impl Pass<'_> {
                 next.0 += records.len() as u64;
                 add_imported(&records, imported)?;
                 archive.backfill(records).await?;
+                has_written = true;
                 repair = (next > last).then(|| format!("copied from {source}"));
             }
-            let problem = format!(
+            let mut problem = format!(
                 "the archive of channel {channel} has a gap: it lacks records {first} to {last}"
             );
+            if target.is_second && repair.is_none() {
+                problem += "; if they were trimmed before it had them, this ends after second_bucket.retention";
+            }
             self.note_other(
                 target,
                 format!("archive/{channel}/{first}-{last}"),
@@ -86,6 +99,10 @@ impl Pass<'_> {
                 repair,
             )
             .await;
+        }
+        // The copies may have records that were purged here.
+        if has_written && !target.is_second {
+            unless_damaged(Box::pin(self.service.sweep_again(channel)).await)?;
         }
         Ok(())
     }
@@ -193,7 +210,7 @@ impl Pass<'_> {
         file: ArchivedFile,
     ) -> Option<(Vec<ArchivedRecord>, String)> {
         let ((mut next, last), mut all) = (file.positions().into_inner(), Vec::new());
-        while !file.is_filtered() {
+        loop {
             let (records, source) = self.fetch_records(target, channel, next..=last).await?;
             next.0 += records.len() as u64;
             all.extend(records);
@@ -201,7 +218,6 @@ impl Pass<'_> {
                 return Some((all, source));
             }
         }
-        None
     }
 
     /// At least one record from the start of a range, if this pass repairs.

@@ -13,7 +13,7 @@ use holdfast_types::Failure;
 use metrics::{counter, gauge};
 use tokio::time::sleep;
 
-use super::{Pass, ScrubComponents, ScrubOptions};
+use super::{Pass, ScrubComponents, ScrubOptions, checkpoint::Checkpoint};
 use crate::RestoreService;
 
 /// Time between two looks at whether a full pass is due. A start has this long to itself.
@@ -47,9 +47,9 @@ impl RestoreService {
     }
 
     async fn keep_scrubbing(&self, options: &ScrubOptions) {
-        let is_due = loop {
-            match self.read_last_scrub().await {
-                Ok(is_due) => break is_due,
+        let (is_due, unfinished) = loop {
+            match tokio::try_join!(self.read_last_scrub(), self.read_checkpoint()) {
+                Ok(found) => break found,
                 Err(error) => {
                     tracing::warn!(%error, "the time of the last scrub can't be read; trying again");
                 }
@@ -63,18 +63,31 @@ impl RestoreService {
             }
         };
         tokio::join!(
-            self.run_full_passes(options, is_due),
+            self.run_full_passes(options, is_due, unfinished),
             self.run_quick_passes(options),
             measuring
         );
     }
 
-    async fn run_full_passes(&self, options: &ScrubOptions, mut is_due: bool) {
+    async fn run_full_passes(
+        &self,
+        options: &ScrubOptions,
+        mut is_due: bool,
+        mut unfinished: Option<Checkpoint>,
+    ) {
         let mut backoff = Backoff::new(RETRY_MIN.min(options.interval), options.interval);
         while !options.interval.is_zero() {
             sleep(LOOK_EVERY.min(options.interval)).await;
-            if is_due || !self.overdue(options).is_zero() {
-                is_due = !self.run_pass(options, false).await.unchecked.is_empty();
+            if is_due || unfinished.is_some() || !self.overdue(options).is_zero() {
+                let from = unfinished
+                    .take()
+                    .unwrap_or_else(|| Checkpoint::new(self.parts.clock.unix_ms()));
+                is_due = !self
+                    .run_pass(options, Some(from))
+                    .await
+                    .unchecked
+                    .is_empty();
+                self.store_checkpoint(None).await;
                 match is_due {
                     true => backoff.wait().await,
                     false => backoff.reset(),
@@ -88,7 +101,7 @@ impl RestoreService {
         while !options.quick_interval.is_zero() {
             sleep(options.quick_interval.max(PAUSE_PER_OBJECT * objects)).await;
             objects = self
-                .run_pass(options, true)
+                .run_pass(options, None)
                 .await
                 .objects
                 .try_into()
@@ -96,14 +109,19 @@ impl RestoreService {
         }
     }
 
-    async fn run_pass(&self, options: &ScrubOptions, only_live: bool) -> ScrubReport {
+    /// Runs a full pass from a checkpoint, or else a quick one.
+    async fn run_pass(&self, options: &ScrubOptions, from: Option<Checkpoint>) -> ScrubReport {
         let request = ScrubRequest {
             repairs: options.repair,
-            only_live,
+            only_live: from.is_none(),
             bytes_per_second: options.bytes_per_second,
             ..ScrubRequest::default()
         };
-        let report = Pass::new(self, request).rereading(0).run().await;
+        let report = Pass::new(self, request)
+            .rereading(0)
+            .resuming(from)
+            .run()
+            .await;
         for problem in &report.unchecked {
             tracing::warn!(
                 problem,
@@ -138,18 +156,32 @@ impl RestoreService {
         self.scrubber
             .full_ms
             .store(if last_ms == 0 { now_ms } else { last_ms }, Relaxed);
-        Ok(last_ms == 0 || self.parts.store.cache_bytes_max().is_none())
+        Ok(last_ms == 0 || self.parts.store.is_local())
     }
 
     /// Stores when the last full pass began, or zero if there is damage.
     pub(super) async fn note_clean(&self, ms: u64) {
         self.scrubber.clean_ms.store(ms, Relaxed);
-        let txn = Txn::new().put(
-            keys::SCRUBBED,
-            envelope::seal(keys::SCRUBBED, &ms.to_le_bytes()),
-        );
-        if let Err(error) = self.parts.manifests.meta().txn(txn).await {
+        if let Err(error) = self.parts.manifests.meta().txn(scrubbed_at(ms)).await {
             tracing::warn!(%error, "the time of the last scrub could not be stored");
         }
+    }
+}
+
+fn scrubbed_at(ms: u64) -> Txn {
+    Txn::new().put(
+        keys::SCRUBBED,
+        envelope::seal(keys::SCRUBBED, &ms.to_le_bytes()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_a_scrub_keeps_its_bytes() {
+        let golden = envelope::seal("coordinator/scrubbed", b"\x02\x01\0\0\0\0\0\0");
+        assert_eq!(scrubbed_at(258).puts[0].1, golden);
     }
 }

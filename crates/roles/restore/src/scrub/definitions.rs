@@ -1,7 +1,8 @@
-//! Verifies and repairs the history, and the mirror of the definitions.
+//! Verifies and repairs the history, the mirror of the definitions, and the documents of own backups.
 
 use std::sync::Arc;
 
+use holdfast_node_api::coordinator::ScrubRequest;
 use holdfast_storage::{
     Mirror,
     history::{Entry, Kind},
@@ -13,6 +14,23 @@ use super::{
     Pass,
     pass::{ARRIVAL_MAX, POLL, Target},
 };
+use crate::RestoreService;
+
+/// How an object was repaired of which its store has two.
+const FROM_COPY: &str = "replaced by its second copy";
+
+impl RestoreService {
+    /// Puts a missing oldest base back, before garbage collection takes the next one for the beginning.
+    pub(crate) async fn repair_oldest_base(&self) {
+        let request = ScrubRequest {
+            repairs: self.repairs_by_itself(),
+            ..ScrubRequest::default()
+        };
+        if let Err(error) = Pass::new(self, request).scrub_oldest_base().await {
+            tracing::warn!(%error, "the oldest base of the history could not be checked");
+        }
+    }
+}
 
 impl Pass<'_> {
     pub(super) async fn scrub_mirror(&self, target: &Target) -> Result<(), Failure> {
@@ -39,7 +57,49 @@ impl Pass<'_> {
         Ok(())
     }
 
+    pub(super) async fn scrub_own_backups(&self) -> Result<(), Failure> {
+        let (repairs, Some(place)) = (
+            self.request.repairs,
+            self.service.own_backups.used_place().await?,
+        ) else {
+            return Ok(());
+        };
+        for (name, problem) in place.compare_with_copies(repairs).await? {
+            let repair = repairs.then(|| FROM_COPY.to_owned());
+            self.note_other(
+                &self.first,
+                own_backup(&name),
+                format!("backup {name}: {problem}"),
+                repair,
+            )
+            .await;
+        }
+        Ok(())
+    }
+
+    /// Only for the store: the inventory would not show what else a second bucket has lost of that time.
+    async fn scrub_oldest_base(&self) -> Result<(), Failure> {
+        let history = &self.first.history;
+        if let Some(entry) = history.missing_base().await? {
+            let name = entry.name(history.era().await?);
+            let is_back = self.request.repairs && history.restore_base(entry).await?;
+            let problem = format!("the history has lost its beginning: object {name} is missing");
+            self.note_other(
+                &self.first,
+                name,
+                problem,
+                is_back.then(|| FROM_COPY.to_owned()),
+            )
+            .await;
+        }
+        Ok(())
+    }
+
     pub(super) async fn scrub_history(&self, target: &Target) -> Result<(), Failure> {
+        if !target.is_second {
+            self.scrub_oldest_base().await?;
+        }
+        target.history.copy_oldest_base().await;
         let suspects = target.history.check().await?;
         if suspects.is_empty() {
             return Ok(());
@@ -101,7 +161,15 @@ impl Pass<'_> {
             target.history.write(entry, &keys).await?;
             return Ok(Some(format!("copied from {source}")));
         }
+        if target.history.restore_base(entry).await? {
+            return Ok(Some(FROM_COPY.to_owned()));
+        }
         let is_discarded = target.history.discard_base(entry).await?;
         Ok(is_discarded.then(|| "replays begin at the base before it".to_owned()))
     }
+}
+
+/// What findings call a backup in the server's own store.
+pub(super) fn own_backup(name: &str) -> String {
+    format!("own-backups/{name}")
 }

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use super::{
     Pass,
+    definitions::own_backup,
     needed::Needed,
     pass::{POLL, Target},
 };
@@ -49,8 +50,13 @@ impl Pass<'_> {
         }
         let mut seen = HashSet::new();
         loop {
+            // Later rounds have the files of repaired manifests, wherever the checkpoint is.
+            let is_first = seen.is_empty();
             needs.objects.retain(|path, _| seen.insert(path.clone()));
-            let objects = Vec::from_iter(needs.objects.values().map(|it| &it.object));
+            let mut objects = Vec::from_iter(needs.objects.values().map(|it| &it.object));
+            objects.retain(|it| {
+                !is_first || !self.was_read(&target.span_of(&it.path), it.path.as_str())
+            });
             let suspects = self.check_all(target, objects, &listed).await?;
             if suspects.is_empty() && needs.damaged_backups.is_empty() {
                 return Ok(());
@@ -75,9 +81,17 @@ impl Pass<'_> {
             needs = Box::pin(self.needs(target, imported)).await?;
         }
         for (name, problem) in needs.damaged_backups {
-            let problem = format!("backup {name} can't be restored, so delete it: {problem}");
-            self.note_other(target, format!("own-backups/{name}"), problem, None)
-                .await;
+            let object = own_backup(&name);
+            let is_known = self
+                .report
+                .lock()
+                .findings
+                .iter()
+                .any(|it| it.object == object && it.repair.is_none());
+            if !is_known {
+                let problem = format!("backup {name} can't be restored, so delete it: {problem}");
+                self.note_other(target, object, problem, None).await;
+            }
         }
         Ok(())
     }
@@ -86,20 +100,22 @@ impl Pass<'_> {
     pub(super) async fn check_all(
         &self,
         target: &Target,
-        objects: Vec<&ObjectInfo>,
+        mut objects: Vec<&ObjectInfo>,
         listed: &Listed,
     ) -> Result<Vec<(ObjectInfo, String)>, Failure> {
         self.report.lock().objects += objects.len() as u64;
+        objects.sort_by(|a, b| a.path.as_str().cmp(b.path.as_str()));
         let objects = &objects;
         let checks = stream::iter(0..objects.len()).map(|i| async move {
             let found = problem(self.check(target, objects[i], listed).await)?;
-            Ok::<_, Failure>(found.map(|problem| (objects[i].clone(), problem)))
+            Ok::<_, Failure>((i, found))
         });
-        let (mut checks, mut damaged) = (checks.buffer_unordered(LOOKS).boxed(), Vec::new());
-        while let Some(found) = checks.try_next().await? {
-            damaged.extend(found);
+        let (mut checks, mut damaged) = (checks.buffered(LOOKS).boxed(), Vec::new());
+        while let Some((i, found)) = checks.try_next().await? {
+            self.advance(&target.span_of(&objects[i].path), found.is_some())
+                .await;
+            damaged.extend(found.map(|problem| (objects[i].clone(), problem)));
         }
-        damaged.sort_by(|a, b| a.0.path.cmp(&b.0.path));
         Ok(damaged)
     }
 
@@ -116,7 +132,9 @@ impl Pass<'_> {
             Some(found) => found.clone(),
             None => target.store.head(&object.path).await?,
         };
-        if !self.may_skip(object, &found) {
+        if self.may_skip(object, &found) {
+            self.skipped.fetch_add(1, Relaxed);
+        } else {
             self.read(target, object).await?;
             self.service
                 .scrubber

@@ -21,7 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Findings, ScrubComponents};
+use super::{Findings, ScrubComponents, checkpoint::Checkpoint};
 use crate::{RestoreService, STORE_WAIT};
 
 /// Objects that are read concurrently.
@@ -54,6 +54,10 @@ pub(crate) struct Pass<'s> {
     pub(super) rereads: AtomicU64,
     /// Whether it reads the objects that no pass has verified yet.
     pub(super) reads_new: bool,
+    /// The objects that it has not read.
+    pub(super) skipped: AtomicU64,
+    /// If it can be resumed: how far it has come, and when that was stored, in monotonic time.
+    pub(super) checkpoint: Mutex<Option<(Checkpoint, Duration)>>,
     pub(super) reads: Semaphore,
     limit: Progress,
     pub(super) report: Mutex<ScrubReport>,
@@ -136,6 +140,8 @@ impl<'s> Pass<'s> {
             rereads: AtomicU64::new(if is_quick { REREAD_BYTES } else { u64::MAX }),
             limit: Progress::new(Some(request.bytes_per_second).filter(|rate| *rate > 0)),
             reads_new: true,
+            skipped: AtomicU64::new(0),
+            checkpoint: Mutex::default(),
             reads: Semaphore::new(READS),
             report: Mutex::default(),
             request,
@@ -148,9 +154,16 @@ impl<'s> Pass<'s> {
         self
     }
 
+    /// Makes it continue from a checkpoint, and store later ones.
+    pub(super) fn resuming(self, from: Option<Checkpoint>) -> Self {
+        *self.checkpoint.lock() = from.map(|it| (it, self.service.parts.clock.monotonic()));
+        self
+    }
+
     pub(super) fn run(self) -> BoxFuture<'s, ScrubReport> {
         Box::pin(async move {
-            let began_ms = self.service.parts.clock.unix_ms();
+            let resumed_ms = self.checkpoint.lock().as_ref().map(|(it, _)| it.began_ms);
+            let began_ms = resumed_ms.unwrap_or_else(|| self.service.parts.clock.unix_ms());
             self.scrub(&self.first).await;
             if !self.request.only_live {
                 match self.second().await {
@@ -188,6 +201,8 @@ impl<'s> Pass<'s> {
             ..
         } = &self.request;
         let (mut done, mut imported) = (Vec::new(), Vec::new());
+        // A later checkpoint would vouch for what the failed part has not read.
+        let stop_checkpoints = |_: &Failure| *self.checkpoint.lock() = None;
         if !only_live {
             done.push(("definitions", Box::pin(self.scrub_mirror(target)).await));
         }
@@ -197,11 +212,12 @@ impl<'s> Pass<'s> {
         } else {
             if !only_live {
                 done.push(("history", Box::pin(self.scrub_history(target)).await));
+                if !target.is_second {
+                    done.push(("own backups", Box::pin(self.scrub_own_backups()).await));
+                }
                 for channel in self.service.parts.channels.now() {
-                    done.push((
-                        "archive",
-                        Box::pin(self.scrub_archive(target, channel, &mut imported)).await,
-                    ));
+                    let read = Box::pin(self.scrub_archive(target, channel, &mut imported)).await;
+                    done.push(("archive", read.inspect_err(stop_checkpoints)));
                 }
             } else if !collections.is_empty() {
                 done.push((
@@ -211,7 +227,9 @@ impl<'s> Pass<'s> {
             }
             done.push((
                 "files",
-                Box::pin(self.scrub_objects(target, &imported)).await,
+                Box::pin(self.scrub_objects(target, &imported))
+                    .await
+                    .inspect_err(stop_checkpoints),
             ));
         }
         let place = if target.is_second {

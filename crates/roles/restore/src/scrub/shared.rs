@@ -1,7 +1,7 @@
 //! Verifies the files that a backup or a branch will rely on without copying them. What can be repaired
 //! is, and a lost index is left for the new collection to build.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::atomic::Ordering::Relaxed};
 
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::CollectionMeta;
@@ -24,7 +24,7 @@ impl RestoreService {
             },
         );
         // A bucket keeps checksums of its own, and downloading all new files would make a branch as slow as a copy.
-        pass.reads_new = self.parts.store.cache_bytes_max().is_none();
+        pass.reads_new = self.parts.store.is_local();
         pass
     }
 
@@ -42,6 +42,12 @@ impl RestoreService {
 }
 
 impl Pass<'_> {
+    /// Says how many files were not read, if there are any.
+    pub(crate) fn unread(&self) -> Option<String> {
+        let count = self.skipped.load(Relaxed);
+        (count > 0).then(|| format!("{count} shared files were checked only by size and date: `holdfast store scrub` reads every byte"))
+    }
+
     /// Verifies an exported collection, and removes lost indexes from it.
     ///
     /// # Errors

@@ -144,12 +144,17 @@ impl RestoreService {
             known.retain(|other| other != location);
             known.insert(0, location.to_owned());
             known.truncate(LOCATIONS_MAX);
-            let txn = Txn::new().put(key, envelope::seal(key, known.join("\0").as_bytes()));
+            let txn = remembering(&known);
             if meta.txn(txn.expect_unchanged(key, stored.as_ref())).await? != TxnOutcome::Failed {
                 return Ok(());
             }
         }
     }
+}
+
+fn remembering(locations: &[String]) -> Txn {
+    let key = keys::BACKUP_LOCATIONS;
+    Txn::new().put(key, envelope::seal(key, locations.join("\0").as_bytes()))
 }
 
 /// The remembered locations, the newest first. The next backup replaces a damaged value.
@@ -161,4 +166,27 @@ fn decode(stored: Option<&Versioned>) -> Vec<String> {
         .split_terminator('\0')
         .map(str::to_owned)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_locations_keep_their_bytes() {
+        let locations = ["/a", "s3://b"].map(str::to_owned);
+        let (key, value) = remembering(&locations).puts.remove(0);
+        assert_eq!(
+            value,
+            envelope::seal("coordinator/backup-locations", b"/a\0s3://b")
+        );
+        assert_eq!(
+            decode(Some(&Versioned {
+                key,
+                value,
+                mod_revision: 1
+            })),
+            locations
+        );
+    }
 }

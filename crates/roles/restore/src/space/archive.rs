@@ -62,6 +62,24 @@ impl RestoreService {
         ))
     }
 
+    /// Removes the records again that a repair has brought back to the archive of a channel.
+    pub(crate) async fn sweep_again(&self, channel: ChannelId) -> Result<(), Failure> {
+        let passes = &mut *self.space.passes.lock().await;
+        let checkpoints = self.window.history.checkpoints().await?;
+        let unswept = Swept {
+            checkpoint: checkpoints.checkpoint(channel),
+            ..Swept::default()
+        };
+        passes.archives.insert(channel, unswept);
+        if self.is_reseeding() {
+            return Ok(());
+        }
+        let kept = self.retention().await?;
+        self.sweep_archives(passes, &checkpoints, &kept, Pace::Routine)
+            .await
+            .map(drop)
+    }
+
     /// Sweeps all channels, even if one fails. Returns the bytes that are freed.
     pub(super) async fn sweep_archives(
         &self,

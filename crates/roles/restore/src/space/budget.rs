@@ -231,7 +231,8 @@ impl RestoreService {
     /// Measures the store.
     pub(super) async fn survey(&self) -> Result<Survey, Failure> {
         let passes = &mut *self.space.passes.lock().await;
-        let mut kept = self.retention().await?;
+        let mut kept = self.retention_since(passes.surveyed.take()).await?;
+        passes.surveyed = Some(kept.clone());
         self.space.trimmed.lock().learn_purges(&kept);
         // Garbage collection reports it. The backups that were known before still count.
         if let Err(error) = self.own_backups.keep().await {

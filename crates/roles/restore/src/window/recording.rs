@@ -59,10 +59,19 @@ impl ChangeRecorder for RestoreService {
 impl RestoreService {
     /// Writes bases until `shutdown`.
     pub(crate) async fn write_bases(&self, shutdown: &Shutdown) {
+        let mut is_first = true;
         loop {
+            let writing = async {
+                self.write_base().await?;
+                if is_first {
+                    Box::pin(self.protect_history()).await?;
+                    is_first = false;
+                }
+                Ok::<_, Failure>(())
+            };
             tokio::select! {
                 () = shutdown.triggered() => return,
-                written = self.write_base() => if let Err(failure) = written {
+                written = writing => if let Err(failure) = written {
                     tracing::warn!(error = %failure, "a base of the recovery window could not be written; it is tried again");
                 }
             }
@@ -70,6 +79,23 @@ impl RestoreService {
                 return;
             }
         }
+    }
+
+    /// Writes what shows a loss of the history that this coordinator has found. An earlier release may
+    /// have run before any start, after a rollback.
+    async fn protect_history(&self) -> Result<(), Failure> {
+        let history = &self.window.history;
+        history.copy_oldest_base().await;
+        let changes = history
+            .build_inventory(&self.parts.catalog.snapshot())
+            .await?;
+        if changes > 0 {
+            tracing::info!(
+                changes,
+                "earlier changes were added to the inventory of the history"
+            );
+        }
+        Ok(())
     }
 
     /// Writes a base of all collections, unless nothing has changed or no window is kept.

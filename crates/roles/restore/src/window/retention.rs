@@ -32,6 +32,7 @@ pub(crate) struct Retained {
 }
 
 /// The history, and what it needs.
+#[derive(Clone)]
 pub(crate) struct Retention {
     pub(crate) listing: Listing,
     pub(crate) collections: HashMap<CollectionId, Retained>,
@@ -45,6 +46,15 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
+    /// For each collection, the base from which the start of its window is replayed.
+    fn first_bases(&self) -> HashMap<CollectionId, Timestamp> {
+        let firsts = self.collections.iter().filter_map(|(id, it)| {
+            let bases = self.listing.bases_of(*id, it.horizon?);
+            Some((*id, bases.first().map_or(Timestamp::ZERO, |base| base.ts)))
+        });
+        firsts.collect()
+    }
+
     /// The timestamps of the bases of all collections, in order.
     pub(crate) fn full_bases(&self) -> impl Iterator<Item = Timestamp> {
         let full = self
@@ -125,8 +135,26 @@ impl RestoreService {
 
     /// What the history needs at present. Changes nothing.
     pub(crate) async fn retention(&self) -> Result<Retention, Failure> {
+        self.retention_since(None).await
+    }
+
+    /// Like [`Self::retention`], but reads no base if the windows need the same ones as `earlier`. That
+    /// may overlook a repair, so nothing may be deleted by the result.
+    pub(crate) async fn retention_since(
+        &self,
+        earlier: Option<Retention>,
+    ) -> Result<Retention, Failure> {
         let mut kept = self.horizons(Timestamp::ZERO).await?;
-        self.read_bases(&mut kept).await?;
+        let is_same = |it: &Retention| {
+            it.listing.bases().eq(kept.listing.bases()) && it.first_bases() == kept.first_bases()
+        };
+        match earlier.filter(is_same) {
+            Some(it) => {
+                (kept.objects, kept.replays, kept.checkpoints) =
+                    (it.objects, it.replays, it.checkpoints)
+            }
+            None => self.read_bases(&mut kept).await?,
+        }
         Ok(kept)
     }
 
@@ -256,16 +284,7 @@ impl RestoreService {
     /// the earliest replay of each begins.
     async fn read_bases(&self, kept: &mut Retention) -> Result<(), Failure> {
         let history = &self.window.history;
-        // For each collection, the base from which the start of its window is replayed.
-        let firsts = kept.collections.iter().filter_map(|(id, it)| {
-            let first = kept
-                .listing
-                .bases_of(*id, it.horizon?)
-                .first()
-                .map(|base| base.ts);
-            Some((*id, first.unwrap_or_default()))
-        });
-        let firsts: HashMap<CollectionId, Timestamp> = firsts.collect();
+        let firsts = kept.first_bases();
         // What each manifest covers, and what those of the first bases do.
         let mut covers: HashMap<ObjectPath, Lsn> = HashMap::new();
         let mut starts: HashMap<CollectionId, HashMap<u32, Lsn>> = HashMap::new();

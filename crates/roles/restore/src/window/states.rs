@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_backup::ExportedCollection;
+use holdfast_backup::{ExportedCollection, LeftOut};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, FormatLevel};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_storage::{gc::Pin, history::Subject};
@@ -310,7 +310,12 @@ fn leave_out(catalog: &CatalogSnapshot, database: DatabaseId, name: &str, why: F
 
 /// Says that a task has left a collection out.
 pub(crate) fn left_out_because(database: &str, name: &str, why: Failure) -> Failure {
-    why.within(format_args!("collection {database}.{name} is left out"))
+    let left_out = LeftOut {
+        database: database.to_owned(),
+        collection: name.to_owned(),
+        reason: why.message,
+    };
+    Failure::new(why.code, left_out.to_string())
 }
 
 fn dated(failure: Failure, at: Timestamp) -> Failure {

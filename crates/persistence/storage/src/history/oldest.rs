@@ -1,0 +1,108 @@
+//! A second copy of the oldest base. No earlier base can stand in for that one, and no other store has it.
+//!
+//! **Invariant:** a copy is deleted before its base and the changes after it. So a copy without its base
+//! shows a loss.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_meta::FormatLevel;
+use holdfast_types::{Code, Coded};
+
+use super::{Entry, History, decode};
+use crate::manifests::LoadError;
+
+/// A copy has the name of its base, in this folder.
+const COPIES: &str = "copies";
+
+impl History {
+    /// Writes the copy, unless it is intact. A failure is only logged, because no reader needs it.
+    pub async fn copy_oldest_base(&self) {
+        if let Err(error) = self.try_copy().await {
+            tracing::info!(%error, "the oldest base of the history has no copy yet; it is tried again");
+        }
+    }
+
+    async fn try_copy(&self) -> Result<(), LoadError> {
+        // An earlier release would prune the history, and leave the copy.
+        if FormatLevel::of(self.manifests.meta()).await? < FormatLevel::V3 {
+            return Ok(());
+        }
+        match self.list().await?.oldest_base() {
+            Some(oldest) => {
+                let (base, copy) = self.names_of(oldest).await?;
+                if self.intact(&copy).await?.is_none() {
+                    self.duplicate(&base, &copy).await?;
+                }
+                Ok(())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The first base of which only the copy is left.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn missing_base(&self) -> Result<Option<Entry>, LoadError> {
+        let (store, era) = (self.manifests.store(), self.era().await?);
+        for copy in store.list_named(COPIES).await? {
+            let base = copy.split_once('/').unwrap_or_default().1;
+            if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == era)
+                && !store.has_named(base).await?
+                && store.has_named(&copy).await?
+            {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces a base by its copy. Returns whether it has an intact one.
+    ///
+    /// # Errors
+    /// A store is unreachable or full.
+    pub async fn restore_base(&self, entry: Entry) -> Result<bool, LoadError> {
+        let (base, copy) = self.names_of(entry).await?;
+        self.duplicate(&copy, &base).await
+    }
+
+    pub(super) async fn delete_copies_except(&self, base: Option<Entry>) -> Result<(), LoadError> {
+        let mut kept = BTreeSet::new();
+        if let Some(base) = base {
+            kept.insert(self.names_of(base).await?.1);
+        }
+        Ok(self
+            .manifests
+            .store()
+            .delete_folder_except(COPIES, &kept)
+            .await?)
+    }
+
+    /// Returns whether `from` is intact.
+    async fn duplicate(&self, from: &str, to: &str) -> Result<bool, LoadError> {
+        let (store, Some(bytes)) = (self.manifests.store(), self.intact(from).await?) else {
+            return Ok(false);
+        };
+        store.put_named(to, bytes).await?;
+        // The history may have been pruned meanwhile.
+        if !store.has_named(from).await? {
+            store.delete_named(to).await?;
+        }
+        Ok(true)
+    }
+
+    async fn intact(&self, name: &str) -> Result<Option<Bytes>, LoadError> {
+        match self.manifests.store().get_named(name).await {
+            Err(error) if error.code() == Code::Corrupt => Ok(None),
+            read => Ok(Some(read?).filter(|bytes| decode(bytes).is_ok())),
+        }
+    }
+
+    /// The name of a base, and that of its copy.
+    async fn names_of(&self, entry: Entry) -> Result<(String, String), LoadError> {
+        let base = entry.name(self.era().await?);
+        let copy = format!("{COPIES}/{base}");
+        Ok((base, copy))
+    }
+}
