@@ -2,9 +2,11 @@
 
 import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from backups import Operator
+from cluster import ALL_ROLES, run_cluster, share_folder
 from regions import TIMEOUT, run_regions
 from server import run_holdfast, wait_until
 from test_failover import call, create, delete, put, rows
@@ -114,6 +116,52 @@ def test_an_isolated_server_changes_neither_the_backups_nor_the_second_bucket_of
     server.stop()
     server.env[LOCATION] = str(tmp_path / "empty")
     wait_for_second([server.start(TIMEOUT)], tmp_path / "empty")
+
+    server.env[LOCATION] = str(second)
+    bootstrap(server, backups / "kept", "--isolated")
+    put(server.start(TIMEOUT), [1], "trial")
+    with pytest.raises(RuntimeError, match="--isolated"):
+        operator.create("trial")
+    wait_until("the second bucket is refused", lambda: report(server)["second_bucket"]["problems"])
+    assert files() == before
+
+
+@pytest.mark.slow
+def test_an_isolated_cluster_gets_neither_the_store_nor_the_etcd_of_its_source(tmp_path, request):
+    with run_cluster(tmp_path, ALL_ROLES, request.getfixturevalue("_servers"), share_folder) as cluster:
+        node, store, copy = cluster.nodes[0], cluster.s3.path, tmp_path / "copy"
+        operator = Operator(node, tmp_path / "backups")
+
+        def isolate(place, **env: str):
+            words = ("bootstrap", "--from", str(place), "--etcd", cluster.etcd.endpoint, "--assume-dead", "--isolated")
+            return run_holdfast(*words, env={"HOLDFAST_STORE__PATH": str(place), **env}, timeout=200)
+
+        create(node)
+        put(node, range(3), "both")
+        call(node, "collections/flush", collectionName="books")
+        operator.run("backup", "schedule", "add", "daily", "--every", "1d", "--to", str(operator.folder))
+        for one in cluster.nodes:
+            one.kill9()
+            shutil.rmtree(one.data_dir)
+            one.env["HOLDFAST_STORE__PATH"] = str(copy)
+        shutil.copytree(store, copy)
+        assert "the store of the source itself" in isolate(store).stderr
+        assert "an empty etcd" in isolate(copy).stderr
+        cluster.etcd.stop()
+        shutil.rmtree(cluster.etcd.data_dir)
+        cluster.etcd.start()
+        assert "remove log_objects.dir" in isolate(copy, HOLDFAST_LOG_OBJECTS__DIR=str(tmp_path)).stderr
+
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(isolate, copy)
+            wait_until("it has begun", lambda: running.done() or cluster.etcd.value("cluster/era"), timeout=120)
+            assert not running.done(), running.result().stderr
+            cluster.start_missing()
+            done = running.result()
+        assert done.returncode == 0 and "schedule daily is removed" in done.stdout, done.stderr + done.stdout
+        assert rows(node) == BOTH
+        with pytest.raises(RuntimeError, match="--isolated"):
+            operator.create("trial")
 
 
 def test_the_second_bucket_continues_after_a_failback_and_is_enough_alone(regions, tmp_path):

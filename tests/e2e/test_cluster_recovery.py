@@ -83,7 +83,7 @@ def go_back(cluster: Cluster, snapshot: Path, compact: bool = False) -> None:
         etcdctl(cluster, "compact", str(revision(cluster)))
 
 
-def bootstrap(cluster: Cluster, *words: str):
+def bootstrap(cluster: Cluster, *words: str, code: int = 0):
     """Bootstraps the metadata. Processes that are stopped are started once it waits for them."""
     command = ("bootstrap", "--from", f"s3://{BUCKET}", "--etcd", cluster.etcd.endpoint, *words)
     era = cluster.etcd.value("cluster/era")
@@ -93,7 +93,7 @@ def bootstrap(cluster: Cluster, *words: str):
         if not running.done():
             cluster.start_missing()
         done = running.result()
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == code, done.stderr
     cluster.start_missing()
     return done
 
@@ -274,7 +274,7 @@ def test_after_a_lost_region_each_collection_is_complete_up_to_its_own_moment(cl
     for node in cluster.nodes:
         shutil.rmtree(node.data_dir)
     wipe_etcd(cluster)
-    report = bootstrap(cluster, "--assume-dead").stdout
+    report = bootstrap(cluster, "--assume-dead", code=1).stdout
     assert NOTHING not in report
     assert sorted(moments(report)) == ["logged", "torn", "wide"]
     with connect(cluster) as client:

@@ -14,7 +14,7 @@ from server import Server, run_holdfast, wait_until
 pytestmark = [pytest.mark.process]
 
 SETTINGS = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1", "HOLDFAST_COORDINATOR__SMALL_SEGMENTS_MIN": "3"}
-FOLDERS = ("catalog", "data", "del", "idx", "man")
+FOLDERS = ("catalog", "data", "del", "history", "idx", "man")
 #: The rows of `books` that are flushed in each state.
 FLUSHED = (0, 10, 20, 30)
 
@@ -81,7 +81,8 @@ def bootstrap(source, new: Path, *words: str, env=None):
 @pytest.mark.parametrize(("data", "idx", "man"), [(0, 0, 3), (2, 3, 3), (3, 0, 3), (3, 3, 1)])
 def test_a_copy_opens_at_its_newest_whole_state(history, start_server, tmp_path, data, idx, man):
     done = bootstrap(history.copy(tmp_path / "copy", data=data, idx=idx, man=man), tmp_path / "new")
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == (data < man), done.stderr
+    assert ("an earlier state: default.books" in done.stderr) == (data < man)
     rows = FLUSHED[min(data, man)]
     server = start_server(data_dir=tmp_path / "new", env=SETTINGS)
     with closing(MilvusClient(server.uri)) as client:
@@ -97,9 +98,17 @@ def test_a_copy_opens_at_its_newest_whole_state(history, start_server, tmp_path,
         assert keys(client, "books") == [*range(rows), 100]
 
 
+def test_a_copy_without_its_oldest_base_fails_unless_that_has_left_the_window(history, tmp_path):
+    copy = history.copy(tmp_path / "copy")
+    min(copy.glob("history/*/*.base")).unlink()
+    for window, code in (("1d", 1), ("0s", 0)):
+        done = bootstrap(copy, tmp_path / window, env={"HOLDFAST_RECOVERY__WINDOW": window})
+        assert done.returncode == code and "the recovery window begins" in done.stdout, done.stderr
+
+
 def test_objects_may_be_newer_than_the_definitions(history, start_server, tmp_path):
     done = bootstrap(history.copy(tmp_path / "copy", catalog=1), tmp_path / "new")
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 1 and "catalog/ lacks" in done.stderr, done.stderr
     assert "collection default.doomed: it was dropped" in done.stdout
     assert "was created after the definitions were copied" in done.stdout
     assert "drop the users and API keys again" in done.stdout
@@ -116,7 +125,7 @@ def test_a_change_of_definitions_may_be_copied_without_an_earlier_one(history, s
     creation = min(path for path in copy.glob("catalog/*/*") if b"/late" in path.read_bytes())
     creation.unlink()
     done = bootstrap(copy, tmp_path / "new")
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 1 and "catalog/ lacks" in done.stderr, done.stderr
     assert "an object with an earlier one is missing" in done.stdout
     with closing(MilvusClient(start_server(data_dir=tmp_path / "new").uri)) as client:
         assert sorted(client.list_collections()) == ["books", "idle"]
@@ -151,7 +160,7 @@ def test_a_copied_bucket_opens_where_it_is(history, start_server, tmp_path):
         for path in filter(Path.is_file, copy.rglob("*")):
             bucket.put_object(Bucket=BUCKET, Key=str(path.relative_to(copy)), Body=path.read_bytes())
         done = bootstrap(f"s3://{BUCKET}", tmp_path / "new", "--assume-dead", env=s3.env())
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == 1 and "default.books" in done.stderr, done.stderr
         server = start_server(data_dir=tmp_path / "new", env=s3.env())
         with closing(MilvusClient(server.uri)) as client:
             history.books.check(client, done.stdout, 20)

@@ -29,7 +29,10 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         let say = |text: &str| drop(writeln!(std::io::stderr(), "{text}"));
         let done = bootstrap::in_etcd(from, &config, intent, &say).await?;
         let reach = reach(&done.ties, &config, intent);
-        return Ok((in_etcd(&done, &reach), done.summary.verdict()));
+        return Ok((
+            in_etcd(&done, &reach),
+            done.summary.verdict(config.recovery.window),
+        ));
     }
     let config = sources.load(Some(Kind::Standalone))?;
     match bootstrap::find_store(from, &config.store).await? {
@@ -39,7 +42,10 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         Some(store) => {
             let (summary, ties) = bootstrap::from_store(&store, &config, intent).await?;
             let reach = reach(&ties, &config, intent);
-            Ok((from_store(&summary, &config, &reach), summary.verdict()))
+            Ok((
+                from_store(&summary, &config, &reach),
+                summary.verdict(config.recovery.window),
+            ))
         }
         None => {
             let backup = parse_backup(from).map_err(|problem| anyhow!("--from: {problem}"))?;

@@ -71,8 +71,11 @@ pub(crate) async fn run(words: &[&str], variables: &[(String, String)]) -> anyho
     let said = String::from_utf8_lossy(&done.stdout).into_owned();
     let errors = String::from_utf8_lossy(&done.stderr);
     tracing::debug!(?words, %said, %errors, "ran a command");
+    // A copy that was made under load may lack objects. The drill checks the rows against the report.
+    let lacks_objects =
+        words.contains(&"--assume-dead") && errors.contains("went back to an earlier state");
     ensure!(
-        done.status.success(),
+        done.status.success() || lacks_objects,
         "holdfast {}: {errors}{said}",
         words.join(" ")
     );

@@ -40,7 +40,7 @@ use super::{
     disks::{Attendance, KnownDisks},
     logs::{Logs, Uploaded},
     store_at,
-    ties::check_is_copy,
+    ties::{check_is_copy, check_own_cluster},
 };
 use crate::{
     channel_count::mirrored_count,
@@ -108,6 +108,9 @@ pub async fn in_etcd(
     // Other values that can't be read are a reason to bootstrap.
     if let Err(unknown @ MetaError::UnknownLevel(_)) = FormatLevel::of(&etcd).await {
         return Err(unknown).context("etcd");
+    }
+    if intent.is_isolated {
+        check_own_cluster(&etcd, config).await?;
     }
     refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
     say("reading the objects");

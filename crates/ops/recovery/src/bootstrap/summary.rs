@@ -1,28 +1,33 @@
 //! What the collections contain after a bootstrap.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
+use holdfast_runtime::{Clock, SystemClock};
 use holdfast_storage::mirror::bootstrap::{Completeness, Outcome, Recovered};
+use holdfast_types::Timestamp;
 
 /// The result of a bootstrap from an object store.
 #[derive(Clone, Debug)]
 pub struct Summary {
     /// How complete each collection is, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
-    /// Whether a collection went back to an earlier state because of damage.
-    pub has_damage: bool,
+    /// See [`Recovered::lacks_definitions`].
+    pub lacks_definitions: bool,
     /// One sentence for each collection or change of definitions that may be incomplete.
     pub losses: Vec<String>,
     /// Whether records that may be needed are missing or damaged in the archive.
     pub has_gap: bool,
     /// Whether objects of the history are missing or damaged.
     pub has_hole: bool,
+    /// See [`Outcome::shorter_window`].
+    pub shorter_window: Option<Timestamp>,
 }
 
 impl Summary {
     pub(crate) fn new(recovered: &Recovered, outcome: Outcome) -> Self {
         Self {
-            has_damage: outcome.has_damage,
+            lacks_definitions: recovered.lacks_definitions(),
+            shorter_window: outcome.shorter_window,
             losses: losses(recovered, &outcome),
             has_gap: !outcome.gaps.is_empty(),
             has_hole: !outcome.holes.is_empty(),
@@ -30,11 +35,11 @@ impl Summary {
         }
     }
 
-    /// Whether more is missing than the last writes.
+    /// Whether more is missing than the last writes, for a server with this recovery window.
     ///
     /// # Errors
-    /// A collection can't be opened, the archive has a gap, or the history has a hole.
-    pub fn verdict(&self) -> anyhow::Result<()> {
+    /// The store lacks files, definitions, records or history.
+    pub fn verdict(&self, window: Duration) -> anyhow::Result<()> {
         let all = self.collections.iter();
         let damaged = all.filter(|(_, has)| matches!(has, Completeness::Damaged { .. }));
         let damaged: Vec<&str> = damaged.map(|(name, _)| name.as_str()).collect();
@@ -43,9 +48,25 @@ impl Summary {
             "these collections can't be opened, all others are served: {}",
             damaged.join(", ")
         );
+        let all = self.collections.iter();
+        let earlier = all.filter(|(_, has)| {
+            matches!(
+                has,
+                Completeness::UpTo {
+                    problem: Some(_),
+                    ..
+                }
+            )
+        });
+        let earlier: Vec<&str> = earlier.map(|(name, _)| name.as_str()).collect();
         anyhow::ensure!(
-            !self.has_damage,
-            "an object is damaged, so a collection went back to an earlier state: the report says to which"
+            earlier.is_empty(),
+            "objects are missing or damaged: all collections are served, but these went back to an earlier state: {}",
+            earlier.join(", ")
+        );
+        anyhow::ensure!(
+            !self.lacks_definitions,
+            "catalog/ lacks changes of definitions: the collections that it has are served, and the report says what is missing"
         );
         anyhow::ensure!(
             !self.has_gap,
@@ -55,6 +76,12 @@ impl Summary {
         anyhow::ensure!(
             !self.has_hole,
             "the history has a hole: all collections are served, but the moments that need those objects are refused"
+        );
+        // What has expired may have been deleted while the store was copied.
+        let start = Timestamp::from_unix_ms(SystemClock::new().unix_ms_ago(window));
+        anyhow::ensure!(
+            window.is_zero() || self.shorter_window.is_none_or(|begin| begin <= start),
+            "the history lacks its beginning: all collections are served, but earlier moments are refused"
         );
         Ok(())
     }
@@ -99,7 +126,15 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
     }
     lines.extend(outcome.gaps.iter().cloned());
     lines.extend(outcome.holes.iter().cloned());
-    lines.extend(outcome.shorter_window.clone());
+    if let Some(begin) = outcome.shorter_window {
+        let begin = match begin == Timestamp::MAX {
+            true => "with this bootstrap".to_owned(),
+            false => format!("at {}", begin.to_utc()),
+        };
+        lines.push(format!(
+            "the recovery window begins {begin}, because history/ has no earlier base"
+        ));
+    }
     if let Some(revision) = recovered.undone_from {
         lines.push(format!(
             "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use holdfast_meta::{MetaStore, keys, origin::Origin};
 use holdfast_settings::Config;
 use holdfast_storage::{Mirror, Store, mirror::bootstrap::Recovered, second_bucket};
 use holdfast_stores::StoreConfig;
@@ -66,6 +67,24 @@ pub(super) async fn check_is_copy(from: &StoreConfig, config: &Config) -> anyhow
     ensure!(
         !mirrored.is_some_and(|it| config.store.is_recorded_in(&it.keys)),
         "--isolated: this is the store of the source itself, which the new server would take over: bootstrap from a copy of it"
+    );
+    Ok(())
+}
+
+/// Refuses to give an isolated cluster an etcd or a folder of log segments that its source may use.
+pub(super) async fn check_own_cluster(etcd: &dyn MetaStore, config: &Config) -> anyhow::Result<()> {
+    let origin = etcd.get(keys::ORIGIN).await?;
+    let is_isolated =
+        Origin::decode(origin.as_ref().map(|it| &it.value)).is_ok_and(|it| it.is_isolated());
+    ensure!(
+        is_isolated || etcd.range(keys::DATABASES).await?.items.is_empty(),
+        "--isolated: this etcd has the metadata of a cluster, which would be replaced: give the new cluster an empty etcd"
+    );
+    let (logs, store) = (&config.log_objects.dir, &config.store.path);
+    ensure!(
+        logs.as_os_str().is_empty() || (!store.as_os_str().is_empty() && logs.starts_with(store)),
+        "--isolated: the source may keep its log segments in {}, where the new cluster would delete them: remove log_objects.dir from the settings of all new nodes",
+        logs.display()
     );
     Ok(())
 }

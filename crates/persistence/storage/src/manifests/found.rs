@@ -93,8 +93,6 @@ pub(crate) struct FoundShard {
     pub(crate) newest: Pointer,
     /// What is wrong with that manifest, or with an object that it names.
     pub(crate) problem: Option<String>,
-    /// Whether that is damage, and not an object that a copy may have missed.
-    pub(crate) is_damaged: bool,
     /// The last position that it covers; `None` if it can't be read.
     pub(crate) covers_lsn: Option<Lsn>,
     /// The newest manifest that has all its rows, without the indexes that are missing.
@@ -302,7 +300,6 @@ struct Candidate {
     manifest: Option<Manifest>,
     problem: Option<String>,
     has_rows: bool,
-    is_damaged: bool,
 }
 
 /// Reads the manifests of a shard, back to the newest one that lacks nothing. `None` if all were
@@ -327,7 +324,6 @@ async fn find_shard(
         let shard = found.get_or_insert_with(|| FoundShard {
             newest: best.pointer.clone(),
             problem: best.problem.clone(),
-            is_damaged: best.is_damaged,
             covers_lsn: best.manifest.as_ref().map(|manifest| manifest.covers_lsn),
             state: None,
             first: None,
@@ -392,7 +388,6 @@ async fn load(
         manifest: None,
         problem: None,
         has_rows: false,
-        is_damaged: false,
     };
     let checked = match codec::decode_manifest(&bytes) {
         Ok(read) if (read.shard, read.version, read.epoch) == (shard, version, epoch) => {
@@ -415,7 +410,6 @@ async fn load(
         }
         Err(problem) => Err(StorageError::damaged(path, problem)),
     };
-    candidate.is_damaged = matches!(checked, Err(StorageError::Damaged { .. }));
     candidate.problem = checked.err().map(|error| error.to_string());
     Ok(Some(candidate))
 }

@@ -87,6 +87,13 @@ impl Recovered {
         self.catalog.snapshot()
     }
 
+    /// Whether the objects show changes of definitions that the store lacks. A second bucket gets those
+    /// first, so its objects without a definition belong to a collection that was just dropped.
+    #[must_use]
+    pub fn lacks_definitions(&self) -> bool {
+        self.undone_from.is_some() || !(self.was_second || self.undefined.is_empty())
+    }
+
     /// The position up to which the objects have all rows of a shard.
     #[must_use]
     pub fn flushed(&self, shard: ShardId) -> Lsn {
@@ -119,19 +126,12 @@ impl Recovered {
         let holes = history.check().await?;
         outcome.holes = holes.into_iter().map(|hole| hole.problem).collect();
         let (listing, inventory) = history.list_expected().await?;
+        let lost = history.missing_base().await?.map(|base| base.ts);
+        let first = inventory.begin().into_iter().chain(lost).min();
+        let begin = listing.oldest_base().map_or(Timestamp::MAX, |base| base.ts);
         // The history of a second bucket has a beginning of its own.
-        let Some(first) = inventory.begin().filter(|_| !self.was_second) else {
-            return Ok(());
-        };
-        // No hole: the oldest history may have been pruned after the definitions were copied.
-        let begin = listing.oldest_base().map(|base| base.ts);
-        if begin.is_none_or(|begin| first < begin) {
-            let begin = begin.map_or("with this bootstrap".to_owned(), |ts| {
-                format!("at {}", ts.to_utc())
-            });
-            outcome.shorter_window = Some(format!(
-                "the recovery window begins {begin}, because history/ has no earlier base"
-            ));
+        if !self.was_second && first.is_some_and(|first| first < begin) {
+            outcome.shorter_window = Some(begin);
         }
         Ok(())
     }

@@ -70,16 +70,14 @@ pub enum Completeness {
 pub struct Outcome {
     /// Keys and values that replace those in [`Recovered::keys`].
     pub keys: Vec<(String, Bytes)>,
-    /// Whether a collection goes back to an earlier state because of damage.
-    pub has_damage: bool,
     /// What each collection has, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
     /// The [`LogRemains::gaps`] of all channels.
     pub gaps: Vec<String>,
     /// What is missing or damaged in the history.
     pub holes: Vec<String>,
-    /// Says where the window begins, if the definitions know of earlier changes.
-    pub shorter_window: Option<String>,
+    /// Where the history begins, if it is known to have begun earlier; [`Timestamp::MAX`] if none is left.
+    pub shorter_window: Option<Timestamp>,
 }
 
 impl Completeness {
@@ -168,21 +166,6 @@ impl Recovered {
             for (shard, channel) in collection.shard_ids().zip(&collection.shards) {
                 let of_shard =
                     self.judge(collection, shard, (*channel, &logs[channel]), accepts_loss);
-                // A second bucket gets a manifest only after its objects.
-                let is_damaged = self.was_second
-                    || self
-                        .found
-                        .shards
-                        .get(&shard)
-                        .is_some_and(|it| it.is_damaged);
-                outcome.has_damage |= is_damaged
-                    && matches!(
-                        of_shard,
-                        Completeness::UpTo {
-                            problem: Some(_),
-                            ..
-                        }
-                    );
                 all = all.and(of_shard);
             }
             // A collection that is refused stays as it is, so that what is missing can be put back.
