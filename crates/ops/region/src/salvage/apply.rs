@@ -161,7 +161,9 @@ impl Replay<'_> {
                         && !self.copies.contains(&old.id);
                     let mut pending = Pending::new(target, imports, report);
                     if is_truncated || pending.target.is_replaced {
-                        pending.emptied.extend(&pending.target.meta.shards);
+                        let (channels, at) =
+                            (&pending.target.meta.shards, old.created.max(old.truncated));
+                        pending.emptied = channels.iter().map(|it| (*it, at)).collect();
                     }
                     self.collections.insert(old.id, pending);
                 }

@@ -1,7 +1,7 @@
 //! The salvaged changes of one collection that are still to be written: the last one of each key,
 //! unless the primary has changed that key since the fork.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use arrow_array::BooleanArray;
 use arrow_select::filter::filter;
@@ -36,8 +36,8 @@ pub(super) struct Pending {
     pub(super) report: AppliedCollection,
     imports: Imports,
     keys: HashMap<Pk, Last>,
-    /// The channels on which a truncate or a restore has removed all rows from before the fork.
-    pub(super) emptied: BTreeSet<ChannelId>,
+    /// The channels on which a truncate or a restore has removed all rows from before the fork, and when.
+    pub(super) emptied: BTreeMap<ChannelId, Timestamp>,
 }
 
 impl Pending {
@@ -47,7 +47,7 @@ impl Pending {
             report,
             imports,
             keys: HashMap::new(),
-            emptied: BTreeSet::new(),
+            emptied: BTreeMap::new(),
         }
     }
 
@@ -89,7 +89,7 @@ impl Pending {
         let old = &self.target.old;
         if change.truncates {
             self.emptied
-                .extend((self.target.meta.id == old.id).then_some(channel));
+                .extend((self.target.meta.id == old.id).then_some((channel, change.ts)));
             self.keys
                 .retain(|key, _| old.shards[old.shard_of(key) as usize] != channel);
         }
@@ -165,12 +165,12 @@ impl Pending {
         let (mut pages, meta) = (self.present(region).await?, &self.target.meta);
         while let Some(page) = pages.next().await? {
             for (key, ts) in keys_of(meta, &page.rows)?.into_iter().zip(page.written) {
-                if ts <= until
-                    && self
-                        .emptied
-                        .contains(&meta.shards[meta.shard_of(&key) as usize])
-                {
-                    self.keys.entry(key).or_default();
+                let emptied = self.emptied.get(&meta.shards[meta.shard_of(&key) as usize]);
+                if let Some(&ts) = emptied.filter(|_| ts <= until) {
+                    self.keys.entry(key).or_insert(Last {
+                        ts,
+                        ..Last::default()
+                    });
                 }
             }
         }
@@ -358,7 +358,7 @@ impl Pending {
     pub(super) fn request_for(&self, keys: &HashSet<Pk>) -> (u64, u64) {
         // A delete that was found by comparing has no timestamp.
         let made = |last: &Last| {
-            if last.record == 0 {
+            if last.ts == Timestamp::ZERO {
                 Timestamp::MAX
             } else {
                 last.ts
