@@ -17,7 +17,7 @@ const DONE_KEPT: usize = 1_000;
 pub(crate) struct Compactions {
     by_id: BTreeMap<i64, Compaction>,
     queue: VecDeque<QueuedMerge>,
-    /// The merges that are running: at most one of full segments, and one other.
+    /// The merges that are running.
     running: Vec<QueuedMerge>,
     /// Results of merges, the newest last.
     merged: VecDeque<(SegmentId, Vec<SegmentId>)>,
@@ -131,11 +131,16 @@ impl Compactions {
         self.start(|merge| merge.requester == Requester::LargeMerges)
     }
 
-    /// The shard of the merge of full segments that is queued or running.
-    pub(crate) fn large(&self) -> Option<ShardId> {
-        let mut all = self.running.iter().chain(&self.queue);
-        let found = all.find(|merge| merge.requester == Requester::LargeMerges);
-        found.map(|merge| merge.job.shard)
+    /// The number of merges of full segments that are queued or running.
+    pub(crate) fn large(&self) -> usize {
+        let all = self.running.iter().chain(&self.queue);
+        all.filter(|merge| merge.requester == Requester::LargeMerges)
+            .count()
+    }
+
+    /// Whether a merge of this shard is running.
+    pub(crate) fn is_merging(&self, shard: ShardId) -> bool {
+        self.running.iter().any(|merge| merge.job.shard == shard)
     }
 
     fn start(&mut self, is_wanted: impl Fn(&QueuedMerge) -> bool) -> Option<QueuedMerge> {
@@ -373,9 +378,10 @@ mod tests {
         assert_eq!(compactions.counts(), (0, 2));
         compactions.done(&small, None);
         assert_eq!(compactions.sources(), [1, 2].map(SegmentId).into());
-        assert_eq!(compactions.large(), Some(large.job.shard));
+        assert_eq!(compactions.large(), 1);
+        assert!(compactions.is_merging(large.job.shard));
         compactions.done(&large, None);
-        assert_eq!(compactions.large(), None);
+        assert_eq!(compactions.large(), 0);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Has a worker fold the delete logs of a shard into its segments, when they are many or old.
 //!
-//! The loop that schedules merges does this between two of them, because a merge is abandoned if
-//! the deletes of its sources are folded meanwhile.
+//! The loop that schedules merges does this while the shard has none, because a merge is abandoned
+//! if the deletes of its sources are folded meanwhile.
 
 use holdfast_meta::FormatLevel;
 use holdfast_node_api::worker::{CompactionJob, JobOutcome};
@@ -21,7 +21,7 @@ pub(crate) enum Folding {
     Skipped,
     /// Some or all were folded, so the manifest has changed.
     Done,
-    /// It failed or has to wait for a merge of full segments, and is tried again later.
+    /// It failed or has to wait for a merge, and is tried again later.
     Postponed,
 }
 
@@ -37,7 +37,7 @@ impl CoordinatorService {
         if !is_allowed || !merge_plans::needs_folding(manifest, old) {
             return Folding::Skipped;
         }
-        if self.compactions.lock().large() == Some(shard) {
+        if self.compactions.lock().is_merging(shard) {
             return Folding::Postponed;
         }
         let must_wait = self

@@ -2,10 +2,14 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
+use futures::{StreamExt, channel::mpsc};
 use holdfast_jobs::Claim;
 use holdfast_meta::{CollectionMeta, Compaction, FormatLevel, IndexKind, IndexMeta, Work};
 use holdfast_node_api::{
@@ -15,7 +19,6 @@ use holdfast_node_api::{
 use holdfast_runtime::{Backoff, Shutdown};
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId};
-use tokio::sync::Notify;
 
 use crate::{
     CoordinatorService, Options,
@@ -44,56 +47,47 @@ const BUDGET_PER_DIVIDED_ROW: u64 = 512;
 const LONG_MANIFEST_SEGMENTS: usize = 128;
 
 impl CoordinatorService {
-    /// Has workers merge segments until `shutdown`: one group of full segments at a time, and one
-    /// of others.
+    /// Has workers merge segments until `shutdown`: for each worker one group of full segments at a
+    /// time, and one of others.
     pub(crate) async fn merge_segments(&self, shutdown: &Shutdown) {
-        let planned = Notify::new();
-        tokio::join!(
-            self.plan_and_merge(&planned, shutdown),
-            self.merge_full_segments(&planned, shutdown)
-        );
-    }
-
-    /// Runs the merges of full segments. `planned` tells when there may be one.
-    async fn merge_full_segments(&self, planned: &Notify, shutdown: &Shutdown) {
-        let merging = async {
-            loop {
-                planned.notified().await;
-                let next = self.compactions.lock().start_large();
-                if let Some(merge) = next {
-                    self.update_metrics();
-                    self.merge(merge).await;
-                    self.merge_work.wake();
+        let (start, started) = mpsc::unbounded();
+        let small = &AtomicUsize::new(0);
+        let merging = started.for_each_concurrent(None, |merge: QueuedMerge| async move {
+            let is_small = merge.requester != Requester::LargeMerges;
+            let pause = self.merge(merge).await;
+            if is_small {
+                if let Some(pause) = pause {
+                    tokio::time::sleep(pause).await;
                 }
+                small.fetch_sub(1, Ordering::Relaxed);
             }
-        };
-        shutdown.token().run_until_cancelled(merging).await;
+            self.merge_work.wake();
+        });
+        tokio::select! {
+            biased;
+            () = shutdown.triggered() => {}
+            () = merging => {}
+            () = self.start_merges(&start, small) => {}
+        }
     }
 
-    /// Plans all merges, and runs those that are not of full segments.
-    async fn plan_and_merge(&self, large_planned: &Notify, shutdown: &Shutdown) {
-        while !shutdown.is_triggered() {
-            large_planned.notify_one();
-            let stop = shutdown.token();
-            let planned = self.compactions.lock().start_next();
+    /// Plans merges and starts them. None starts while this folds delete logs. `small` counts those
+    /// that are not of full segments, while they run or pause after a failure.
+    async fn start_merges(&self, start: &mpsc::UnboundedSender<QueuedMerge>, small: &AtomicUsize) {
+        loop {
+            let has_room = small.load(Ordering::Relaxed) < (self.parts.workers)();
+            let mut next = self.compactions.lock().start_large();
+            if next.is_none() && has_room {
+                next = self.compactions.lock().start_next();
+                small.fetch_add(next.is_some().into(), Ordering::Relaxed);
+            }
             self.update_metrics();
-            let next = match planned {
-                Some(merge) => Some(merge),
-                None if stop.run_until_cancelled(self.plan_merge()).await == Some(true) => continue,
-                None => None,
-            };
-            let Some(merge) = next else {
-                tokio::select! {
-                    () = shutdown.triggered() => break,
-                    () = self.merge_work.wait(&self.parts.catalog, self.options.scheduling_period) => {}
-                }
-                continue;
-            };
-            tokio::select! {
-                () = shutdown.triggered() => break,
-                pause = self.merge(merge) => if let Some(pause) = pause {
-                    shutdown.triggered_within(pause).await;
-                }
+            if let Some(merge) = next {
+                drop(start.unbounded_send(merge));
+            } else if !(has_room && self.plan_merge().await) {
+                self.merge_work
+                    .wait(&self.parts.catalog, self.options.scheduling_period)
+                    .await;
             }
         }
     }
@@ -104,7 +98,7 @@ impl CoordinatorService {
     }
 
     /// Plans the first worthwhile merge in the collections that changed. Returns whether there is one,
-    /// or delete logs were folded instead.
+    /// or a manifest has changed, so that planning must start over.
     pub(crate) async fn plan_merge(&self) -> bool {
         let dead_rows = match self.dead_rows().await {
             Ok(dead_rows) => dead_rows,
@@ -121,6 +115,7 @@ impl CoordinatorService {
         let mut looked_at = HashSet::new();
         let mut metas = self.merge_work.take_maintained(&snapshot).into_iter();
         while let Some(meta) = metas.next() {
+            let (_, running) = self.compactions.lock().counts();
             let manifests = match self.manifests_of(&meta).await {
                 Ok(manifests) => manifests,
                 Err(failure) => {
@@ -146,6 +141,12 @@ impl CoordinatorService {
                         return true;
                     }
                 }
+            }
+            // The manifests may still list the sources of a merge that has ended meanwhile.
+            if self.compactions.lock().counts().1 < running {
+                self.merge_work
+                    .postpone(metas.map(|meta| meta.id).chain([meta.id]));
+                return true;
             }
             if let Some((requester, merge)) = self.next_merge(&meta, &ready, &dead_rows) {
                 // There may be more to merge, here and in the others.
@@ -177,7 +178,7 @@ impl CoordinatorService {
     }
 
     /// The merge that the loop should queue next for a collection. Those that take long come last, and
-    /// one at a time.
+    /// one for each worker.
     fn next_merge(
         &self,
         meta: &CollectionMeta,
@@ -201,7 +202,7 @@ impl CoordinatorService {
                 .next()
         };
         let merge = rewrite.or_else(of_full)?;
-        if self.compactions.lock().large().is_some() {
+        if self.compactions.lock().large() >= (self.parts.workers)() {
             self.merge_work.postpone([meta.id]);
             return None;
         }

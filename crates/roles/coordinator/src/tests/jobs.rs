@@ -118,6 +118,46 @@ async fn each_worker_gets_an_index_to_build() {
 }
 
 #[tokio::test]
+async fn each_worker_gets_a_merge() {
+    // Small segments, and full ones.
+    for bytes in [100 << 20, 300 << 20] {
+        let options = Options {
+            large_segment_bytes: 1_300 << 20,
+            index_rows_min: u64::MAX,
+            ..long_periods()
+        };
+        let mut w = World::with(options.clone()).await;
+        let parts = crate::Components {
+            workers: Arc::new(|| 3),
+            budget: holdfast_runtime::MemoryBudget::new(64 << 30),
+            ..w.service.parts.clone()
+        };
+        w.service = crate::CoordinatorService::open(options, parts)
+            .await
+            .unwrap();
+        let partition = w.collection().await.partitions[0].id;
+        let ids: Vec<i64> = (1..=24).collect();
+        w.store_segments(partition, &ids, |s| s.bytes = bytes).await;
+        w.index("vec", &[]).await.unwrap();
+        let gate = w.worker.gate.lock().await;
+        let running = w.run();
+        let merges = || {
+            w.calls
+                .made
+                .lock()
+                .iter()
+                .filter(|c| c.starts_with("merge"))
+                .count()
+        };
+        eventually("three merges run", async || merges() >= 3).await;
+        assert_eq!(merges(), 3);
+        drop(gate);
+        eventually("the others follow", async || merges() > 3).await;
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_collection_that_is_planned_in_batches_gets_each_index_once() {
     let w = World::with(long_periods()).await;
     let meta = w.collection().await;
