@@ -5,7 +5,7 @@ use std::{
     sync::LazyLock,
 };
 
-use holdfast_row_files::{CsvOptions, Files, Memory, Options, Place, read};
+use holdfast_row_files::{CsvOptions, Files, Memory, Options, Place, Selection, read};
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{CollectionSchema, DataType, FieldId, FieldSchema};
 use tokio::runtime::Runtime;
@@ -106,7 +106,7 @@ fn read_file(name: &str, content: &[u8]) {
         &[source],
         &options,
         &schema(),
-        0,
+        Selection::starting_at(0),
         &mut memory,
         &mut |piece| {
             assert_eq!(piece.first, next);

@@ -370,23 +370,24 @@ impl Process<'_> {
                     .run_until_cancelled_owned(reporter.clone().request_repairs()),
             ),
         );
-        // The process with the active coordinator runs imports.
+        services.importer = config.has(ConfiguredRole::Worker).then(|| proxy.importer());
+        let imports = proxy.import_executor(cluster.map(Cluster::import_workers));
         if let Some(service) = only_coordinator {
             second_bucket.start(shutdown);
             region.start(shutdown);
             service.start_budget(shutdown);
             service.restore.start_scrub(scrub.clone(), shutdown);
-            drop(shutdown.spawn(service.run_with(vec![Arc::new(proxy.clone())], shutdown.clone())));
+            drop(shutdown.spawn(service.run_with(vec![imports.clone()], shutdown.clone())));
         }
         match cluster {
             Some(cluster) if coordinates => {
-                let (metadata, proxy) = (cluster.metadata.clone(), proxy.clone());
+                let metadata = cluster.metadata.clone();
                 let region = region.clone();
                 cluster.campaign(
                     &services,
                     elected,
                     Box::new(move |term| {
-                        let importer = Arc::new(proxy.clone());
+                        let imports = Arc::clone(&imports);
                         metadata.maintain(&components.store, components.clock.clone(), &term);
                         second_bucket.start(&term);
                         region.start(&term);
@@ -398,7 +399,7 @@ impl Process<'_> {
                             service.restore.start_scrub(scrub, &term);
                             // It answers calls while it finishes what its predecessor left undone.
                             let running =
-                                Arc::clone(&service).run_with(vec![importer], term.clone());
+                                Arc::clone(&service).run_with(vec![imports], term.clone());
                             drop(term.spawn(running));
                             Ok(service as Arc<dyn Coordinator>)
                         })

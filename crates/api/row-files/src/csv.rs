@@ -17,6 +17,7 @@ use holdfast_types::{CollectionSchema, Failure};
 use serde_json::Value;
 
 use crate::{
+    Selection,
     json::RowsOfFile,
     memory::Memory,
     names::{self, Target, can_be_null, shown},
@@ -62,7 +63,7 @@ pub(crate) fn read(
     source: &Source,
     options: &CsvOptions,
     schema: &CollectionSchema,
-    from: u64,
+    selection: Selection,
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
@@ -100,7 +101,7 @@ pub(crate) fn read(
     let needs_value = targets.iter().any(|target| needs_value(*target));
 
     let wire = to_wire(schema, "");
-    let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), from, each);
+    let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
     let (mut record, mut row) = (Record::default(), String::new());
     while records.read(&mut record).map_err(unreadable)? {
         end.reached();
@@ -118,6 +119,9 @@ pub(crate) fn read(
                 char::from(separator)
             );
             return Err(wrong(record.line, problem));
+        }
+        if rows.skip() {
+            continue;
         }
         rows.line = Some(record.line);
         row.clear();

@@ -21,6 +21,7 @@ use serde::{
 use serde_json::value::RawValue;
 
 use crate::{
+    Selection,
     memory::Memory,
     names::shown,
     pieces::{Each, Form, PIECE_BYTES, Piece, rows_max},
@@ -38,7 +39,7 @@ pub(crate) fn read(
     source: &Source,
     form: Form,
     schema: &CollectionSchema,
-    from: u64,
+    selection: Selection,
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
@@ -46,7 +47,7 @@ pub(crate) fn read(
     let (mut stream, end) = Stream::new(source, memory).map_err(failure)?;
     let has_lines = has_lines(stream.fill_buf().map_err(failure)?, form);
     let wire = to_wire(schema, "");
-    let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), from, each);
+    let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
     let mut refused = None;
     let text = BufReader::new(Converted::new(stream, nan_as_null()));
     let mut reader = serde_json::Deserializer::from_reader(text);
@@ -184,8 +185,7 @@ pub(crate) fn of_field(problem: String) -> String {
 pub(crate) struct RowsOfFile<'a> {
     name: &'a str,
     schema: &'a schema::CollectionSchema,
-    /// Rows before this one are left out.
-    from: u64,
+    selection: Selection,
     /// The number of the next row.
     next: u64,
     /// The line in which the next row begins, if that is known.
@@ -202,13 +202,13 @@ impl<'a> RowsOfFile<'a> {
         source: &'a Source,
         schema: &'a schema::CollectionSchema,
         rows_max: usize,
-        from: u64,
+        selection: Selection,
         each: Each<'a>,
     ) -> Self {
         Self {
             name: source.name(),
             schema,
-            from,
+            selection: selection.for_file(None),
             next: 0,
             line: None,
             piece: JsonRows::new(schema, RowForm::File),
@@ -218,17 +218,28 @@ impl<'a> RowsOfFile<'a> {
         }
     }
 
+    /// Passes over the next row unless it is selected. Returns whether it did.
+    pub(crate) fn skip(&mut self) -> bool {
+        let is_skipped = self.next < self.selection.next_rows(self.next).start;
+        self.next += u64::from(is_skipped);
+        is_skipped
+    }
+
     /// Adds the next row.
     pub(crate) fn add(&mut self, row: &str) -> Result<(), Failure> {
         let number = self.next;
         self.next += 1;
-        if number < self.from {
+        let selected = self.selection.next_rows(number);
+        if number < selected.start {
             return Ok(());
         }
         let added = self.piece.add(self.rows, row);
         added.map_err(|problem| self.wrong(number, &of_field(problem)))?;
         self.rows += 1;
-        if self.piece.bytes() >= PIECE_BYTES || self.rows == self.rows_max {
+        if self.piece.bytes() >= PIECE_BYTES
+            || self.rows == self.rows_max
+            || self.next == selected.end
+        {
             self.end_piece()?;
         }
         Ok(())

@@ -13,6 +13,7 @@
 //! | [`text`]    | the text of a file, decompressed and as UTF-8                     |
 //! | [`stream`]  | that text in chunks, with a limit on the size of a row            |
 //! | [`pieces`]  | the forms of files, and the pieces that their rows come in        |
+//! | [`selection`] | the rows that one of several readers takes                      |
 //! | [`names`]   | what the columns of a file are for                                |
 //! | [`json`]    | rows as JSON                                                      |
 //! | [`csv`]     | rows as text with separators                                      |
@@ -33,6 +34,7 @@ mod options;
 mod parquet;
 mod pieces;
 mod place;
+mod selection;
 mod source;
 mod stream;
 mod table;
@@ -47,5 +49,6 @@ pub use memory::Memory;
 pub use options::Options;
 pub use pieces::{Form, Piece, groups, name_of, read};
 pub use place::{NAME_BYTES_MAX, Place};
+pub use selection::Selection;
 pub use source::Source;
 pub use write::{Format, Writer, json_rows};

@@ -18,6 +18,7 @@ use arrow_schema::Field;
 use holdfast_types::{CollectionSchema, Failure};
 
 use crate::{
+    Selection,
     memory::Memory,
     names,
     pieces::{Each, name_of},
@@ -46,7 +47,7 @@ pub(crate) fn field_name(file: &str) -> &str {
 pub(crate) fn read(
     sources: &[Source],
     schema: &CollectionSchema,
-    from: u64,
+    selection: Selection,
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
@@ -84,18 +85,21 @@ pub(crate) fn read(
     let row_bytes = row_bytes.sum::<u64>().max(1);
     let batch_rows = (BATCH_BYTES / row_bytes).clamp(1, BATCH_ROWS_MAX);
     let mut cover = |more| memory.cover(BATCH_COPIES * batch_rows * row_bytes + more);
-    let mut next = from;
+    let selection = selection.for_file(Some(rows));
+    let mut next = selection.next_rows(0).start;
     while next < rows {
         cover(0).map_err(|error| place::failure(&name, &error))?;
         // Batches end at the same rows each time.
-        let end = rows.min((next / batch_rows + 1) * batch_rows);
+        let end = rows
+            .min((next / batch_rows + 1) * batch_rows)
+            .min(selection.next_rows(next).end);
         let values = files.iter().map(|(source, header)| {
             let values = column(source, header, next..end);
             values.map_err(|error| place::failure(source.name(), &error))
         });
         let values = values.collect::<Result<Vec<_>, _>>()?;
         table.divide(&values, next, &mut cover, each)?;
-        next = end;
+        next = selection.next_rows(end).start;
     }
     Ok(rows)
 }

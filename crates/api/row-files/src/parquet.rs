@@ -16,13 +16,14 @@ mod pages;
 mod pandas;
 mod schema;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use ::parquet::{
     arrow::arrow_reader::{
         ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
     },
     basic::{ConvertedType, Type},
+    file::metadata::ParquetMetaData,
     schema::types::SchemaDescriptor,
 };
 use arrow_array::{Array, ArrayRef, cast::AsArray};
@@ -30,6 +31,7 @@ use arrow_schema::{ArrowError, DataType as Arrow, Field, Schema};
 use holdfast_types::{CollectionSchema, Failure};
 
 use crate::{
+    Selection,
     memory::Memory,
     names::{self, Target, shown},
     pieces::Each,
@@ -47,7 +49,7 @@ const BATCH_ROWS: usize = 1_024;
 pub(crate) fn read(
     source: &Source,
     schema: &CollectionSchema,
-    from: u64,
+    selection: Selection,
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
@@ -83,47 +85,74 @@ pub(crate) fn read(
         ));
     }
     let table = Table::new(source.name(), columns, schema);
-    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(pages.clone(), known);
-    // Batches begin at the same rows each time.
-    let mut next = from - from % BATCH_ROWS as u64;
-    let builder = builder.with_batch_size(BATCH_ROWS);
-    let reader = match usize::try_from(next).map_err(|_| damaged(&"it has too many rows"))? {
-        // With an offset, rows beyond the number in the footer would not be noticed.
-        0 => builder.build(),
-        offset => builder.with_offset(offset).build(),
-    };
-    let mut reader = reader.map_err(|error| pages.failure().unwrap_or_else(|| damaged(&error)))?;
-    loop {
-        pages.begin_batch();
-        let Some(batch) = reader.next() else {
-            break;
-        };
-        let batch = batch.map_err(|error| pages.failure().unwrap_or_else(|| damaged(&error)))?;
-        for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
-            check_text(column).map_err(|error| {
-                let name = field.name();
-                damaged(&format!("rows from {next} on: field {name}: {error}"))
-            })?;
+    let selection = selection.for_file(Some(rows));
+    let unreadable =
+        |error: &dyn std::fmt::Display| pages.failure().unwrap_or_else(|| damaged(error));
+    for (groups, span) in spans(&metadata) {
+        let builder =
+            ParquetRecordBatchReaderBuilder::new_with_metadata(pages.clone(), known.clone());
+        let reader = builder
+            .with_batch_size(BATCH_ROWS)
+            .with_row_groups(groups.collect())
+            .build();
+        let mut reader = reader.map_err(|error| unreadable(&error))?;
+        // Rows before the selected ones are decoded too: the decoder would skip many pages within
+        // one batch, and the memory of all would be reserved.
+        let mut next = span.start;
+        // Who has the last row reads on, to see that it is the last.
+        while selection.next_rows(next.min(span.end - 1)).start < span.end {
+            pages.begin_batch();
+            let Some(batch) = reader.next() else {
+                if next < span.end {
+                    let found = rows - (span.end - next);
+                    return Err(damaged(&format_args!(
+                        "it is damaged: it has {found} rows, and its end says {rows}"
+                    )));
+                }
+                break;
+            };
+            let batch = batch.map_err(|error| unreadable(&error))?;
+            for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+                check_text(column).map_err(|error| {
+                    let name = field.name();
+                    damaged(&format!("rows from {next} on: field {name}: {error}"))
+                })?;
+            }
+            let end = next + batch.num_rows() as u64;
+            if end > span.end {
+                return Err(damaged(&format_args!(
+                    "it is damaged: it has more rows than the {rows} that its end says"
+                )));
+            }
+            let mut selected = selection.next_rows(next);
+            while selected.start < end {
+                let (first, end) = (selected.start, selected.end.min(end));
+                let batch = batch.slice((first - next) as usize, (end - first) as usize);
+                let mut values = batch.columns().to_vec();
+                values.extend(index.as_ref().map(|index| index.column(first..end)));
+                table.divide(&values, first, &mut cover, each)?;
+                selected = selection.next_rows(end);
+            }
+            next = end;
         }
-        let end = next + batch.num_rows() as u64;
-        if end > rows {
-            return Err(damaged(&format_args!(
-                "it is damaged: it has more rows than the {rows} that its end says"
-            )));
+    }
+    Ok(rows)
+}
+
+/// The row groups that are read together, with their rows. Small ones are joined to fill a batch.
+fn spans(metadata: &ParquetMetaData) -> Vec<(Range<usize>, Range<u64>)> {
+    let (mut spans, mut start) = (Vec::<(Range<usize>, Range<u64>)>::new(), 0);
+    for (at, group) in metadata.row_groups().iter().enumerate() {
+        let end = start + group.num_rows().unsigned_abs();
+        match spans.last_mut() {
+            Some((groups, rows)) if rows.end - rows.start < BATCH_ROWS as u64 => {
+                (groups.end, rows.end) = (at + 1, end)
+            }
+            _ => spans.push((at..at + 1, start..end)),
         }
-        let first = from.clamp(next, end);
-        let batch = batch.slice((first - next) as usize, (end - first) as usize);
-        let mut values = batch.columns().to_vec();
-        values.extend(index.as_ref().map(|index| index.column(first..end)));
-        table.divide(&values, first, &mut cover, each)?;
-        next = end;
+        start = end;
     }
-    if next < rows {
-        return Err(damaged(&format_args!(
-            "it is damaged: it has {next} rows, and its end says {rows}"
-        )));
-    }
-    Ok(next)
+    spans
 }
 
 /// The columns of a file. If the index is returned, it has the values of a field, and is the last one.

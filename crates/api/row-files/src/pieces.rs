@@ -5,7 +5,7 @@ use std::{collections::HashSet, ops::Range};
 use holdfast_proto::milvus::schema::FieldData;
 use holdfast_types::{CollectionSchema, Failure, FieldSchema, FunctionKind};
 
-use crate::{CsvOptions, csv, json, memory::Memory, numpy, parquet, source::Source};
+use crate::{CsvOptions, Selection, csv, json, memory::Memory, numpy, parquet, source::Source};
 
 /// A piece ends when its values take this many bytes.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
@@ -127,9 +127,9 @@ pub fn name_of(group: &[Source]) -> String {
 /// Receives pieces in order. It aborts the read by returning a failure.
 pub(crate) type Each<'e> = &'e mut dyn FnMut(Piece) -> Result<(), Failure>;
 
-/// Reads the rows of one of the [`groups`] from row `from` on, and calls `each` with all pieces in
-/// order. Returns how many rows there are. Pieces have the same boundaries each time, if `from` is
-/// the end of one.
+/// Reads the selected rows of one of the [`groups`], and calls `each` with all pieces in
+/// order. Returns how many rows the group has. Pieces have the same boundaries each time, if the
+/// stripes are the same and the selection begins at the end of one.
 ///
 /// # Errors
 /// Those of `each`; `InvalidArgument` with the position of what can't be read; `Unavailable` or
@@ -138,7 +138,7 @@ pub fn read(
     group: &[Source],
     options: &CsvOptions,
     schema: &CollectionSchema,
-    from: u64,
+    selection: Selection,
     memory: &mut Memory,
     each: &mut dyn FnMut(Piece) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
@@ -146,12 +146,12 @@ pub fn read(
         return Ok(0);
     };
     match Form::of(source.name())? {
-        Form::Parquet => parquet::read(source, schema, from, memory, each),
+        Form::Parquet => parquet::read(source, schema, selection, memory, each),
         form @ (Form::Json | Form::JsonLines) => {
-            json::read(source, form, schema, from, memory, each)
+            json::read(source, form, schema, selection, memory, each)
         }
-        Form::Csv => csv::read(source, options, schema, from, memory, each),
-        Form::NumPy => numpy::read(group, schema, from, memory, each),
+        Form::Csv => csv::read(source, options, schema, selection, memory, each),
+        Form::NumPy => numpy::read(group, schema, selection, memory, each),
     }
 }
 

@@ -71,7 +71,8 @@ pub(crate) fn read_files(
     let group: Vec<_> = group.collect();
     let budget = MemoryBudget::new(1 << 30);
     let (mut memory, mut pieces) = (Memory::new(&budget), Vec::new());
-    let rows = read(&group, options, schema, from, &mut memory, &mut |piece| {
+    let all = crate::Selection::starting_at(from);
+    let rows = read(&group, options, schema, all, &mut memory, &mut |piece| {
         pieces.push(piece);
         Ok(())
     })?;

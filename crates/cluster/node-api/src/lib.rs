@@ -11,7 +11,7 @@
 //! | [`placement`]   | which query-node answers for which flushed segment          |
 //! | [`stream_node`] | the owner of a channel: writes, fresh rows, flush           |
 //! | [`query_node`]  | the server of flushed segments                              |
-//! | [`worker`]      | index builds and compaction                                 |
+//! | [`worker`]      | index builds, compaction and imports                        |
 //! | [`coordinator`] | DDL, load and release, flush, compaction, progress          |
 //! | [`calls`]       | calls as types, for clients, servers and routers            |
 //! | `fake`          | fakes of the roles (feature `testing`)                      |
@@ -34,4 +34,4 @@ pub mod worker;
 pub mod write;
 
 pub use clients::NodeClients;
-pub use traits::{Coordinator, QueryNode, Reader, StreamNode, Topology, Worker};
+pub use traits::{Coordinator, Importer, QueryNode, Reader, StreamNode, Topology, Worker};

@@ -1,5 +1,8 @@
 //! Index builds and compaction. Jobs are idempotent: their result is one manifest commit.
 
+pub use holdfast_proto::internal::node::{
+    CheckedRows, ImportBatch, ImportFileName, ImportFileVersion, ImportTask, ImportTaskId,
+};
 use holdfast_types::{IndexId, SegmentId, ShardId, Timestamp, TtlCutoff};
 
 /// A request to build one index of one segment.

@@ -9,7 +9,7 @@ use std::{
 use async_trait::async_trait;
 use holdfast_meta::Catalog;
 use holdfast_node_api::{
-    Coordinator, NodeClients, QueryNode, StreamNode, Topology, Worker,
+    Coordinator, Importer, NodeClients, QueryNode, StreamNode, Topology, Worker,
     calls::{Call, Handle, Idempotency, Service},
 };
 use holdfast_proto::{
@@ -105,6 +105,12 @@ impl RemoteNodes {
     /// `Unavailable` if it does not answer, or is of a version that does not know the call.
     pub async fn clock(&self, address: &str) -> Result<Reading, Failure> {
         crate::clock::read(&self.peer(address)).await
+    }
+
+    /// The part that the worker at this address has in imports.
+    #[must_use]
+    pub fn importer(&self, address: &str) -> Arc<dyn Importer> {
+        self.client::<dyn Importer>(address)
     }
 
     fn client<S: Service + ?Sized>(&self, address: &str) -> Arc<Client> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use holdfast_meta::Catalog;
-use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker};
+use holdfast_node_api::{Coordinator, Importer, QueryNode, StreamNode, Worker};
 use holdfast_proto::{internal::node::clock_server::ClockServer, unary::Outgoing};
 use holdfast_runtime::{SteadyClock, trace_context};
 use holdfast_types::{CollectionId, Failure};
@@ -37,6 +37,8 @@ pub struct Services {
     pub coordinator: Option<Arc<dyn Coordinator>>,
     /// The worker.
     pub worker: Option<Arc<dyn Worker>>,
+    /// The worker's part in imports.
+    pub importer: Option<Arc<dyn Importer>>,
     /// The clock, which other processes compare with their own.
     pub clock: Option<Arc<SteadyClock>>,
 }
@@ -67,6 +69,7 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
         query_node,
         coordinator,
         worker,
+        importer,
         clock,
     } = services;
     let gate = Arc::new(Gate {
@@ -81,7 +84,7 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
             })*
         };
     }
-    serve!(stream_node, query_node, coordinator, worker);
+    serve!(stream_node, query_node, coordinator, worker, importer);
     if let Some(clock) = clock {
         routes.add_service(ClockServer::new(ClockService { clock, cluster }));
     }

@@ -96,7 +96,7 @@ fn all(echo: &Arc<Echo>) -> Services {
         query_node: Some(echo.clone()),
         coordinator: Some(echo.clone()),
         worker: Some(echo.clone()),
-        clock: None,
+        ..Services::default()
     }
 }
 

@@ -81,6 +81,18 @@ impl Cluster {
         }
     }
 
+    /// The workers that take tasks of imports.
+    pub(crate) fn import_workers(&self) -> holdfast_proxy::ListWorkers {
+        let (members, remote) = (self.members.clone(), Arc::clone(&self.remote));
+        Arc::new(move || {
+            let workers = members.of(holdfast_members::MemberRole::Worker).into_iter();
+            let staying = workers.filter(|worker| !worker.leaving);
+            staying
+                .map(|worker| (worker.node, remote.importer(&worker.address)))
+                .collect()
+        })
+    }
+
     /// A router to the active coordinator.
     pub(crate) fn route_to_coordinator(&self, local: &Services) -> Arc<dyn Coordinator> {
         let (members, active) = (self.members.clone(), self.active.clone());

@@ -4,7 +4,11 @@
 //! |----------|------------------------------------------------------------------------|
 //! | `calls`  | starts imports, and tells how far they are                             |
 //! | `options` | what a client may choose                                               |
-//! | `job`    | one import: checks all files, then writes their rows, piece by piece   |
+//! | `job`    | one import: has all files checked, then their rows stored in order     |
+//! | `plan`   | how the rows are divided into tasks                                    |
+//! | `workers` | which workers take tasks                                              |
+//! | `tasks`  | what a worker does for a task                                          |
+//! | `pieces` | reads the files of a task                                              |
 //! | `rows`   | the rows of a piece, from the checks of an insert to the log           |
 //! | `chunk`  | many pieces of a large import, which become segments directly          |
 //!
@@ -16,7 +20,11 @@ pub(crate) mod calls;
 mod chunk;
 mod job;
 mod options;
+mod pieces;
+mod plan;
 mod rows;
+mod tasks;
+mod workers;
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,45 +32,81 @@ use async_trait::async_trait;
 use holdfast_jobs::{Claim, Executor, logged};
 use holdfast_meta::{Import, Job, Work};
 use holdfast_models::Patience;
+use holdfast_node_api::Importer;
 use holdfast_proto::status;
 use holdfast_row_files::Source;
 use holdfast_types::{Failure, FunctionKind, backup::BackupJob};
 use tokio::time::Instant;
 
-use self::{job::Importing, rows::collection};
+pub use self::workers::ListWorkers;
+use self::{job::Importing, rows::collection, tasks::Tasks, workers::Workers};
 use crate::{Proxy, write::embedding::Paid};
 
 /// How long an import waits out the rate limit of a model server without getting an answer.
 const MODEL_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
+impl Proxy {
+    /// What runs the jobs of imports beside the active coordinator. Without `workers`, this process
+    /// does all the work.
+    #[must_use]
+    pub fn import_executor(&self, workers: Option<ListWorkers>) -> Arc<dyn Executor> {
+        Arc::new(Imports {
+            proxy: self.clone(),
+            workers,
+        })
+    }
+
+    /// What runs the tasks of imports in a worker.
+    #[must_use]
+    pub fn importer(&self) -> Arc<dyn Importer> {
+        self.importer_until(None)
+    }
+
+    fn importer_until(&self, deadline: Option<Instant>) -> Arc<dyn Importer> {
+        let paid = Paid::new(Patience {
+            wait_max: MODEL_WAIT_MAX,
+            deadline,
+        });
+        Arc::new(Tasks::new(self.clone(), paid))
+    }
+}
+
+struct Imports {
+    proxy: Proxy,
+    workers: Option<ListWorkers>,
+}
+
 #[async_trait]
-impl Executor for Proxy {
+impl Executor for Imports {
     fn executes(&self, work: &Work) -> bool {
         import_of(work).is_some()
     }
 
     fn needs_model(&self, work: &Work) -> bool {
-        let meta = import_of(work).and_then(|import| collection(self, import).ok());
-        meta.is_some_and(|meta| {
-            meta.schema
-                .functions_of(FunctionKind::TextEmbedding)
-                .count()
-                > 0
-        })
+        import_of(work).is_some_and(|import| asks_model(&self.proxy, import))
     }
 
     fn keep(&self) -> Duration {
-        self.files.options().keep
+        self.proxy.files.options().keep
     }
 
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure> {
         let deadline_ms = import_of(&claim.job().work).and_then(|import| import.deadline_ms);
-        let left = |end: u64| Duration::from_millis(end.saturating_sub(self.clock.unix_ms()));
-        let paid = &Arc::new(Paid::new(Patience {
-            wait_max: MODEL_WAIT_MAX,
-            deadline: deadline_ms.and_then(|end| Instant::now().checked_add(left(end))),
-        }));
-        let import = |job| async move { Importing::new(self, claim, job, paid)?.run().await };
+        let left = |end: u64| Duration::from_millis(end.saturating_sub(self.proxy.clock.unix_ms()));
+        let deadline = deadline_ms.and_then(|end| Instant::now().checked_add(left(end)));
+        let local = &self.proxy.importer_until(deadline);
+        let import = |job: Job| async move {
+            // A model server sets the pace of its imports. They stay in this process, which has its
+            // key, and keeps its answers from one attempt to the next.
+            let list = self
+                .workers
+                .clone()
+                .filter(|_| !self.needs_model(&job.work));
+            let workers = Workers::new(job.id, list, Arc::clone(local));
+            Importing::new(&self.proxy, claim, job, workers)?
+                .run()
+                .await
+        };
         claim.retry(import).await.map(|()| None)
     }
 
@@ -91,6 +135,16 @@ impl Executor for Proxy {
             _ => reason,
         }
     }
+}
+
+fn asks_model(proxy: &Proxy, import: &Import) -> bool {
+    let meta = collection(proxy, import.collection.0);
+    meta.is_ok_and(|meta| {
+        meta.schema
+            .functions_of(FunctionKind::TextEmbedding)
+            .count()
+            > 0
+    })
 }
 
 pub(crate) fn import_of(work: &Work) -> Option<&Import> {

@@ -71,6 +71,7 @@ mod write;
 pub use access::reader::CollectionReader;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
+pub use imports::ListWorkers;
 pub use limits::{DefaultLimits, LimitOptions};
 pub use metered::Metered;
 pub use options::Options;

@@ -147,7 +147,7 @@ pub(crate) async fn admit_import(
     tenant.check_disk(partition).await?;
     let rules: Vec<Rule> = tenant.rules(Limit::BulkLoad).collect();
     tenant.check_not_zero(&rules)?;
-    // One process runs all imports, so it has the whole rate.
+    // One process admits the rows of all imports, so it has the whole rate.
     let (buckets, now) = (&proxy.limiter.buckets, proxy.clock.monotonic());
     Ok(rules.is_empty() || buckets.take(&rules, 1.0, bytes / MIB, now).is_ok())
 }

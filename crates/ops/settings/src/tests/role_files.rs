@@ -126,7 +126,7 @@ const ROLE_FILES: [RoleFile; 6] = [
     },
     RoleFile {
         name: "worker",
-        tables: &["region", "worker"],
+        tables: &["import", "region", "worker"],
         excluded_prefixes: &[NO_LOG_NODE, NO_PUBLIC, NO_DELAY],
     },
     RoleFile {

@@ -7,8 +7,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use holdfast_meta::Import;
-use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
+use holdfast_node_api::{
+    worker::ImportTask,
+    write::{EncodedRows, WritePart, WriteRequest},
+};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_types::{Failure, PartitionId, PkList, limits::MAX_NODE_MESSAGE_BYTES};
 
@@ -35,6 +37,11 @@ const CHUNK_BIT: u64 = 1 << 63;
 const SHARD_SHIFT: u32 = 58;
 const FIRST_SHIFT: u32 = 22;
 
+/// The bytes of a full chunk for a collection of so many shards.
+pub(super) fn bytes_max(proxy: &Proxy, shards: u64) -> u64 {
+    (proxy.budget.total() / BUDGET_DIVISOR).min(SHARD_BYTES_MAX * shards)
+}
+
 /// A piece that is ready to be sent.
 pub(super) struct ReadyPiece {
     request: (u64, u64),
@@ -47,13 +54,13 @@ impl ReadyPiece {
     /// Does everything that an insert does before it writes.
     pub(super) async fn new(
         proxy: &Proxy,
-        import: &Import,
+        task: &ImportTask,
         paid: &Arc<Paid>,
-        rows: &Rows<'_>,
+        rows: &Rows,
     ) -> Result<Self, Failure> {
         let prepare = || async move {
-            let meta = collection(proxy, import)?;
-            rows.prepare(proxy, &meta, import, Some(paid)).await
+            let meta = collection(proxy, task.collection)?;
+            rows.prepare(proxy, &meta, task, Some(paid)).await
         };
         let Ready {
             mut parts, keys, ..
@@ -130,17 +137,12 @@ impl Chunk {
     }
 
     /// Stores the rows: as segments, or through the log if those would be small.
-    pub(super) async fn write(
-        &self,
-        proxy: &Proxy,
-        import: &Import,
-        job: i64,
-    ) -> Result<(), Failure> {
+    pub(super) async fn write(&self, proxy: &Proxy, task: &ImportTask) -> Result<(), Failure> {
         let Some(rows) = self.rows() else {
             return Ok(());
         };
-        let meta = collection(proxy, import)?;
-        let meta = &*meta;
+        let meta = collection(proxy, task.collection)?;
+        let (meta, job) = (&*meta, task.job);
         let parts = self.pieces.iter().flat_map(|piece| &piece.parts);
         let mut shards: BTreeMap<u32, Vec<WritePart>> = BTreeMap::new();
         let mut segments: HashSet<(u32, PartitionId)> = HashSet::new();

@@ -1,20 +1,26 @@
 //! One import. All files are read twice: the first time everything is checked, so that an invalid
 //! row is found before any row is stored.
+//!
+//! Workers read ahead at the same time, but store one batch after the other. So the last row of a key
+//! wins, and one number says what is stored.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::VecDeque, ops::Range, pin::pin, sync::Arc, time::Duration};
 
+use futures::{FutureExt, future::RemoteHandle};
 use holdfast_jobs::Claim;
 use holdfast_meta::{FormatLevel, Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
-use holdfast_row_files::{CsvOptions, Memory, Piece, Source, groups, name_of, read};
-use holdfast_types::{CollectionSchema, Failure, FunctionKind};
-use tokio::{sync::mpsc, task::JoinHandle};
+use holdfast_node_api::{
+    Importer,
+    worker::{CheckedRows, ImportTask, ImportTaskId},
+};
+use holdfast_row_files::{Selection, groups};
+use holdfast_types::Failure;
 
 use super::{
-    chunk::{Chunk, ReadyPiece},
-    open,
-    rows::{Rows, collection},
+    asks_model, chunk, open, pieces::changed, plan::Sizes, rows::collection, tasks::lost,
+    workers::Workers,
 };
-use crate::{Proxy, limits, write::embedding::Paid};
+use crate::{Proxy, limits};
 
 /// The progress, in percent, once all files are checked.
 const CHECK_PERCENT: u64 = 40;
@@ -22,8 +28,12 @@ const CHECK_PERCENT: u64 = 40;
 /// old values for a while, so imports of many files are saved less often.
 const SAVE_PERIOD_MS: u64 = 1_000;
 const FILES_PER_PERIOD: u64 = 32;
-/// How often an import that waits for its rate asks again.
-const RATE_PAUSE: Duration = Duration::from_millis(100);
+/// How often an import that waits looks at its rate and its deadline.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+/// A batch is counted against the rate in steps of about this many bytes.
+const RATE_STEP_BYTES: f64 = (1 << 20) as f64;
+/// The smallest import that writes segments directly may be divided into this many tasks.
+const TASKS_OF_DIRECT_MIN: u64 = 4;
 
 /// An import that is being carried out.
 pub(super) struct Importing<'j> {
@@ -31,8 +41,39 @@ pub(super) struct Importing<'j> {
     claim: &'j Claim,
     import: Import,
     percent: u32,
-    paid: &'j Arc<Paid>,
+    workers: Workers,
+    /// The fewest rows of a stripe. Chosen when the files are checked, and kept in the checkpoint.
+    stripe_rows: u64,
     saved_ms: u64,
+}
+
+/// A task that checks rows.
+struct Check {
+    group: Range<usize>,
+    /// The last task of a group has its files, with their versions and sizes.
+    files: Option<Vec<ImportFile>>,
+    checked: RemoteHandle<Result<CheckedRows, Failure>>,
+}
+
+/// A task that prepares rows, and stores them when it is their turn.
+struct Writer {
+    worker: Arc<dyn Importer>,
+    id: ImportTaskId,
+    /// The first file of its group, and the rows of that among those of all files.
+    file: usize,
+    rows: Range<u64>,
+    selection: Selection,
+    reading: RemoteHandle<Result<(), Failure>>,
+}
+
+impl Writer {
+    /// Its first row at or after this one.
+    fn next_row(&self, row: u64) -> Option<u64> {
+        let within = self
+            .selection
+            .next_rows(row.saturating_sub(self.rows.start));
+        Some(self.rows.start.saturating_add(within.start)).filter(|row| *row < self.rows.end)
+    }
 }
 
 impl<'j> Importing<'j> {
@@ -40,7 +81,7 @@ impl<'j> Importing<'j> {
         proxy: &'j Proxy,
         claim: &'j Claim,
         job: Job,
-        paid: &'j Arc<Paid>,
+        workers: Workers,
     ) -> Result<Self, Failure> {
         let Work::Import(import) = job.work else {
             return Err(Failure::internal(format!("job {} is no import", job.id)));
@@ -50,7 +91,8 @@ impl<'j> Importing<'j> {
             claim,
             import,
             percent: job.percent,
-            paid,
+            workers,
+            stripe_rows: job.checkpoint.first().copied().unwrap_or(u64::MAX),
             saved_ms: 0,
         })
     }
@@ -66,60 +108,96 @@ impl<'j> Importing<'j> {
         let names = self.import.files.iter().map(|file| &*file.name);
         let groups = groups(&names.collect::<Vec<_>>());
         if !self.import.is_checked {
-            for group in &groups {
-                self.check(group.clone()).await?;
-            }
+            self.check(&groups).await?;
             self.take_keys().await?;
             self.import.is_checked = true;
             self.save_now().await?;
         }
-        let mut begin = 0;
-        for group in groups {
-            let end = begin + self.import.files[group.start].rows;
-            if self.import.rows < end {
-                self.write(group, begin).await?;
+        self.write(&groups).await
+    }
+
+    /// Has the groups of files checked that are not yet.
+    async fn check(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
+        let mut waiting: VecDeque<_> = groups.iter().cloned().collect();
+        waiting.retain(|group| self.import.files[group.start].version.is_empty());
+        let (count, mut running) = (waiting.len() as u64, VecDeque::new());
+        let (mut rows, mut bytes, mut has_keys) = (0, 0, false);
+        loop {
+            while (running.len() as u64) < self.workers.count()
+                && let Some(group) = waiting.pop_front()
+            {
+                running.extend(self.start_checks(group, count).await?);
             }
-            begin = end;
+            let Some(Check {
+                group,
+                files,
+                checked,
+            }) = running.pop_front()
+            else {
+                break;
+            };
+            let checked = self.before_deadline(checked).await?;
+            bytes += checked.bytes;
+            has_keys |= checked.has_keys;
+            if let Some(mut files) = files {
+                rows += checked.file_rows;
+                (files[0].rows, files[0].has_keys) =
+                    (checked.file_rows, std::mem::take(&mut has_keys));
+                self.percent = share(
+                    CHECK_PERCENT,
+                    group.end as u64,
+                    self.import.files.len() as u64,
+                );
+                self.import.files[group].clone_from_slice(&files);
+                self.choose_stripes((bytes / rows.max(1)).max(1))?;
+                self.save().await?;
+            }
         }
         Ok(())
     }
 
-    /// Reads a group of files and checks its rows, unless that was done.
-    async fn check(&mut self, group: Range<usize>) -> Result<(), Failure> {
-        let import = &self.import;
-        if !import.files[group.start].version.is_empty() {
-            return Ok(());
-        }
-        let sources = self.open(&import.files[group.clone()]).await?;
-        let name = name_of(&sources);
-        let mut pieces = Pieces::begin(self.proxy, import, sources.clone(), 0)?;
-        let mut has_keys = false;
-        while let Some(piece) = pieces.next().await {
+    /// Starts the tasks for one of so many groups.
+    async fn start_checks(
+        &mut self,
+        group: Range<usize>,
+        groups: u64,
+    ) -> Result<Vec<Check>, Failure> {
+        let mut files = self.import.files[group.clone()].to_vec();
+        for file in &mut files {
             self.check_deadline()?;
-            let rows = Rows {
-                job: self.claim.job().id,
-                file: &name,
-                first: piece.first,
-                piece,
-            };
-            has_keys |= rows.check(self.proxy, &self.import).await?;
+            let source = open(self.proxy, &self.import.database, &file.name).await?;
+            (file.version, file.bytes) = (source.version().to_owned(), source.bytes());
         }
-        let rows = pieces.end().await?;
-        let import = &mut self.import;
-        for (file, source) in import.files[group.clone()].iter_mut().zip(&sources) {
-            source.version().clone_into(&mut file.version);
-            file.bytes = source.bytes();
+        self.workers.refresh(&self.import, group.start).await?;
+        let selections = self.sizes().checks(bytes_of(&files), groups);
+        let checks = selections.into_iter().map(|selection| {
+            let (worker, task) = (self.workers.choose(), self.task(&files, 0, selection));
+            Check {
+                group: group.clone(),
+                files: (selection.reader + 1 == selection.readers).then(|| files.clone()),
+                checked: spawn(async move { worker.check_rows(&task).await }),
+            }
+        });
+        Ok(checks.collect())
+    }
+
+    fn choose_stripes(&mut self, row_bytes: u64) -> Result<(), Failure> {
+        if self.is_direct() {
+            let shards = collection(self.proxy, self.import.collection.0)?
+                .shards
+                .len();
+            let chunk_bytes = chunk::bytes_max(self.proxy, shards as u64);
+            self.stripe_rows =
+                self.sizes()
+                    .stripe_rows(self.import.rows_total(), row_bytes, chunk_bytes);
         }
-        let first = &mut import.files[group.start];
-        (first.rows, first.has_keys) = (rows, has_keys);
-        self.percent = share(CHECK_PERCENT, group.end as u64, import.files.len() as u64);
-        self.save().await
+        Ok(())
     }
 
     /// Allocates a key for each row, if the server generates them. They are saved before any row is
     /// written, so that a row has the same key if it is written again.
     async fn take_keys(&mut self) -> Result<(), Failure> {
-        let meta = collection(self.proxy, &self.import)?;
+        let meta = collection(self.proxy, self.import.collection.0)?;
         if !meta.schema.primary().auto_id {
             return Ok(());
         }
@@ -135,119 +213,139 @@ impl<'j> Importing<'j> {
         Ok(())
     }
 
-    /// Writes the rows of a group of files that are not stored yet. `begin` is the number of its first
-    /// row.
-    async fn write(&mut self, group: Range<usize>, begin: u64) -> Result<(), Failure> {
-        let import = &self.import;
-        let files = &import.files[group];
-        let sources = self.open(files).await?;
-        let mut both = files.iter().zip(&sources);
-        if let Some((file, _)) = both.find(|(file, source)| source.version() != file.version) {
-            return Err(Failure::invalid(format!(
-                "file {}: it was changed while it was imported",
-                file.name
-            )));
-        }
-        let name = name_of(&sources);
-        let schema = Arc::clone(&collection(self.proxy, import)?.schema);
-        let asks_model = schema.functions_of(FunctionKind::TextEmbedding).count() > 0;
-        let mut pieces = Pieces::begin(self.proxy, import, sources, import.rows - begin)?;
-        // What a model server has answered is stored piece by piece, so that no crash wastes it.
-        if self.is_large() && !asks_model {
-            self.write_chunks(&mut pieces, begin).await?;
-            return pieces.end().await.map(drop);
-        }
-        while let Some(piece) = pieces.next().await {
-            self.wait_for_limits(&piece).await?;
-            let (first, count) = (begin + piece.first, u64::from(piece.rows));
-            let rows = Rows {
-                job: self.claim.job().id,
-                file: &name,
-                first,
-                piece,
-            };
-            rows.write(self.proxy, &self.import, self.paid).await?;
-            self.note_stored(first + count);
-            match asks_model {
-                // Rewriting a piece would incur its cost again.
-                true => self.save_now().await?,
-                false => self.save().await?,
+    /// Has the rows stored that are not yet.
+    async fn write(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
+        let (mut waiting, mut begin) = (groups.iter(), 0);
+        let mut writers = Vec::new();
+        while self.import.rows < self.import.rows_total() {
+            let row = self.import.rows;
+            writers.retain(|writer: &Writer| writer.next_row(row).is_some());
+            while (writers.len() as u64) < self.workers.count()
+                && let Some(group) = waiting.next()
+            {
+                let end = begin + self.import.files[group.start].rows;
+                if row.max(begin) < end {
+                    self.workers.refresh(&self.import, group.start).await?;
+                    writers.extend(self.start_writers(group, begin..end));
+                }
+                begin = end;
             }
+            let writer = writers
+                .iter_mut()
+                .find(|writer| writer.next_row(row) == Some(row));
+            self.store_batch(
+                writer.ok_or_else(|| Failure::internal(format!("no task has row {row}")))?,
+            )
+            .await?;
         }
-        pieces.end().await.map(drop)
+        Ok(())
     }
 
-    /// Whether the rows may be stored as segments directly.
-    fn is_large(&self) -> bool {
-        let bytes: u64 = self.import.files.iter().map(|file| file.bytes).sum();
-        bytes >= self.proxy.files.options().direct_bytes_min
+    /// Starts the tasks for a group of files that has these rows.
+    fn start_writers(&mut self, group: &Range<usize>, rows: Range<u64>) -> Vec<Writer> {
+        let from = self.import.rows.saturating_sub(rows.start);
+        let selections = self
+            .sizes()
+            .writes(rows.end - rows.start, from, self.stripe_rows);
+        let writers = selections.into_iter().map(|selection| {
+            let worker = self.workers.choose();
+            let task = self.task(&self.import.files[group.clone()], rows.start, selection);
+            Writer {
+                worker: Arc::clone(&worker),
+                id: ImportTaskId { id: task.id },
+                file: group.start,
+                rows: rows.clone(),
+                selection,
+                reading: spawn(async move { worker.read_rows(&task).await }),
+            }
+        });
+        writers.collect()
+    }
+
+    async fn store_batch(&mut self, writer: &mut Writer) -> Result<(), Failure> {
+        let batch = tokio::select! {
+            batch = self.before_deadline(writer.worker.next_batch(&writer.id)) => batch?,
+            ended = &mut writer.reading => return ended.and(Err(lost())),
+        };
+        if batch.start != self.import.rows
+            || batch.end <= batch.start
+            || batch.end > writer.rows.end
+        {
+            return Err(changed(&self.import.files[writer.file].name));
+        }
+        self.wait_for_limits(batch.end - batch.start).await?;
+        writer.worker.store_batch(&writer.id).await?;
+        self.note_stored(batch.end);
+        match asks_model(self.proxy, &self.import) {
+            // Rewriting a piece would incur its cost again.
+            true => self.save_now().await,
+            false => self.save().await,
+        }
+    }
+
+    fn task(&self, files: &[ImportFile], rows_before: u64, selection: Selection) -> ImportTask {
+        let (
+            import,
+            Selection {
+                from,
+                stripe_rows,
+                reader,
+                readers,
+            },
+        ) = (&self.import, selection);
+        ImportTask {
+            id: uuid::Uuid::new_v4().as_u64_pair().1,
+            job: self.claim.job().id,
+            database: import.database.clone(),
+            collection: import.collection.0,
+            partition: import.partition.clone(),
+            files: files.iter().map(|file| file.name.clone()).collect(),
+            versions: files.iter().map(|file| file.version.clone()).collect(),
+            separator: import.separator.into(),
+            null_key: import.null_key.clone(),
+            keys: import.keys.clone(),
+            rows_before,
+            from,
+            stripe_rows,
+            reader,
+            readers,
+            is_direct: self.is_direct(),
+        }
+    }
+
+    fn sizes(&self) -> Sizes {
+        let direct_bytes_min = self.proxy.files.options().direct_bytes_min;
+        Sizes {
+            workers: self.workers.count(),
+            task_bytes_min: (direct_bytes_min / TASKS_OF_DIRECT_MIN).max(1),
+        }
+    }
+
+    /// Whether the rows may be stored as segments directly. What a model server has answered is
+    /// stored piece by piece, so that no crash wastes it.
+    fn is_direct(&self) -> bool {
+        bytes_of(&self.import.files) >= self.proxy.files.options().direct_bytes_min
             && self.proxy.snapshot().format_level() >= FormatLevel::V2
+            && !asks_model(self.proxy, &self.import)
     }
 
-    /// Writes the pieces in chunks. The next chunk is filled while one is written.
-    async fn write_chunks(&mut self, pieces: &mut Pieces, begin: u64) -> Result<(), Failure> {
-        let (mut chunk, mut left_over) = (Chunk::new(self.proxy), None);
-        let job = self.claim.job().id;
-        loop {
-            let (written, next) = tokio::join!(
-                chunk.write(self.proxy, &self.import, job),
-                self.fill_chunk(pieces, begin, &mut left_over)
-            );
-            written?;
-            if let Some(rows) = chunk.rows() {
-                self.note_stored(rows.end);
-                self.save().await?;
-            }
-            chunk = next?;
-            if chunk.rows().is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// The next chunk; an empty one at the end. `left_over` is the piece that a chunk did not take.
-    async fn fill_chunk(
-        &self,
-        pieces: &mut Pieces,
-        begin: u64,
-        left_over: &mut Option<ReadyPiece>,
-    ) -> Result<Chunk, Failure> {
-        let mut chunk = Chunk::new(self.proxy);
-        if let Some(piece) = left_over.take() {
-            chunk.add(piece);
-        }
-        while let Some(piece) = pieces.next().await {
-            self.wait_for_limits(&piece).await?;
-            let rows = Rows {
-                job: self.claim.job().id,
-                file: &pieces.name,
-                first: begin + piece.first,
-                piece,
-            };
-            let ready = ReadyPiece::new(self.proxy, &self.import, self.paid, &rows).await?;
-            if !chunk.takes(self.proxy, &ready) {
-                *left_over = Some(ready);
-                break;
-            }
-            chunk.add(ready);
-        }
-        Ok(chunk)
-    }
-
-    /// Waits until the limits of the collection allow this piece. Each row counts for an equal share
+    /// Waits until the limits of the collection allow so many rows. Each counts for an equal share
     /// of the bytes of all files.
-    async fn wait_for_limits(&self, piece: &Piece) -> Result<(), Failure> {
+    async fn wait_for_limits(&self, rows: u64) -> Result<(), Failure> {
         let (proxy, import) = (self.proxy, &self.import);
-        let all: u64 = import.files.iter().map(|file| file.bytes).sum();
-        let bytes = all as f64 * f64::from(piece.rows) / import.rows_total().max(1) as f64;
-        loop {
+        let bytes =
+            bytes_of(&import.files) as f64 * rows as f64 / import.rows_total().max(1) as f64;
+        let steps = (bytes / RATE_STEP_BYTES).floor().max(1.0);
+        let mut left = steps as u64;
+        while left > 0 {
             self.check_deadline()?;
-            let meta = collection(proxy, import)?;
-            if limits::admit_import(proxy, &meta, &import.partition, bytes).await? {
-                return Ok(());
+            let meta = collection(proxy, import.collection.0)?;
+            match limits::admit_import(proxy, &meta, &import.partition, bytes / steps).await? {
+                true => left -= 1,
+                false => tokio::time::sleep(LOOK_PERIOD).await,
             }
-            tokio::time::sleep(RATE_PAUSE).await;
         }
+        Ok(())
     }
 
     /// Records that this many rows are stored.
@@ -257,13 +355,17 @@ impl<'j> Importing<'j> {
         self.percent = (share(CHECK_PERCENT, 1, 1) + written).min(99);
     }
 
-    async fn open(&self, files: &[ImportFile]) -> Result<Vec<Source>, Failure> {
-        let mut sources = Vec::with_capacity(files.len());
-        for file in files {
+    async fn before_deadline<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let mut work = pin!(work);
+        loop {
             self.check_deadline()?;
-            sources.push(open(self.proxy, &self.import.database, &file.name).await?);
+            if let Ok(done) = tokio::time::timeout(LOOK_PERIOD, &mut work).await {
+                return done;
+            }
         }
-        Ok(sources)
     }
 
     fn check_deadline(&self) -> Result<(), Failure> {
@@ -292,6 +394,7 @@ impl<'j> Importing<'j> {
             let work = Work::Import(self.import.clone());
             if job.work != work {
                 (job.work, job.percent, job.starts) = (work, self.percent, 0);
+                job.checkpoint = vec![self.stripe_rows];
             }
         });
         saved.await.map(drop)
@@ -304,61 +407,13 @@ fn share(percent: u64, done: u64, all: u64) -> u32 {
     u32::try_from(share).unwrap_or(100)
 }
 
-/// The pieces of a group of files, read by a dedicated thread.
-struct Pieces {
-    pieces: mpsc::Receiver<Piece>,
-    reading: JoinHandle<Result<u64, Failure>>,
-    name: String,
+fn bytes_of(files: &[ImportFile]) -> u64 {
+    files.iter().map(|file| file.bytes).sum()
 }
 
-impl Pieces {
-    fn begin(
-        proxy: &Proxy,
-        import: &Import,
-        sources: Vec<Source>,
-        from: u64,
-    ) -> Result<Self, Failure> {
-        let schema: Arc<CollectionSchema> = Arc::clone(&collection(proxy, import)?.schema);
-        let name = name_of(&sources);
-        let options = CsvOptions {
-            separator: import.separator,
-            null_key: import.null_key.clone(),
-        };
-        // The next piece is read while one is written.
-        let (send, pieces) = mpsc::channel(1);
-        let mut memory = Memory::new(&proxy.budget);
-        let reading = tokio::task::spawn_blocking(move || {
-            read(
-                &sources,
-                &options,
-                &schema,
-                from,
-                &mut memory,
-                &mut |piece| {
-                    let sent = send.blocking_send(piece);
-                    sent.map_err(|_| Failure::internal("nobody takes the rows of a file"))
-                },
-            )
-        });
-        Ok(Self {
-            pieces,
-            reading,
-            name,
-        })
-    }
-
-    async fn next(&mut self) -> Option<Piece> {
-        self.pieces.recv().await
-    }
-
-    /// Returns how many rows the file has.
-    async fn end(self) -> Result<u64, Failure> {
-        self.reading.await.unwrap_or_else(|_| {
-            // The Parquet decoder panics on some corrupt input.
-            Err(Failure::invalid(format!(
-                "file {}: it is damaged",
-                self.name
-            )))
-        })
-    }
+/// Makes a call in the background. Dropping the handle hangs up.
+fn spawn<T: Send + 'static>(call: impl Future<Output = T> + Send + 'static) -> RemoteHandle<T> {
+    let (call, handle) = call.remote_handle();
+    drop(tokio::spawn(call));
+    handle
 }

@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_jobs::{is_temporary, logged};
-use holdfast_meta::{CollectionMeta, Import, KEY_BLOCK_ROWS, collection_not_found};
+use holdfast_meta::{CollectionMeta, KEY_BLOCK_ROWS, collection_not_found};
+use holdfast_node_api::worker::ImportTask;
 use holdfast_row_files::Piece;
 use holdfast_runtime::Backoff;
-use holdfast_types::Failure;
+use holdfast_types::{CollectionId, Failure};
 
 use crate::{
     Proxy,
@@ -28,28 +29,28 @@ const RETRIES_MAX: u32 = 9;
 const COUNT_BITS: u32 = 16;
 
 /// The collection of an import as it is now.
-pub(super) fn collection(proxy: &Proxy, import: &Import) -> Result<Arc<CollectionMeta>, Failure> {
+pub(super) fn collection(proxy: &Proxy, id: i64) -> Result<Arc<CollectionMeta>, Failure> {
     let snapshot = proxy.snapshot();
-    let found = snapshot.collection(import.collection);
+    let found = snapshot.collection(CollectionId(id));
     found
         .cloned()
-        .ok_or_else(|| collection_not_found(import.collection))
+        .ok_or_else(|| collection_not_found(CollectionId(id)))
 }
 
 /// The rows of a piece, and the number of the first one among those of all files.
-pub(super) struct Rows<'r> {
+pub(super) struct Rows {
     pub(super) job: i64,
-    pub(super) file: &'r str,
+    pub(super) file: String,
     pub(super) piece: Piece,
     pub(super) first: u64,
 }
 
-impl Rows<'_> {
+impl Rows {
     /// Does everything that an insert does before it writes. Returns whether the rows supply their
     /// own keys even though the server generates keys.
-    pub(super) async fn check(&self, proxy: &Proxy, import: &Import) -> Result<bool, Failure> {
-        let meta = collection(proxy, import)?;
-        self.prepare(proxy, &meta, import, None).await?;
+    pub(super) async fn check(&self, proxy: &Proxy, task: &ImportTask) -> Result<bool, Failure> {
+        let meta = collection(proxy, task.collection)?;
+        self.prepare(proxy, &meta, task, None).await?;
         let is_generated = generates_keys(&meta, &self.piece.columns)?;
         Ok(meta.schema.primary().auto_id && !is_generated)
     }
@@ -58,10 +59,10 @@ impl Rows<'_> {
     pub(super) async fn write(
         &self,
         proxy: &Proxy,
-        import: &Import,
+        task: &ImportTask,
         paid: &Arc<Paid>,
     ) -> Result<(), Failure> {
-        patiently(self.job, || self.try_write(proxy, import, paid)).await
+        patiently(self.job, || self.try_write(proxy, task, paid)).await
     }
 
     /// The id of the write of these rows.
@@ -73,11 +74,11 @@ impl Rows<'_> {
     async fn try_write(
         &self,
         proxy: &Proxy,
-        import: &Import,
+        task: &ImportTask,
         paid: &Arc<Paid>,
     ) -> Result<(), Failure> {
-        let meta = collection(proxy, import)?;
-        let ready = self.prepare(proxy, &meta, import, Some(paid)).await?;
+        let meta = collection(proxy, task.collection)?;
+        let ready = self.prepare(proxy, &meta, task, Some(paid)).await?;
         let Ready { parts, _memory, .. } = ready;
         send_as(proxy, &meta, parts, None, || self.request()).await?;
         Ok(())
@@ -88,13 +89,13 @@ impl Rows<'_> {
         &self,
         proxy: &Proxy,
         meta: &Arc<CollectionMeta>,
-        import: &Import,
+        task: &ImportTask,
         paid: Option<&Arc<Paid>>,
     ) -> Result<Ready, Failure> {
-        let router = RowRouter::of(meta, &import.partition)?;
+        let router = RowRouter::of(meta, &task.partition)?;
         let rows = self.first..self.first + u64::from(self.piece.rows);
         let keys = meta.schema.primary().auto_id.then(|| {
-            let keys = rows.map(|row| key_of(&import.keys, row));
+            let keys = rows.map(|row| key_of(&task.keys, row));
             generated_keys(meta, keys)
         });
         let new = NewRows {
@@ -104,7 +105,7 @@ impl Rows<'_> {
             effort: paid.map_or(Effort::Check, |paid| Effort::Import(Arc::clone(paid))),
         };
         let ready = prepare(proxy, meta, router, new).await;
-        ready.map_err(|failure| in_file(failure, self.file, self.piece.first))
+        ready.map_err(|failure| in_file(failure, &self.file, self.piece.first))
     }
 }
 

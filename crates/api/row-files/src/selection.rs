@@ -1,0 +1,58 @@
+//! Which rows of a file are read, so that several readers can share it.
+
+use std::ops::Range;
+
+/// The stripes of a file that does not say how many rows it has.
+const TEXT_STRIPE_ROWS: u64 = 1_024;
+
+/// Rows are divided into stripes, which the readers take in turn. No piece crosses two stripes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Selection {
+    /// Earlier rows are left out.
+    pub from: u64,
+    /// The rows of a stripe. With 0, it is whatever suits the file.
+    pub stripe_rows: u64,
+    /// The number of this reader, from 0.
+    pub reader: u64,
+    /// The number of readers.
+    pub readers: u64,
+}
+
+impl Selection {
+    /// All rows from this one on.
+    #[must_use]
+    pub fn starting_at(from: u64) -> Self {
+        Self {
+            from,
+            stripe_rows: u64::MAX,
+            reader: 0,
+            readers: 1,
+        }
+    }
+
+    /// Chooses the stripes for a file of so many rows, unless they are given.
+    pub(crate) fn for_file(mut self, rows: Option<u64>) -> Self {
+        if self.stripe_rows == 0 {
+            self.stripe_rows = match (self.readers, rows) {
+                (..=1, _) => u64::MAX,
+                (readers, Some(rows)) => rows.div_ceil(readers),
+                (_, None) => TEXT_STRIPE_ROWS,
+            };
+        }
+        self
+    }
+
+    /// From the first selected row at or after `row` to the end of its stripe.
+    #[must_use]
+    pub fn next_rows(&self, row: u64) -> Range<u64> {
+        let (row, size, readers) = (
+            row.max(self.from),
+            self.stripe_rows.max(1),
+            self.readers.max(1),
+        );
+        let stripe = row / size;
+        let own = stripe + (self.reader + readers - stripe % readers) % readers;
+        let start = own.saturating_mul(size);
+        start.max(row)..start.saturating_add(size)
+    }
+}
