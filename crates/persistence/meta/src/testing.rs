@@ -1,9 +1,12 @@
-//! Definitions for the tests of other crates.
+//! Definitions and a faulty store, for the tests of other crates.
+
+mod faulty;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::{ChannelId, CollectionSchema, DataType, FieldId, FieldSchema};
 
+pub use self::faulty::{FaultyMetaStore, MetaCall, MetaFault};
 use crate::{FormatLevel, MemoryStore, MetaStore, NewCollection, Txn, keys};
 
 /// An empty store that stays at format level 1, as if an older release had been started on it.

@@ -120,123 +120,30 @@ impl<S: ObjectStore + Clone> Download<S> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use holdfast_storage::testing::{Fault, FaultyStore};
     use object_store::{ObjectStoreExt, memory::InMemory};
 
     use super::*;
 
-    /// Returns the bytes in chunks of ten, and breaks the connection after this number of chunks.
-    fn breaking(found: GetResult, after: Option<usize>) -> GetResult {
-        let (range, meta) = (found.range.clone(), found.meta.clone());
-        let (attributes, extensions) = (found.attributes.clone(), found.extensions.clone());
-        let chunks = stream::once(found.bytes()).flat_map(move |bytes| {
-            let bytes = bytes.unwrap();
-            let chunks: Vec<Bytes> = bytes.chunks(10).map(Bytes::copy_from_slice).collect();
-            let broken = after.map(|_| {
-                Err(Error::Generic {
-                    store: "test",
-                    source: "the connection broke".into(),
-                })
-            });
-            let chunks = chunks.into_iter().map(Ok);
-            stream::iter(chunks.take(after.unwrap_or(usize::MAX)).chain(broken))
-        });
-        GetResult {
-            payload: GetResultPayload::Stream(chunks.boxed()),
-            meta,
-            range,
-            attributes,
-            extensions,
-        }
-    }
-
-    /// A bucket whose downloads are interrupted as planned. Records the requested ranges.
-    #[derive(Clone, Debug)]
-    struct UnstableBucket {
-        inner: Arc<InMemory>,
-        breaks: Arc<Mutex<Vec<usize>>>,
-        asked: Arc<Mutex<Vec<Option<GetRange>>>>,
-    }
-
-    impl std::fmt::Display for UnstableBucket {
-        fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("shaky")
-        }
-    }
-
-    #[async_trait::async_trait]
-    impl ObjectStore for UnstableBucket {
-        async fn put_opts(
-            &self,
-            location: &Path,
-            payload: object_store::PutPayload,
-            opts: object_store::PutOptions,
-        ) -> Result<object_store::PutResult> {
-            self.inner.put_opts(location, payload, opts).await
-        }
-
-        async fn put_multipart_opts(
-            &self,
-            location: &Path,
-            opts: object_store::PutMultipartOptions,
-        ) -> Result<Box<dyn object_store::MultipartUpload>> {
-            self.inner.put_multipart_opts(location, opts).await
-        }
-
-        async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-            self.asked.lock().unwrap().push(options.range.clone());
-            let found = self.inner.get_opts(location, options).await?;
-            Ok(breaking(found, self.breaks.lock().unwrap().pop()))
-        }
-
-        fn delete_stream(
-            &self,
-            locations: BoxStream<'static, Result<Path>>,
-        ) -> BoxStream<'static, Result<Path>> {
-            self.inner.delete_stream(locations)
-        }
-
-        fn list(
-            &self,
-            prefix: Option<&Path>,
-        ) -> BoxStream<'static, Result<object_store::ObjectMeta>> {
-            self.inner.list(prefix)
-        }
-
-        async fn list_with_delimiter(
-            &self,
-            prefix: Option<&Path>,
-        ) -> Result<object_store::ListResult> {
-            self.inner.list_with_delimiter(prefix).await
-        }
-
-        async fn copy_opts(
-            &self,
-            from: &Path,
-            to: &Path,
-            options: object_store::CopyOptions,
-        ) -> Result<()> {
-            self.inner.copy_opts(from, to, options).await
-        }
-    }
-
-    /// Downloads 100 bytes over a link that breaks after these numbers of chunks, last number
+    /// Downloads 100 bytes over a link that breaks after so many tens of bytes, last number
     /// first. Returns the bytes or the error, and the positions at which the download was resumed.
     async fn download(breaks: &[usize]) -> (std::result::Result<Bytes, String>, Vec<u64>) {
-        let bucket = UnstableBucket {
-            inner: Arc::default(),
-            breaks: Arc::new(Mutex::new(breaks.to_vec())),
-            asked: Arc::default(),
-        };
+        let bucket = FaultyStore::new(Arc::new(InMemory::new()));
+        bucket.fail_gets(
+            breaks
+                .iter()
+                .rev()
+                .map(|tens| Some(Fault::Interrupted(10 * tens))),
+        );
         let place = Path::from("a");
         let bytes: Vec<u8> = (0..100).collect();
         bucket.put(&place, bytes.into()).await.unwrap();
         let found = bucket.get(&place).await.unwrap();
         let found = resumable(bucket.clone(), &place, GetOptions::default(), 3, found);
         let received = found.bytes().await.map_err(|e| e.to_string());
-        let asked = bucket.asked.lock().unwrap();
-        let resumed_at = asked.iter().flatten().map(|range| match range {
+        let resumed_at = bucket.ranges().into_iter().map(|range| match range {
             GetRange::Bounded(range) => range.start,
             other => panic!("{other}"),
         });

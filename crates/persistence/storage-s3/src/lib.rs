@@ -16,7 +16,6 @@
 //! | [`storage_class`]  | moves objects to a cheaper class                         |
 //! | [`lifecycle`]      | the rules by which a bucket deletes or archives objects  |
 //! | [`check`]          | what a bucket can do, and whether Holdfast needs it      |
-//! | `testing`          | an S3 server for tests (feature `testing`)               |
 //!
 //! A separate crate, because only the binary needs an HTTP client.
 //!
@@ -33,8 +32,6 @@ pub mod options;
 pub mod provider;
 mod requests;
 pub mod storage_class;
-#[cfg(feature = "testing")]
-pub mod testing;
 mod upload;
 mod writer;
 

@@ -14,9 +14,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
 use object_store::{
-    CopyOptions, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
-    path::Path,
+    CopyOptions, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult,
+    Result, path::Path,
 };
 use parking_lot::Mutex;
 
@@ -39,6 +39,8 @@ pub enum Fault {
     FlippedBit(usize),
     /// A get ends after this many bytes without an error.
     Truncated(usize),
+    /// The connection of a get breaks after this many bytes.
+    Interrupted(usize),
 }
 
 /// An object store that fails as it is told to, and counts the calls that reach it.
@@ -48,7 +50,7 @@ pub struct FaultyStore {
     puts: Mutex<VecDeque<Option<Fault>>>,
     gets: Mutex<VecDeque<Option<Fault>>>,
     deletes: Mutex<VecDeque<Option<Fault>>>,
-    get_count: AtomicU64,
+    asked: Mutex<Vec<Option<GetRange>>>,
     is_unavailable: AtomicBool,
     refused: AtomicU64,
 }
@@ -62,7 +64,7 @@ impl FaultyStore {
             puts: Mutex::default(),
             gets: Mutex::default(),
             deletes: Mutex::default(),
-            get_count: AtomicU64::new(0),
+            asked: Mutex::default(),
             is_unavailable: AtomicBool::new(false),
             refused: AtomicU64::new(0),
         })
@@ -102,7 +104,13 @@ impl FaultyStore {
     /// How often the bytes of an object were requested.
     #[must_use]
     pub fn get_count(&self) -> u64 {
-        self.get_count.load(Ordering::SeqCst)
+        self.asked.lock().len() as u64
+    }
+
+    /// The ranges of the gets that had one.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<GetRange> {
+        self.asked.lock().iter().flatten().cloned().collect()
     }
 }
 
@@ -123,7 +131,8 @@ fn fail_before(fault: Option<Fault>) -> Result<()> {
             | Fault::NoConditionalPut
             | Fault::Contended
             | Fault::FlippedBit(_)
-            | Fault::Truncated(_),
+            | Fault::Truncated(_)
+            | Fault::Interrupted(_),
         )
         | None => Ok(()),
     }
@@ -180,7 +189,7 @@ impl ObjectStore for FaultyStore {
         if options.head {
             return self.inner.get_opts(location, options).await;
         }
-        self.get_count.fetch_add(1, Ordering::SeqCst);
+        self.asked.lock().push(options.range.clone());
         let fault = self.gets.lock().pop_front().flatten();
         fail_before(fault)?;
         let found = fail_after(fault, self.inner.get_opts(location, options).await?)?;
@@ -195,13 +204,20 @@ impl ObjectStore for FaultyStore {
                 }
                 Bytes::from(bytes)
             }
-            Some(Fault::Truncated(at)) => {
+            Some(Fault::Truncated(at) | Fault::Interrupted(at)) => {
                 let bytes = found.bytes().await?;
                 bytes.slice(..at.min(bytes.len()))
             }
             _ => return Ok(found),
         };
-        let payload = futures::stream::iter([Ok(bytes)]).boxed();
+        let mut chunks = Vec::from_iter((!bytes.is_empty()).then_some(Ok(bytes)));
+        if let Some(Fault::Interrupted(_)) = fault {
+            chunks.push(Err(failed(
+                io::ErrorKind::ConnectionReset,
+                "the connection broke",
+            )));
+        }
+        let payload = futures::stream::iter(chunks).boxed();
         Ok(GetResult {
             payload: GetResultPayload::Stream(payload),
             meta,

@@ -1,11 +1,14 @@
 //! The S3 server: a separate process that keeps objects in a folder. Signals make it fail and
 //! recover.
 
-use std::{net::SocketAddr, path::Path};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
-use holdfast_storage_s3::testing::{Delays, S3Server, ServerMode};
+use holdfast_mock_s3::{Faults, MockS3};
 use rustix::process::Signal;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    net::TcpListener,
+    signal::unix::{SignalKind, signal},
+};
 
 /// The hidden subcommand that runs it.
 pub const WORD: &str = "bucket";
@@ -14,20 +17,52 @@ pub const BUSY: Signal = Signal::USR1;
 /// After this signal it works normally.
 pub const WELL: Signal = Signal::USR2;
 
+/// How long the server waits before it handles a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delays {
+    /// For gets, heads and listings.
+    pub read: Duration,
+    /// For puts and deletes.
+    pub write: Duration,
+}
+
+impl Delays {
+    /// Typical for S3 within a region.
+    pub const S3: Self = Self {
+        read: Duration::from_millis(63),
+        write: Duration::from_millis(100),
+    };
+
+    /// Those of a bucket that is further away by this round trip.
+    #[must_use]
+    pub fn plus(self, more: Duration) -> Self {
+        Self {
+            read: self.read + more,
+            write: self.write + more,
+        }
+    }
+}
+
 /// Serves until SIGTERM.
 ///
 /// # Errors
-/// A signal handler cannot be installed.
+/// The folder, the address or a signal handler cannot be used.
 pub async fn serve(dir: &Path, address: SocketAddr, delays: Delays) -> anyhow::Result<()> {
-    let mut active_nodes = signal(SignalKind::user_defined1())?;
+    let mut busy = signal(SignalKind::user_defined1())?;
     let mut well = signal(SignalKind::user_defined2())?;
     let mut end = signal(SignalKind::terminate())?;
-    let server = S3Server::start_at(dir, address).await;
-    server.set_delays(delays);
+    let server = MockS3::in_folder(dir)?;
+    let faults = Faults {
+        read_delay: delays.read,
+        write_delay: delays.write,
+        ..Faults::default()
+    };
+    server.set_faults(faults);
+    tokio::spawn(server.clone().serve(TcpListener::bind(address).await?));
     loop {
         tokio::select! {
-            _ = active_nodes.recv() => server.set(ServerMode::BusyFor(usize::MAX)),
-            _ = well.recv() => server.set(ServerMode::Normal),
+            _ = busy.recv() => server.set_faults(Faults { unavailable: true, ..faults }),
+            _ = well.recv() => server.set_faults(faults),
             _ = end.recv() => return Ok(()),
         }
     }

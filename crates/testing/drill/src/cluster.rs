@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use futures::future::join_all;
-use holdfast_storage_s3::testing::BUCKET;
+use holdfast_mock_s3::BUCKET;
 use rand::Rng;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::ensure;
-use holdfast_storage_s3::testing::BUCKET;
+use holdfast_mock_s3::BUCKET;
 use tokio::time::Instant;
 
 use crate::{

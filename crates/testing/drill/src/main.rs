@@ -18,7 +18,6 @@ use holdfast_drill::{
     testbed::{self, Plan},
     topology,
 };
-use holdfast_storage_s3::testing::Delays;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::oneshot,
@@ -185,7 +184,7 @@ async fn main() -> anyhow::Result<ExitCode> {
             address,
             read_delay: read,
             write_delay: write,
-        } => bucket::serve(&dir, address, Delays { read, write }).await?,
+        } => bucket::serve(&dir, address, bucket::Delays { read, write }).await?,
         Command::FloorNode { path } => floor::serve(&path)?,
     }
     Ok(ExitCode::SUCCESS)

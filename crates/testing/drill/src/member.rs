@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, ensure};
 use holdfast_meta_etcd::testing::program as etcd;
-use holdfast_storage_s3::testing::{ACCESS_KEY, BUCKET, Delays, SECRET_KEY};
+use holdfast_mock_s3::{ACCESS_KEY, BUCKET, SECRET_KEY};
 use rand::rngs::StdRng;
 use tokio::{net::TcpStream, process::Command, time::timeout};
 
@@ -162,7 +162,7 @@ impl Member {
             ProcessKind::Bucket => {
                 command.arg(bucket::WORD).arg(&self.data);
                 command.arg(self.address(Port::Api));
-                let Delays { read, write } = self.spec.delays;
+                let bucket::Delays { read, write } = self.spec.delays;
                 command.arg(format!("--read-delay={}ms", read.as_millis()));
                 command.arg(format!("--write-delay={}ms", write.as_millis()));
             }

@@ -21,7 +21,7 @@ use std::{path::Path, time::Duration};
 
 use holdfast_meta::{MetaStore, keys::ERA};
 use holdfast_meta_etcd::EtcdStore;
-use holdfast_storage_s3::testing::BUCKET;
+use holdfast_mock_s3::BUCKET;
 use tokio::time::{Instant, timeout};
 
 use crate::{

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use holdfast_storage_s3::testing::Delays;
 use tokio::time::Instant;
 
 use crate::{
+    bucket::Delays,
     cluster::STOP_MAX,
     fault::DOWN_TIME,
     member::Member,

@@ -7,12 +7,12 @@ use holdfast_members::{CoordinatorWatch, Owners};
 use holdfast_meta::MetaStore;
 use holdfast_meta_etcd::EtcdStore;
 use holdfast_quorum_wal::TcpConnect;
-use holdfast_storage_s3::testing::Delays;
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    bucket::Delays,
     checker::Anomaly,
     cluster::{Cluster, Setup},
     drills::Drill,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_storage_s3::testing::Delays;
+use crate::bucket::Delays;
 
 /// The name of the S3 server with the second bucket.
 pub(crate) const SECOND_BUCKET: &str = "s3-second";

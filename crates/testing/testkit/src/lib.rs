@@ -9,11 +9,9 @@
 //! | [`query_nodes`] | several query-nodes over the same store and log; they join, leave and die |
 //! | [`model`]       | what a read at a timestamp must show                                      |
 //! | [`failing_log`] | a log whose writer fails while a record is under way                      |
-//! | [`faulty_meta`] | a metadata store that loses the answers of commits                        |
 //! | [`wait`]        | waiting for what other tasks do                                           |
 
 pub mod failing_log;
-pub mod faulty_meta;
 pub mod fleet;
 pub mod model;
 pub mod query_nodes;
@@ -23,7 +21,6 @@ pub mod rows;
 pub mod wait;
 
 pub use failing_log::FailingLog;
-pub use faulty_meta::FaultyMetaStore;
 pub use fleet::Fleet;
 pub use model::{Change, Model};
 pub use query_nodes::QueryNodes;

@@ -10,7 +10,7 @@ use std::{
 
 use holdfast_meta::{
     Catalog, CollectionMeta, DEFAULT_DATABASE, IndexKind, IndexMeta, LoadSpec, MemoryStore,
-    MetaStore, NewCollection,
+    MetaStore, NewCollection, testing::FaultyMetaStore,
 };
 use holdfast_node_api::{
     QueryNode, StreamNode, Worker,
@@ -29,7 +29,7 @@ use holdfast_wal::{LocalWal, Wal, WalError};
 use holdfast_worker::WorkerService;
 use tempfile::TempDir;
 
-use crate::{FailingLog, FaultyMetaStore, Fleet, rows};
+use crate::{FailingLog, Fleet, rows};
 
 mod stores;
 

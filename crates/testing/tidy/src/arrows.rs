@@ -129,7 +129,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // Drills with real processes. Nothing depends on it. A separate crate so that fault injection
     // is never part of the product.
     ("drill", "types runtime proto meta meta-etcd members wal-protocol wal quorum-wal log-store \
-        storage-s3 tls"),
+        mock-s3 tls"),
     ("tidy", ""),
     // A specification: it shares no code with the product. A separate crate because of its one
     // external dependency.

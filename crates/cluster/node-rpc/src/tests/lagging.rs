@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use futures::StreamExt;
-use holdfast_meta::{
-    DEFAULT_DATABASE, MetaError, NewCollection, Range, Txn, TxnOutcome, Versioned, WatchStream,
-};
+use holdfast_meta::{DEFAULT_DATABASE, NewCollection, testing::FaultyMetaStore};
 use holdfast_node_api::{
     Worker,
     read::Guarantee,
@@ -18,48 +15,15 @@ use tokio::{sync::watch, time::Instant};
 use super::*;
 use crate::catalog_sync::CatalogSync;
 
-/// A store whose changes arrive only after the gate is opened.
-struct LateStore {
-    store: Arc<MemoryStore>,
-    gate: watch::Receiver<bool>,
-}
-
-#[async_trait]
-impl MetaStore for LateStore {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.store.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        self.store.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        self.store.txn(txn).await
-    }
-
-    async fn watch(&self, prefix: &str, after: u64) -> Result<WatchStream, MetaError> {
-        let gate = self.gate.clone();
-        let changes = self.store.watch(prefix, after).await?;
-        let late = changes.then(move |change| {
-            let mut gate = gate.clone();
-            async move {
-                drop(gate.wait_for(|open| *open).await);
-                change
-            }
-        });
-        Ok(late.boxed())
-    }
-}
-
 /// A catalog that is up to date, one over the same store that is not, and the sender that opens the
 /// gate of the second.
 async fn early_and_late_catalogs() -> (Arc<Catalog>, Arc<Catalog>, watch::Sender<bool>) {
     let store = Arc::new(MemoryStore::new());
-    let (open, gate) = watch::channel(false);
     let early = catalog(Arc::<MemoryStore>::clone(&store)).await;
-    let late = catalog(Arc::new(LateStore { store, gate })).await;
-    (early, late, open)
+    let late = FaultyMetaStore::new(store);
+    let open = late.watch_gate();
+    open.send_replace(false);
+    (early, catalog(late).await, open)
 }
 
 async fn create(catalog: &Catalog, name: &str) -> CollectionId {

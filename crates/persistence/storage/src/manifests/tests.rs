@@ -1,8 +1,10 @@
 //! Commits: races, crashes between the two steps, lost answers.
 
-use async_trait::async_trait;
 use futures::StreamExt;
-use holdfast_meta::{Expect, MemoryStore, Range, WatchStream};
+use holdfast_meta::{
+    Expect,
+    testing::{FaultyMetaStore, MetaCall, MetaFault},
+};
 use holdfast_types::{Code, Coded, Failure};
 use tempfile::TempDir;
 
@@ -12,82 +14,9 @@ use crate::{
     testing::{Fault, FaultyStore},
 };
 
-/// What happens to a transaction.
-#[derive(Clone, Copy, Debug)]
-enum Fate {
-    /// The process dies before it is sent.
-    Lost,
-    /// It is executed, but the answer is lost.
-    Done,
-    /// It is not executed, and the answer is lost.
-    Undone,
-}
-
-/// When a watch finds out that the store has discarded its changes.
-#[derive(Clone, Copy, Debug)]
-enum ChangesDiscarded {
-    AtOnce,
-    WhenPolled,
-}
-
-/// A metadata store that loses answers and discards changes.
-struct UnreliableMeta {
-    inner: MemoryStore,
-    fates: Mutex<Vec<Fate>>,
-    watches: Mutex<Vec<ChangesDiscarded>>,
-}
-
-impl UnreliableMeta {
-    fn unknown() -> MetaError {
-        MetaError::OutcomeUnknown {
-            what: "test".to_owned(),
-            problem: "answer lost".to_owned(),
-        }
-    }
-}
-
-#[async_trait]
-impl MetaStore for UnreliableMeta {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.inner.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        self.inner.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        let fate = self.fates.lock().pop();
-        match fate {
-            None => self.inner.txn(txn).await,
-            Some(Fate::Lost) => Err(MetaError::Closed("the process died".to_owned())),
-            Some(Fate::Undone) => Err(Self::unknown()),
-            Some(Fate::Done) => {
-                assert_ne!(self.inner.txn(txn).await?, TxnOutcome::Failed);
-                Err(Self::unknown())
-            }
-        }
-    }
-
-    async fn watch(&self, prefix: &str, after: u64) -> Result<WatchStream, MetaError> {
-        let forgotten = MetaError::Compacted {
-            after,
-            oldest: after + 9,
-        };
-        let fate = self.watches.lock().pop();
-        match fate {
-            None => self.inner.watch(prefix, after).await,
-            Some(ChangesDiscarded::AtOnce) => Err(forgotten),
-            Some(ChangesDiscarded::WhenPolled) => {
-                Ok(futures::stream::iter([Err(forgotten)]).boxed())
-            }
-        }
-    }
-}
-
 struct World {
     _root: TempDir,
-    meta: Arc<UnreliableMeta>,
+    meta: Arc<FaultyMetaStore>,
     faults: Arc<FaultyStore>,
     store: Arc<Store>,
     manifests: Arc<Manifests>,
@@ -95,11 +24,7 @@ struct World {
 
 fn world() -> World {
     let root = tempfile::tempdir().unwrap();
-    let meta = Arc::new(UnreliableMeta {
-        inner: MemoryStore::new(),
-        fates: Mutex::default(),
-        watches: Mutex::default(),
-    });
+    let meta = Arc::new(FaultyMetaStore::default());
     let mut faults = None;
     let store = Store::open_local_through(root.path(), |files| {
         let faulty = FaultyStore::new(files);
@@ -129,10 +54,16 @@ impl World {
         )
     }
 
-    fn fates(&self, fates: impl IntoIterator<Item = Fate>) {
-        let mut all: Vec<Fate> = fates.into_iter().collect();
-        all.reverse();
-        *self.meta.fates.lock() = all;
+    fn fail_commit(&self, fault: MetaFault) {
+        self.meta
+            .fail_next(|call| matches!(call, MetaCall::Txn(_)), [fault]);
+    }
+
+    /// The next watches find their changes discarded, so many times in each way.
+    fn fail_watches(&self, times: usize) {
+        let faults = [MetaFault::Compacted, MetaFault::CompactedWhenPolled].repeat(times);
+        self.meta
+            .fail_next(|call| matches!(call, MetaCall::Watch), faults);
     }
 }
 
@@ -199,7 +130,7 @@ async fn a_replaced_writer_cannot_commit() {
     let world = world();
     let put = |value: &'static str| {
         let txn = Txn::new().put("active", Bytes::from_static(value.as_bytes()));
-        world.meta.inner.txn(txn)
+        world.meta.txn(txn)
     };
     let holds = |value: &'static str| Compare {
         key: "active".to_owned(),
@@ -328,7 +259,7 @@ async fn a_crash_before_the_pointer_moves_changes_nothing() {
     let world = world();
     add(&world.manifests, 1).await.unwrap();
     // The manifest is written, but the pointer is not moved.
-    world.fates([Fate::Lost]);
+    world.fail_commit(MetaFault::Closed);
     let died = add(&world.manifests, 2).await.unwrap_err();
     assert_eq!(died.code(), Code::Unavailable);
     let next = world.another_process();
@@ -360,11 +291,11 @@ async fn a_commit_that_cannot_write_its_object_changes_nothing() {
 async fn after_a_lost_answer_the_outcome_is_looked_up() {
     let world = world();
     for (id, before) in [(1, vec![]), (2, vec![1])] {
-        world.fates([Fate::Undone]);
+        world.fail_commit(MetaFault::RequestLost);
         let unknown = add(&world.manifests, id).await.unwrap_err();
         assert_eq!(unknown.code(), Code::OutcomeUnknown);
         assert_eq!(segments(&world.manifests).await, before);
-        world.fates([Fate::Done]);
+        world.fail_commit(MetaFault::AnswerLost);
         add(&world.manifests, id).await.unwrap();
     }
     assert_eq!(segments(&world.manifests).await, [1, 2]);
@@ -375,7 +306,7 @@ async fn a_commit_whose_answer_is_lost_is_found_below_a_newer_one() {
     let world = world();
     add(&world.manifests, 1).await.unwrap();
     let base = world.manifests.pointer(SHARD).await.unwrap();
-    world.fates([Fate::Done]);
+    world.fail_commit(MetaFault::AnswerLost);
     add(&world.manifests, 2).await.unwrap();
     let ours = world
         .manifests
@@ -390,15 +321,17 @@ async fn a_commit_whose_answer_is_lost_is_found_below_a_newer_one() {
     let resolved =
         world
             .manifests
-            .resolve_outcome(&ours, SHARD, base.as_ref(), UnreliableMeta::unknown());
+            .resolve_outcome(&ours, SHARD, base.as_ref(), MetaFault::AnswerLost.error());
     resolved.await.unwrap();
     // Another commit of the same version has lost the race.
     let mut loser = ours;
     loser.manifest.path = paths::manifest(SHARD, loser.version, loser.epoch, 1);
-    let resolved =
-        world
-            .manifests
-            .resolve_outcome(&loser, SHARD, base.as_ref(), UnreliableMeta::unknown());
+    let resolved = world.manifests.resolve_outcome(
+        &loser,
+        SHARD,
+        base.as_ref(),
+        MetaFault::AnswerLost.error(),
+    );
     assert!(matches!(resolved.await, Err(CommitError::Conflict { .. })));
 }
 
@@ -563,13 +496,7 @@ async fn a_watch_that_fell_behind_lists_again() {
         version: ManifestVersion(version),
     };
     add(manifests, 1).await.unwrap();
-    // Taken from the end.
-    *world.meta.watches.lock() = vec![
-        ChangesDiscarded::WhenPolled,
-        ChangesDiscarded::AtOnce,
-        ChangesDiscarded::WhenPolled,
-        ChangesDiscarded::AtOnce,
-    ];
+    world.fail_watches(2);
     let mut events = manifests.watch(None).await.unwrap();
     assert_eq!(events.next().await.unwrap().unwrap(), moved(1));
     for id in 2..=5 {
@@ -580,7 +507,7 @@ async fn a_watch_that_fell_behind_lists_again() {
     manifests.delete_all(SHARD.collection).await.unwrap();
     let removed = ManifestEvent::Removed { shard: SHARD };
     assert_eq!(events.next().await.unwrap().unwrap(), removed);
-    assert!(world.meta.watches.lock().is_empty());
+    assert_eq!(world.meta.failures(), 4);
 }
 
 #[tokio::test]
@@ -588,7 +515,7 @@ async fn moves_are_reported_whatever_a_pointer_holds_and_after_a_gap_all_shards_
     let world = world();
     let manifests = &world.manifests;
     add(manifests, 1).await.unwrap();
-    *world.meta.watches.lock() = vec![ChangesDiscarded::WhenPolled, ChangesDiscarded::AtOnce];
+    world.fail_watches(1);
     let mut moves = manifests.follow_moves().await.unwrap();
     // The changes after the listing were discarded, so this shard may have moved.
     assert_eq!(moves.next().await.unwrap().unwrap(), SHARD);

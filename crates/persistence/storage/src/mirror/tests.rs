@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use async_trait::async_trait;
 use futures::StreamExt;
 use holdfast_meta::{
-    Catalog, MemoryStore, Range, Txn, TxnOutcome, Versioned, WatchStream, contract,
-    testing::new_collection,
+    Catalog, MemoryStore, Txn, contract,
+    testing::{FaultyMetaStore, new_collection},
 };
 use holdfast_types::{ChannelId, Code, Failure, Lsn, ShardId, Timestamp};
 use object_store::{
@@ -14,7 +13,6 @@ use object_store::{
     memory::InMemory,
     throttle::{ThrottleConfig, ThrottledStore},
 };
-use parking_lot::Mutex;
 use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::*;
@@ -212,44 +210,13 @@ fn the_bytes_stay_readable() {
     assert_eq!(codec::decode(&golden).unwrap(), keys);
 }
 
-/// A metadata store that remembers its transactions, so that an old state of it can come back.
-#[derive(Default)]
-struct Remembering {
-    inner: MemoryStore,
-    done: Mutex<Vec<Txn>>,
-}
-
-impl Remembering {
-    async fn restored(done: &[Txn]) -> Arc<Self> {
-        let store = Arc::new(Self::default());
-        for txn in done {
-            store.txn(txn.clone()).await.map(drop).unwrap();
-        }
-        store
+/// The metadata as they were after these transactions.
+async fn replayed(done: &[Txn]) -> Arc<FaultyMetaStore> {
+    let store = Arc::new(FaultyMetaStore::default());
+    for txn in done {
+        store.txn(txn.clone()).await.map(drop).unwrap();
     }
-}
-
-#[async_trait]
-impl MetaStore for Remembering {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.inner.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        self.inner.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        let outcome = self.inner.txn(txn.clone()).await?;
-        if outcome != TxnOutcome::Failed {
-            self.done.lock().push(txn);
-        }
-        Ok(outcome)
-    }
-
-    async fn watch(&self, prefix: &str, after: u64) -> Result<WatchStream, MetaError> {
-        self.inner.watch(prefix, after).await
-    }
+    store
 }
 
 /// What happens next.
@@ -304,7 +271,7 @@ struct Model {
 }
 
 struct Process {
-    meta: Arc<Remembering>,
+    meta: Arc<FaultyMetaStore>,
     catalog: Arc<Catalog>,
     manifests: Manifests,
     shard: ShardId,
@@ -314,7 +281,7 @@ impl Process {
     /// Starts over this metadata, as a server does: bootstraps them if they are lost or outdated.
     async fn start(
         bucket: &Bucket,
-        meta: Option<Arc<Remembering>>,
+        meta: Option<Arc<FaultyMetaStore>>,
         shard: Option<ShardId>,
     ) -> Self {
         let meta = match meta {
@@ -339,9 +306,9 @@ impl Process {
         }
     }
 
-    async fn recovered(bucket: &Bucket) -> Arc<Remembering> {
+    async fn recovered(bucket: &Bucket) -> Arc<FaultyMetaStore> {
         let recovered = bucket.mirror().bootstrap().await.unwrap().unwrap();
-        let meta = Arc::new(Remembering::default());
+        let meta = Arc::new(FaultyMetaStore::default());
         bootstrap::write(&*meta, recovered.keys).await.unwrap();
         meta
     }
@@ -446,13 +413,13 @@ async fn run(steps: Vec<Step>) {
                     ..
                 } = process;
                 drop(catalog);
-                let done = meta.done.lock().clone();
+                let done = meta.committed();
                 let found = match found {
                     Found::Kept => Some(meta),
                     Found::Lost => None,
                     Found::Old(missing) => {
                         let kept = done.len().saturating_sub(missing);
-                        Some(Remembering::restored(&done[..kept]).await)
+                        Some(replayed(&done[..kept]).await)
                     }
                 };
                 // Faults that were not hit yet end with the process.

@@ -56,10 +56,10 @@ async fn a_write_that_needs_more_segment_ids_than_are_left_waits_for_the_metadat
     rig.meta.set_unavailable(true);
     // Use up the ids that this process has reserved.
     while rig.catalog.allocate_ids(1).await.is_ok() {}
-    let before = rig.meta.refused();
+    let before = rig.meta.failures();
     let rows: Vec<(i64, i64)> = (0..PARTITIONS).map(|key| (key, 2)).collect();
     let back = async {
-        while rig.meta.refused() < before + 3 {
+        while rig.meta.failures() < before + 3 {
             tokio::task::yield_now().await;
         }
         rig.meta.set_unavailable(false);

@@ -1,11 +1,10 @@
 //! Propagation between catalogs, damage, ids, number of keys, restarts.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-
-use async_trait::async_trait;
-
 use super::*;
-use crate::{Range, Versioned, WatchStream, contract};
+use crate::{
+    contract,
+    testing::{FaultyMetaStore, MetaCall, MetaFault},
+};
 
 #[tokio::test]
 async fn a_catalog_sees_the_changes_of_another() {
@@ -56,47 +55,11 @@ async fn a_catalog_that_fell_behind_lists_again() {
     assert_eq!(names(&catalog, DB), ["c"]);
 }
 
-/// A store whose listings can be made to fail, as when its servers are unreachable.
-struct FlakyStore {
-    store: MemoryStore,
-    failures: AtomicUsize,
-}
-
-#[async_trait]
-impl MetaStore for FlakyStore {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.store.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        let one_less = |left: usize| left.checked_sub(1);
-        let failed = self.failures.fetch_update(SeqCst, SeqCst, one_less);
-        if failed.is_ok() {
-            return Err(MetaError::Unreachable {
-                what: "servers".to_owned(),
-                problem: "gone".to_owned(),
-            });
-        }
-        self.store.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        self.store.txn(txn).await
-    }
-
-    async fn watch(&self, prefix: &str, after: u64) -> Result<WatchStream, MetaError> {
-        self.store.watch(prefix, after).await
-    }
-}
-
 /// History is compacted while the servers are unreachable, and they are still unreachable when the
 /// catalog lists.
 #[tokio::test(start_paused = true)]
 async fn a_catalog_waits_for_an_unreachable_store() {
-    let store = Arc::new(FlakyStore {
-        store: MemoryStore::with_history(2),
-        failures: AtomicUsize::new(0),
-    });
+    let store = FaultyMetaStore::new(Arc::new(MemoryStore::with_history(2)));
     let catalog = Catalog::open(Arc::clone(&store) as Arc<dyn MetaStore>, at(1))
         .await
         .unwrap();
@@ -104,7 +67,10 @@ async fn a_catalog_waits_for_an_unreachable_store() {
         .create_collection(DB, &new("c"), at(2))
         .await
         .unwrap();
-    store.failures.store(3, SeqCst);
+    store.fail_next(
+        |call| matches!(call, MetaCall::Range),
+        [MetaFault::Unreachable; 3],
+    );
     let mut last = 0;
     for i in 3..20 {
         let meta = CollectionMeta {
@@ -117,7 +83,7 @@ async fn a_catalog_waits_for_an_unreachable_store() {
     }
     with_timeout(catalog.newest.wait_for(last)).await.unwrap();
     assert_eq!(catalog.snapshot().collection(c.id).unwrap().updated, at(19));
-    assert_eq!(store.failures.load(SeqCst), 0);
+    assert_eq!(store.failures(), 3);
 }
 
 #[tokio::test]

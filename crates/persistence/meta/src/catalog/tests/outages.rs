@@ -1,62 +1,22 @@
 //! What a catalog does while its store is down.
 
-use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
-    time::Duration,
-};
+use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::*;
-use crate::{Range, WatchStream};
+use crate::testing::{FaultyMetaStore, MetaCall, MetaFault};
 
 /// How long a request takes to fail.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
-struct SometimesDown {
-    store: MemoryStore,
-    is_down: AtomicBool,
-    failed: AtomicUsize,
+fn down(call: MetaCall<'_>) -> Option<MetaFault> {
+    (!matches!(call, MetaCall::Watch)).then_some(MetaFault::UnreachableAfter(TIMEOUT))
 }
 
-impl SometimesDown {
-    async fn reach(&self) -> Result<&MemoryStore, MetaError> {
-        if !self.is_down.load(SeqCst) {
-            return Ok(&self.store);
-        }
-        sleep(TIMEOUT).await;
-        self.failed.fetch_add(1, SeqCst);
-        Err(MetaError::Unreachable {
-            what: "servers".to_owned(),
-            problem: "gone".to_owned(),
-        })
-    }
-}
-
-#[async_trait]
-impl MetaStore for SometimesDown {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.reach().await?.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        self.reach().await?.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        self.reach().await?.txn(txn).await
-    }
-
-    async fn watch(&self, prefix: &str, after: u64) -> Result<WatchStream, MetaError> {
-        self.store.watch(prefix, after).await
-    }
-}
-
-async fn over_store() -> (Arc<SometimesDown>, Arc<Catalog>) {
-    let store = Arc::new(SometimesDown::default());
+async fn over_store() -> (Arc<FaultyMetaStore>, Arc<Catalog>) {
+    let store = Arc::new(FaultyMetaStore::default());
     let catalog = Catalog::open(Arc::clone(&store) as _, at(1)).await;
     (store, catalog.unwrap())
 }
@@ -64,7 +24,7 @@ async fn over_store() -> (Arc<SometimesDown>, Arc<Catalog>) {
 #[tokio::test(start_paused = true)]
 async fn calls_that_wait_for_each_other_share_one_failure() {
     let (store, catalog) = over_store().await;
-    store.is_down.store(true, SeqCst);
+    store.fail(down);
     let c = new("c");
     let created = join_all((0..20).map(|_| catalog.create_collection(DB, &c, at(2)))).await;
     let allocated = join_all((0..20).map(|_| catalog.allocate_ids(1))).await;
@@ -72,8 +32,8 @@ async fn calls_that_wait_for_each_other_share_one_failure() {
     for failure in failures.chain(allocated.into_iter().map(Result::unwrap_err)) {
         assert!(failure.message.contains("gone"), "{failure}");
     }
-    assert_eq!(store.failed.load(SeqCst), 2);
-    store.is_down.store(false, SeqCst);
+    assert_eq!(store.failures(), 2);
+    store.fail(|_| None);
     catalog.create_collection(DB, &c, at(2)).await.unwrap();
 }
 
@@ -87,7 +47,7 @@ async fn ids_come_from_the_reserve_while_the_store_is_down() {
     for _ in 0..3 {
         // The clock is paused, so this ends when the reserve has been refilled.
         sleep(2 * TIMEOUT).await;
-        store.is_down.store(true, SeqCst);
+        store.fail(down);
         for _ in 0..10 {
             let first = catalog.allocate_ids(COUNT).await.unwrap();
             assert!(first >= next, "{first} after {next}");
@@ -96,7 +56,7 @@ async fn ids_come_from_the_reserve_while_the_store_is_down() {
         }
         let used_up = catalog.allocate_ids(COUNT).await.unwrap_err();
         assert_eq!(used_up.code, Code::Unavailable);
-        store.is_down.store(false, SeqCst);
+        store.fail(|_| None);
     }
     let other = Catalog::open(store, at(1)).await.unwrap();
     assert!(other.allocate_ids(1).await.unwrap() >= next);

@@ -1,40 +1,10 @@
 //! Restores of collections whose names don't fit one transaction, with a crash at every step.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-use async_trait::async_trait;
-
 use super::{restored::restored, *};
-use crate::{Expect, Range, RestoredCollection, WatchStream};
-
-/// A store whose process exits after some transactions.
-struct Mortal {
-    inner: Arc<MemoryStore>,
-    left: AtomicUsize,
-}
-
-#[async_trait]
-impl MetaStore for Mortal {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.inner.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        self.inner.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        let Some(left) = self.left.load(Ordering::Relaxed).checked_sub(1) else {
-            return Err(MetaError::Closed("the process has ended".to_owned()));
-        };
-        self.left.store(left, Ordering::Relaxed);
-        self.inner.txn(txn).await
-    }
-
-    async fn watch(&self, prefix: &str, after_revision: u64) -> Result<WatchStream, MetaError> {
-        self.inner.watch(prefix, after_revision).await
-    }
-}
+use crate::{
+    Expect, RestoredCollection,
+    testing::{FaultyMetaStore, MetaCall, MetaFault},
+};
 
 fn numbered(numbers: std::ops::Range<usize>) -> Vec<String> {
     numbers.map(|n| format!("a{n:04}")).collect()
@@ -111,10 +81,7 @@ async fn after_a_crash_at_any_step_one_collection_has_all_names() {
     for (bytes, is_undo) in [(0, false), (0, true), (800_000, false), (800_000, true)] {
         for steps in 0.. {
             let inner = Arc::new(MemoryStore::new());
-            let mortal = Arc::new(Mortal {
-                inner: Arc::clone(&inner),
-                left: AtomicUsize::new(usize::MAX),
-            });
+            let mortal = FaultyMetaStore::new(inner.clone());
             let catalog = Catalog::open(Arc::clone(&mortal) as _, at(1)).await;
             let catalog = catalog.unwrap();
             let first = books(&catalog, numbered(100..300), bytes).await;
@@ -123,7 +90,11 @@ async fn after_a_crash_at_any_step_one_collection_has_all_names() {
             if is_undo {
                 catalog.publish_restored(&second, at(4)).await.unwrap();
             }
-            mortal.left.store(steps, Ordering::Relaxed);
+            let mut sent = 0_usize..;
+            mortal.fail(move |call| {
+                (matches!(call, MetaCall::Txn(_)) && sent.next() >= Some(steps))
+                    .then_some(MetaFault::Closed)
+            });
             let is_done = match is_undo {
                 true => catalog.undo_restore(DB, "books", "x", at(5)).await.is_ok(),
                 false => catalog.publish_restored(&second, at(4)).await.is_ok(),

@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use futures::StreamExt;
 use holdfast_meta::{
-    Catalog, MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned, WatchStream,
+    Catalog, MetaStore,
+    testing::{FaultyMetaStore, MetaCall},
 };
 use holdfast_node_api::{
     Reader, StreamNode,
@@ -20,42 +19,6 @@ use holdfast_segment::QuerySpec;
 use holdfast_stream_node::{Components, StreamNodeService};
 use holdfast_testkit::{Rig, Settings, rows, until};
 use holdfast_types::{ChannelId, ManifestVersion, Timestamp, columns};
-use tokio::sync::watch;
-
-/// While it is behind, its watches deliver nothing. It catches up when keys are listed.
-struct Lagging {
-    inner: Arc<dyn MetaStore>,
-    is_behind: watch::Sender<bool>,
-}
-
-#[async_trait]
-impl MetaStore for Lagging {
-    async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        self.inner.get(key).await
-    }
-
-    async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        self.is_behind.send_replace(false);
-        self.inner.range(prefix).await
-    }
-
-    async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        self.inner.txn(txn).await
-    }
-
-    async fn watch(&self, prefix: &str, after_revision: u64) -> Result<WatchStream, MetaError> {
-        let changes = self.inner.watch(prefix, after_revision).await?;
-        let is_behind = self.is_behind.subscribe();
-        let delayed = changes.then(move |change| {
-            let mut is_behind = is_behind.clone();
-            async move {
-                drop(is_behind.wait_for(|is_behind| !is_behind).await);
-                change
-            }
-        });
-        Ok(delayed.boxed())
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_of_a_field_that_the_owner_has_not_heard_of_are_kept() {
@@ -71,9 +34,14 @@ async fn values_of_a_field_that_a_standby_has_not_heard_of_are_kept() {
 async fn write_to_a_new_field(is_standby: bool) {
     let rig = Rig::new(Settings::default()).await;
     let meta: Arc<dyn MetaStore> = Arc::clone(&rig.meta) as _;
-    let lagging = Arc::new(Lagging {
-        inner: Arc::clone(&meta),
-        is_behind: watch::Sender::new(false),
+    let lagging = FaultyMetaStore::new(Arc::clone(&meta));
+    // It catches up when keys are listed.
+    let gate = lagging.watch_gate();
+    lagging.fail(move |call| {
+        if matches!(call, MetaCall::Range) {
+            gate.send_replace(true);
+        }
+        None
     });
     let (shared, shutdown) = (&rig.query_components, Shutdown::new());
     let store: Arc<dyn MetaStore> = Arc::clone(&lagging) as _;
@@ -106,7 +74,7 @@ async fn write_to_a_new_field(is_standby: bool) {
     };
     catch_up().await;
 
-    lagging.is_behind.send_replace(true);
+    lagging.watch_gate().send_replace(false);
     let changed = rig.catalog.update_collection(rig.collection, None, |meta| {
         let mut meta = meta.clone();
         let mut schema = rows::later(&meta.schema);
