@@ -15,10 +15,11 @@ use holdfast_meta_etcd::{
     testing::{EtcdCluster, Setup, wait_for},
 };
 
+use crate::either::Etcd;
+
 const HOUR_MS: u64 = 3_600_000;
 
-pub(crate) async fn old_history_is_compacted_and_young_history_stays() {
-    let cluster = EtcdCluster::start(1).await;
+pub(crate) async fn old_history_is_compacted_and_young_history_stays(cluster: Etcd) {
     let options = Options {
         // The history is checked every quarter of this time. The wall clock belongs to the test.
         compaction_retention: Duration::from_secs(1),
@@ -32,7 +33,7 @@ pub(crate) async fn old_history_is_compacted_and_young_history_stays() {
         let (store, now) = (Arc::clone(&store), Arc::clone(&now));
         async move { store.run_compaction(|| now.load(Ordering::SeqCst)).await }
     });
-    let client = cluster.client(0).await.unwrap();
+    let client = cluster.client().await;
     let is_there = |revision: u64| {
         let mut client = client.clone();
         async move {

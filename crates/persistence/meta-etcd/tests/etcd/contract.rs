@@ -10,10 +10,11 @@ use holdfast_meta::{
     MetaError, MetaStore, Txn,
     contract::{self, done, put, with_timeout},
 };
-use holdfast_meta_etcd::{EtcdStore, testing::EtcdCluster};
+use holdfast_meta_etcd::EtcdStore;
 
-pub(crate) async fn the_contract_holds() {
-    let cluster = EtcdCluster::start(1).await;
+use crate::either::Etcd;
+
+pub(crate) async fn the_contract_holds(cluster: Etcd) {
     let opened = AtomicUsize::new(0);
     contract::run(|| async {
         let name = format!("clause-{}", opened.fetch_add(1, Ordering::Relaxed));
@@ -23,8 +24,7 @@ pub(crate) async fn the_contract_holds() {
     .await;
 }
 
-pub(crate) async fn the_contract_of_sessions_holds() {
-    let cluster = EtcdCluster::start(1).await;
+pub(crate) async fn the_contract_of_sessions_holds(cluster: Etcd) {
     let opened = AtomicUsize::new(0);
     contract::run_sessions(|| async {
         let name = format!("clause-{}", opened.fetch_add(1, Ordering::Relaxed));
@@ -33,8 +33,7 @@ pub(crate) async fn the_contract_of_sessions_holds() {
     .await;
 }
 
-pub(crate) async fn clusters_that_share_an_etcd_do_not_see_each_other() {
-    let cluster = EtcdCluster::start(1).await;
+pub(crate) async fn clusters_that_share_an_etcd_do_not_see_each_other(cluster: Etcd) {
     let a = EtcdStore::connect(cluster.options("a")).await.unwrap();
     let b = EtcdStore::connect(cluster.options("b")).await.unwrap();
     let start = a.range("").await.unwrap().revision;
@@ -54,10 +53,9 @@ pub(crate) async fn clusters_that_share_an_etcd_do_not_see_each_other() {
     assert_eq!(a.get("k").await.unwrap().unwrap().value, "a");
 }
 
-pub(crate) async fn a_key_that_is_not_text_is_damage() {
-    let cluster = EtcdCluster::start(1).await;
+pub(crate) async fn a_key_that_is_not_text_is_damage(cluster: Etcd) {
     let store = EtcdStore::connect(cluster.options("a")).await.unwrap();
-    let mut raw = cluster.client(0).await.unwrap();
+    let mut raw = cluster.client().await;
     raw.put(b"/holdfast/a/x\xff".to_vec(), "v", None)
         .await
         .unwrap();

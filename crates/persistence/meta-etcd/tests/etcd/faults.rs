@@ -22,6 +22,8 @@ use holdfast_meta_etcd::{
 use holdfast_types::{Code, Coded};
 use tokio::task::JoinHandle;
 
+use crate::either::Etcd;
+
 /// Puts one numbered key after the other until it is stopped. A watch receives changes from the
 /// start.
 struct Workload {
@@ -238,9 +240,8 @@ pub(crate) async fn all_members_start_again() {
     workload.check(&store, "all members restarted").await;
 }
 
-pub(crate) async fn history_is_compacted() {
-    let cluster = EtcdCluster::start(1).await;
-    let store = store(&cluster).await;
+pub(crate) async fn history_is_compacted(cluster: Etcd) {
+    let store = Arc::new(EtcdStore::connect(cluster.options("a")).await.unwrap());
     let first = put(&*store, "k", "0").await.unwrap();
     let mut live = store.watch("", first).await.unwrap();
     let second = put(&*store, "k", "1").await.unwrap();
@@ -361,20 +362,19 @@ pub(crate) async fn a_session_outlives_the_leader() {
     }
 }
 
-pub(crate) async fn a_session_without_a_cluster_ends() {
-    let mut cluster = EtcdCluster::start(1).await;
-    let store = store(&cluster).await;
+pub(crate) async fn a_session_without_a_cluster_ends(mut cluster: Etcd) {
+    let store = Arc::new(EtcdStore::connect(cluster.options("a")).await.unwrap());
     let ttl = Duration::from_secs(2);
     let session = Arc::clone(&store).open_session(ttl).await.unwrap();
     let mine = Txn::new().put("node/1", Bytes::from_static(b"here"));
     let taken = done(session.txn(mine.clone()).await.unwrap());
-    cluster.kill(0);
+    cluster.set_unavailable(true).await;
     // The owner notices it without etcd.
     with_timeout(session.ended()).await;
     let late = session.txn(mine).await;
     assert!(matches!(late, Err(MetaError::Closed(_))), "{late:?}");
     // etcd deletes the keys when it is back.
-    cluster.restart(0).await;
+    cluster.set_unavailable(false).await;
     let mut watch = store.watch("node/", taken).await.unwrap();
     let gone = with_timeout(watch.next()).await.unwrap().unwrap();
     assert_eq!(gone.events[0].value, None);

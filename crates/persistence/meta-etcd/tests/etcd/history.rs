@@ -11,11 +11,13 @@ use holdfast_meta::{
 use holdfast_meta_etcd::{
     EtcdStore, Options,
     history::{ChangeStatus, is_outdated},
-    testing::{EtcdCluster, wait_for},
+    testing::wait_for,
 };
 
+use crate::either::Etcd;
+
 /// A store that gives up soon when it gets no answer.
-async fn store(cluster: &EtcdCluster) -> Arc<EtcdStore> {
+async fn store(cluster: &Etcd) -> Arc<EtcdStore> {
     let options = Options {
         operation_timeout: Duration::from_secs(2),
         ..cluster.options("a")
@@ -28,8 +30,7 @@ async fn value(store: &EtcdStore, key: &str) -> Option<Bytes> {
     wait_for("an answer", read).await.map(|found| found.value)
 }
 
-pub(crate) async fn an_outdated_etcd_is_refused() {
-    let mut cluster = EtcdCluster::start(1).await;
+pub(crate) async fn an_outdated_etcd_is_refused(mut cluster: Etcd) {
     let running = store(&cluster).await;
     put(&*running, "k", "old").await.unwrap();
     let old = cluster.copy_data().await;
@@ -69,8 +70,7 @@ pub(crate) async fn an_outdated_etcd_is_refused() {
 
 /// The watches fail and begin again. Otherwise they would wait for revisions that are given out a
 /// second time.
-pub(crate) async fn lost_heartbeats_do_no_harm() {
-    let mut cluster = EtcdCluster::start(1).await;
+pub(crate) async fn lost_heartbeats_do_no_harm(mut cluster: Etcd) {
     let store = store(&cluster).await;
     put(&*store, "k", "1").await.unwrap();
     let old = cluster.copy_data().await;
@@ -90,8 +90,7 @@ pub(crate) async fn lost_heartbeats_do_no_harm() {
     );
 }
 
-pub(crate) async fn an_outdated_etcd_is_reported_to_all_processes() {
-    let mut cluster = EtcdCluster::start(1).await;
+pub(crate) async fn an_outdated_etcd_is_reported_to_all_processes(mut cluster: Etcd) {
     let informed = store(&cluster).await;
     put(&*informed, "k", "old").await.unwrap();
     let old = cluster.copy_data().await;

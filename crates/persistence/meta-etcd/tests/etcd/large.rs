@@ -15,10 +15,11 @@ use holdfast_meta_etcd::{
 };
 use holdfast_types::{Code, Coded};
 
+use crate::either::Etcd;
+
 /// Every transaction changes all keys of a group, so a mix of two revisions would be noticed.
-pub(crate) async fn a_range_of_many_pages_is_of_one_revision() {
+pub(crate) async fn a_range_of_many_pages_is_of_one_revision(cluster: Etcd) {
     const GROUPS: usize = 12;
-    let cluster = EtcdCluster::start(1).await;
     let store = Arc::new(EtcdStore::connect(cluster.options("a")).await.unwrap());
     let first = generation(&*store, GROUPS, 0).await;
     let writer = tokio::spawn({
@@ -65,8 +66,7 @@ async fn generation(store: &dyn MetaStore, groups: usize, number: usize) -> u64 
     last
 }
 
-pub(crate) async fn a_range_of_large_values_is_read_in_smaller_pages() {
-    let cluster = EtcdCluster::start(1).await;
+pub(crate) async fn a_range_of_large_values_is_read_in_smaller_pages(cluster: Etcd) {
     let store = EtcdStore::connect(cluster.options("a")).await.unwrap();
     // More than fits into one answer.
     let value = Bytes::from(vec![7; MAX_VALUE_BYTES]);
@@ -79,9 +79,8 @@ pub(crate) async fn a_range_of_large_values_is_read_in_smaller_pages() {
     assert!(range.items.iter().all(|v| v.value == value));
 }
 
-pub(crate) async fn transactions_that_etcd_cuts_are_delivered_whole() {
+pub(crate) async fn transactions_that_etcd_cuts_are_delivered_whole(cluster: Etcd) {
     const TXNS: usize = 10;
-    let cluster = EtcdCluster::start(1).await;
     let store = EtcdStore::connect(cluster.options("a")).await.unwrap();
     let start = store.range("").await.unwrap().revision;
     let value = Bytes::from(vec![7; 250_000]);

@@ -1,4 +1,5 @@
-//! Tests of the store against real etcd members. Without etcd they count as ignored.
+//! Tests of the store against real etcd members, and against their mock. Without etcd the former
+//! count as ignored.
 #![expect(
     clippy::unwrap_used,
     reason = "these are tests, which the lint does not see without #[test]"
@@ -7,15 +8,19 @@
 mod access;
 mod compaction;
 mod contract;
+mod either;
 mod faults;
 mod history;
 mod large;
+mod mock;
 mod model;
 
 use std::process::ExitCode;
 
 use holdfast_meta_etcd::testing;
 use libtest_mimic::{Arguments, Trial};
+
+use crate::either::Etcd;
 
 /// Each test with its name.
 macro_rules! tests {
@@ -24,9 +29,40 @@ macro_rules! tests {
     };
 }
 
+/// Each test against etcd, and against the mock.
+macro_rules! with_both {
+    ($($module:ident::$test:ident),* $(,)?) => {
+        [$(
+            test(concat!(stringify!($module), "::", stringify!($test)), || async {
+                $module::$test(Etcd::real().await).await;
+            }),
+            test(concat!("mock::", stringify!($test)), || async {
+                $module::$test(Etcd::mock().await).await;
+            })
+            .with_ignored_flag(false)
+        ),*]
+    };
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
-    let tests = tests![
+    let mut tests = tests![
+        large::a_transaction_too_large_for_this_etcd_is_refused,
+        faults::the_leader_is_killed,
+        faults::the_leader_is_paused,
+        faults::a_silent_member_is_left_before_it_gets_a_change,
+        faults::all_members_start_again,
+        faults::a_member_without_a_leader_is_left,
+        faults::a_session_outlives_the_leader,
+        faults::no_member_answers,
+        model::random_transactions_under_faults,
+        compaction::a_full_etcd_says_what_to_do,
+        access::a_password_is_asked_for,
+        access::certificates_are_asked_for,
+        mock::random_requests_get_the_answers_of_etcd,
+        mock::a_write_whose_reply_is_lost_reaches_a_late_watch,
+    ];
+    tests.extend(with_both![
         contract::the_contract_holds,
         contract::the_contract_of_sessions_holds,
         contract::clusters_that_share_an_etcd_do_not_see_each_other,
@@ -34,30 +70,18 @@ fn main() -> ExitCode {
         large::a_range_of_many_pages_is_of_one_revision,
         large::a_range_of_large_values_is_read_in_smaller_pages,
         large::transactions_that_etcd_cuts_are_delivered_whole,
-        large::a_transaction_too_large_for_this_etcd_is_refused,
-        faults::the_leader_is_killed,
-        faults::the_leader_is_paused,
-        faults::a_silent_member_is_left_before_it_gets_a_change,
-        faults::all_members_start_again,
         faults::history_is_compacted,
-        faults::a_member_without_a_leader_is_left,
-        faults::a_session_outlives_the_leader,
         faults::a_session_without_a_cluster_ends,
-        faults::no_member_answers,
         history::an_outdated_etcd_is_refused,
         history::lost_heartbeats_do_no_harm,
         history::an_outdated_etcd_is_reported_to_all_processes,
-        model::random_transactions_under_faults,
         compaction::old_history_is_compacted_and_young_history_stays,
-        compaction::a_full_etcd_says_what_to_do,
-        access::a_password_is_asked_for,
-        access::certificates_are_asked_for,
-    ];
+    ]);
     if testing::program().is_none() {
         eprintln!(
             "etcd is not installed: {} tests are IGNORED. Install the package etcd-server, or name the program \
              in HOLDFAST_ETCD.",
-            tests.len()
+            tests.iter().filter(|test| test.has_ignored_flag()).count()
         );
     }
     libtest_mimic::run(&arguments, tests).exit_code()
