@@ -1,4 +1,4 @@
-"""S3 servers, each in its own process: moto, which keeps objects in memory, and SeaweedFS.
+"""S3 servers, each in its own process: the project's mock, and moto and SeaweedFS as independent checks.
 
 An `S3Proxy` in front of one of them imitates other S3 implementations, delays requests and interrupts downloads.
 """
@@ -17,11 +17,12 @@ from pathlib import Path
 import boto3
 from botocore.config import Config
 from companion import Companion
-from server import free_port, wait_until
+from server import find_binary, free_port, wait_until
 
 BUCKET = "holdfast-e2e"
 ACCESS_KEY = "AKIAE2E"
 SECRET_KEY = "a-secret-key-of-the-e2e-suite"
+MOTO = [sys.executable, str(Path(__file__).with_name("moto_s3.py"))]
 
 
 class S3(Companion):
@@ -36,10 +37,14 @@ class S3(Companion):
         """The address of the server."""
         return f"http://127.0.0.1:{self.port}"
 
+    def program(self) -> list[str]:
+        """The mock that was built with the binary under test. A binary from a package has none, and gets moto."""
+        mock = find_binary().with_name("holdfast-mock-s3")
+        return [str(mock)] if mock.is_file() else MOTO
+
     def start(self) -> S3:
         """Starts the server and creates the bucket."""
-        command = [sys.executable, str(Path(__file__).with_name("moto_s3.py")), str(self.port)]
-        self.launch(command, self.endpoint + "/moto-api/")
+        self.launch([*self.program(), str(self.port)], self.endpoint)
         self.client().create_bucket(Bucket=BUCKET)
         return self
 
@@ -74,6 +79,14 @@ class S3(Companion):
         }
         env.update({f"HOLDFAST_STORE__S3__{key.upper()}": value for key, value in settings.items()})
         return env
+
+
+class Moto(S3):
+    """A much slower server from another project. It also has lifecycle rules and versioning."""
+
+    def program(self) -> list[str]:
+        """Always moto."""
+        return MOTO
 
 
 class SeaweedFS(S3):

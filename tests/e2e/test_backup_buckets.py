@@ -7,7 +7,7 @@ import pytest
 from backups import Operator
 from conftest import wait_for_indexes
 from pymilvus import MilvusClient
-from s3 import BUCKET, S3, S3Proxy
+from s3 import BUCKET, Moto, S3Proxy
 from server import Server, run_holdfast
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
@@ -58,7 +58,7 @@ class PickyProxy(S3Proxy):
 @pytest.fixture(scope="module")
 def bucket(tmp_path_factory):
     """An S3 server, a picky proxy before it, and the settings of a process that makes backups there."""
-    s3 = S3(tmp_path_factory.mktemp("s3"))
+    s3 = Moto(tmp_path_factory.mktemp("s3"))
     proxy = PickyProxy(s3)
     try:
         yield s3.start(), proxy, s3.env(retries_max="1") | s3.behind(proxy) | {"HOLDFAST_STORE__KIND": "local"}

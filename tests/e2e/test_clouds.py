@@ -13,7 +13,7 @@ from backups import Operator, fingerprint
 from clouds import ACCESS_TOKEN, ACCOUNT, ACCOUNT_KEY, Azurite, Google
 from pymilvus import DataType, MilvusClient
 from recovery import Ledger, keys, wait_for_archive
-from s3 import BUCKET, S3
+from s3 import BUCKET, Moto
 from server import free_port, run_holdfast, wait_until
 
 pytestmark = [pytest.mark.release, pytest.mark.process, pytest.mark.timeout(400)]
@@ -141,7 +141,7 @@ def test_google_takes_its_credentials_and_errors_name_the_remedy(clouds, env):
     assert code != 0 and "deletes objects 30 days after" in output, output
 
 
-class Amazon(S3):
+class Amazon(Moto):
     def classes(self, prefix: str) -> dict[str, str]:
         found = self.client().list_objects_v2(Bucket=BUCKET, Prefix=prefix)["Contents"]
         return {one["Key"]: one["StorageClass"] for one in found}

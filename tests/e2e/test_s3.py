@@ -10,7 +10,7 @@ from bad_disk import BadDisk
 from exact import assert_hits, scores
 from pymilvus import DataType, MilvusClient
 from recovery import NO_ARCHIVE
-from s3 import ACCESS_KEY, BUCKET, S3, SECRET_KEY, S3Proxy, SeaweedFS
+from s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Moto, S3Proxy, SeaweedFS
 from server import StartFailed, run_holdfast, wait_until
 
 pytestmark = pytest.mark.process
@@ -22,7 +22,7 @@ ROWS = 3000
 @pytest.fixture(scope="module")
 def s3(tmp_path_factory):
     """The S3 server for this file. Each test uses a different prefix."""
-    server = S3(tmp_path_factory.mktemp("s3"))
+    server = Moto(tmp_path_factory.mktemp("s3"))
     try:
         yield server.start()
     finally:

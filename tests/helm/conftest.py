@@ -9,7 +9,7 @@ from control_plane import ControlPlane
 from kubelet import Kubelet
 from network import Network, forward
 from release import S3_ADDRESS, Release
-from s3 import S3
+from s3 import Moto
 
 #: Those that the files of the tiers name.
 BUCKETS = ("my-backups", "my-objects", "my-objects-west", "my-second-bucket", "my-witness")
@@ -49,7 +49,7 @@ def kubelet(api, network, tmp_path_factory):
 @pytest.fixture(scope="session")
 def s3(network, tmp_path_factory):
     """An S3 server that pods reach."""
-    server = S3(tmp_path_factory.mktemp("s3")).start()
+    server = Moto(tmp_path_factory.mktemp("s3")).start()
     forward(S3_ADDRESS, lambda: [("127.0.0.1", server.port)])
     yield server
     server.stop()
