@@ -50,6 +50,7 @@ impl System {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "this is the real host")]
 impl Host for System {
     fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>> {
         config.trace.init(&config.log, config.name())

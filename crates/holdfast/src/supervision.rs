@@ -40,6 +40,7 @@ pub(crate) fn console_url(config: &Config, mut address: SocketAddr) -> String {
 }
 
 /// Resolves with the name of the first signal that asks this process to stop.
+#[expect(clippy::disallowed_methods, reason = "only the real host calls this")]
 pub(crate) fn stop_signal() -> anyhow::Result<impl Future<Output = &'static str>> {
     let mut terminate = signal(SignalKind::terminate()).context(TERMINATE)?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;

@@ -20,6 +20,7 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 ///
 /// # Panics
 /// If `driver` does, if there is no temporary folder, or if this process has run a simulation.
+#[expect(clippy::disallowed_methods, reason = "it sets up the real process")]
 pub fn run<T: Send>(seed: u64, driver: impl FnOnce() -> T + Send) -> T {
     let root = tempfile::TempDir::with_prefix("holdfast-sim-").expect("a temporary folder");
     let before = env::current_dir().expect("a working directory");

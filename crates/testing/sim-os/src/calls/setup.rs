@@ -9,6 +9,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 ///
 /// # Panics
 /// If the program can't be started again.
+#[expect(clippy::disallowed_methods, reason = "it runs before the simulation")]
 pub fn disable_address_randomization() {
     const QUERY: libc::c_ulong = 0xffff_ffff;
     // SAFETY: the calls take no pointer, and affect only the next `exec`.
