@@ -161,7 +161,7 @@ impl Kernel {
         // Logs fill their allocated files with zeros, which would be most of the work of a run.
         if changes_file {
             file.write_all_at(bytes, offset).map_err(errno)?;
-            self.record((offset, bytes));
+            self.record("writes at", offset, bytes);
             if flags & libc::O_DSYNC == 0 {
                 self.inode(inode).unsynced.push(Undo {
                     offset,

@@ -3,7 +3,9 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     ffi::c_int,
+    fs::File,
     hash::{DefaultHasher, Hash},
+    io::Write,
     path::PathBuf,
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -38,6 +40,7 @@ pub(crate) struct Kernel {
     pub(crate) now: Duration,
     pub(crate) rng: SmallRng,
     pub(crate) trace: DefaultHasher,
+    trace_file: Option<File>,
     pub(crate) events: BTreeMap<EventId, Event>,
     scheduled: u64,
     pub(crate) threads: Vec<Thread>,
@@ -58,13 +61,14 @@ pub(crate) struct Kernel {
 static KERNEL: Mutex<Option<Kernel>> = Mutex::new(None);
 
 /// Creates the kernel. Panics if there is one.
-pub(crate) fn boot(seed: u64, root: PathBuf) {
+pub(crate) fn boot(seed: u64, root: PathBuf, trace_file: Option<File>) {
     let mut kernel = KERNEL.lock().unwrap_or_else(PoisonError::into_inner);
     assert!(kernel.is_none(), "a process can run only one simulation");
     *kernel = Some(Kernel {
         now: Duration::ZERO,
         rng: SmallRng::seed_from_u64(seed),
         trace: DefaultHasher::new(),
+        trace_file,
         events: BTreeMap::new(),
         scheduled: 0,
         threads: Vec::new(),
@@ -98,8 +102,16 @@ impl Kernel {
     }
 
     /// Adds something that has happened to the trace's hash, with its time.
-    pub(crate) fn record(&mut self, what: impl Hash) {
-        (self.now, what).hash(&mut self.trace);
+    pub(crate) fn record(&mut self, what: &str, number: u64, bytes: &[u8]) {
+        (self.now, what, number, bytes).hash(&mut self.trace);
+        if let Some(mut file) = self.trace_file.as_ref() {
+            let (now, process) = (self.now, &self.processes[self.process().0].name);
+            let line = format!(
+                "{now:?} {process} {what} {number} {}\n",
+                bytes.escape_ascii()
+            );
+            file.write_all(line.as_bytes()).expect("the trace's file");
+        }
     }
 
     /// A duration within a quarter of `mean`.

@@ -221,7 +221,7 @@ impl Kernel {
         if socket.has_sent_fin {
             return Err(libc::EPIPE);
         }
-        self.record((fd, bytes));
+        self.record("sends on", fd as u64, bytes);
         self.transmit(fd, Packet::Data(bytes.to_vec()));
         Ok(())
     }

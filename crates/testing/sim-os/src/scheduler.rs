@@ -175,7 +175,7 @@ impl Kernel {
                         (None, Some(runnable)) => runnable.push(id),
                         (None, None) => {
                             self.running = id;
-                            self.record(id);
+                            self.record("runs thread", id as u64, &[]);
                             return id;
                         }
                     }

@@ -18,14 +18,23 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 ///
 /// The calling process must have no other thread. It loses its environment variables.
 ///
+/// If the variable `SIMULATION_TRACE` names a file, all that goes into the [hash](trace_hash) is
+/// written there. Two such files show where runs of one seed begin to differ.
+///
 /// # Panics
 /// If `driver` does, if there is no temporary folder, or if this process has run a simulation.
 #[expect(clippy::disallowed_methods, reason = "it sets up the real process")]
 pub fn run<T: Send>(seed: u64, driver: impl FnOnce() -> T + Send) -> T {
     let root = tempfile::TempDir::with_prefix("holdfast-sim-").expect("a temporary folder");
+    let trace = env::var_os("SIMULATION_TRACE")
+        .map(|path| fs::File::create(path).expect("SIMULATION_TRACE"));
     let before = env::current_dir().expect("a working directory");
     env::set_current_dir(&root).expect("the folder exists");
-    kernel::boot(seed, fs::canonicalize(&root).expect("the folder exists"));
+    kernel::boot(
+        seed,
+        fs::canonicalize(&root).expect("the folder exists"),
+        trace,
+    );
     setup::isolate();
     record_panics();
     let simulate = || {
@@ -82,7 +91,7 @@ pub fn trace_hash() -> u64 {
 
 /// Adds bytes to the [hash](trace_hash).
 pub fn record(bytes: &[u8]) {
-    kernel::with(|kernel| kernel.record(bytes));
+    kernel::with(|kernel| kernel.record("notes", 0, bytes));
 }
 
 /// Sets whether the output of simulated processes is also printed on standard error.
