@@ -109,6 +109,10 @@ impl Recorder for ProcessRecorder {
     }
 
     fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        recorder().register_histogram(key, metadata)
+        match key.name().ends_with("_seconds") {
+            true => recorder().register_histogram(key, metadata),
+            // The others are summaries of the last minute, by the CPU's own clock.
+            false => Histogram::noop(),
+        }
     }
 }
