@@ -1,29 +1,279 @@
-//! Recovery, regions and administration.
+//! Recovery, regions and administration. Commands run as the shipping program, so that their exit
+//! codes are checked too.
+//!
+//! | module                 | responsibility                                                   |
+//! |------------------------|------------------------------------------------------------------|
+//! | `moments`              | times of the past, and which of them must be restorable          |
+//! | `past`                 | reads and exports of the past, the change stream, trim and purge |
+//! | `restores`             | branches, and restores from the recovery window                  |
+//! | `backups`, `snapshots` | backups and their schedules; Milvus's snapshots                  |
+//! | `maintenance`          | jobs, channels, and draining nodes                               |
+//! | `objects`              | a folder or a bucket, and which of its objects are needed        |
+//! | `damage`               | damaged objects and their repair                                 |
+//! | `bootstrap`            | new servers from copies, and lost metadata                       |
+//! | `survey`               | the role of each site                                            |
+//! | `regions`              | switchovers, homes, and replacing a site                         |
+//! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
+//! | `scenarios`            | scripts for the faults that seeds have found                     |
 
-use crate::{Context, Done, Operation, Scenario};
+mod backups;
+mod bootstrap;
+mod damage;
+mod failovers;
+mod maintenance;
+mod moments;
+mod objects;
+mod past;
+mod regions;
+mod restores;
+mod salvage;
+mod scenarios;
+mod snapshots;
+mod survey;
 
-pub(crate) const OPERATIONS: &[&[Operation]] = &[];
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::Duration,
+};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[];
+use prost::Message;
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    task::spawn_local,
+};
+
+use crate::{
+    Client, Context, Done, Invariant, Operation, Output,
+    model::{Contents, Spec, Table},
+    rows,
+};
+
+pub(crate) use scenarios::SCENARIOS;
+
+pub(crate) const OPERATIONS: &[&[Operation]] = &[
+    backups::OPERATIONS,
+    bootstrap::OPERATIONS,
+    damage::OPERATIONS,
+    failovers::OPERATIONS,
+    maintenance::OPERATIONS,
+    past::OPERATIONS,
+    regions::OPERATIONS,
+    restores::OPERATIONS,
+    snapshots::OPERATIONS,
+];
 
 /// Calls that no operation makes, each with the reason.
-pub(crate) const EXCUSED: &[(&str, &str)] = &[];
+pub(crate) const EXCUSED: &[(&str, &str)] = &[
+    (
+        "Replication",
+        "only sites make these calls, in every run with regions",
+    ),
+    (
+        "Terms",
+        "only sites make these calls, in every run with regions",
+    ),
+];
+
+/// How long after a fault a command may still fail.
+const RECOVERY_TIME: Duration = Duration::from_secs(12);
+/// How long the operator waits for what must happen in the end.
+const PATIENCE: Duration = Duration::from_secs(90);
 
 /// What these operations remember during a run.
 #[derive(Default)]
-pub(crate) struct State {}
+pub(crate) struct State {
+    past: moments::Past,
+    backups: RefCell<Vec<Rc<backups::Backup>>>,
+    has_schedule: Cell<bool>,
+    snapshots: RefCell<Vec<Rc<snapshots::Snapshot>>>,
+    survey: survey::Survey,
+    /// The failovers whose salvages have not been applied.
+    forks: RefCell<Vec<salvage::Fork>>,
+    /// Whether the witness may have caused one that is not among them yet.
+    may_have_forked: Cell<bool>,
+    /// Held by an operation that changes roles or destroys data: the operator handles one at a time.
+    incident: Mutex<()>,
+    /// Whether all steps have ended and all sites work, so that nothing excuses a failure.
+    is_settled: Cell<bool>,
+}
 
 /// Runs when the sites are ready, before the first collection is created.
-pub(crate) async fn start(_cx: &Context) -> Done {
+pub(crate) async fn start(cx: &Context) -> Done {
+    spawn_local(moments::record(cx.clone()));
+    spawn_local(objects::watch_deletions(cx.clone()));
+    if cx.layout.has_regions() {
+        for site in cx.sites() {
+            spawn_local(survey::watch(cx.clone(), site.index));
+        }
+        cx.wait_for_sites().await?;
+    }
+    if cx.layout.witness {
+        spawn_local(salvage::watch_witness(cx.clone()));
+    }
     Ok(())
 }
 
 /// Runs when all steps have ended: does what an operator must do for all sites to work again.
-pub(crate) async fn settle(_cx: &Context) -> Done {
-    Ok(())
+pub(crate) async fn settle(cx: &Context) -> Done {
+    if cx.layout.has_regions() {
+        salvage::recover(cx).await?;
+    }
+    cx.retry(PATIENCE, async || backups::remove_schedule(cx).await)
+        .await
 }
 
 /// Runs after the last check of the rows.
-pub(crate) async fn check(_cx: &Context) -> Done {
-    Ok(())
+pub(crate) async fn check(cx: &Context) -> Done {
+    cx.disasters.is_settled.set(true);
+    let restore = cx.pick(["restore_rows", "restore_beside", "restore_database"])?;
+    for name in [
+        "read_past",
+        "export_past",
+        restore,
+        "restore_backup",
+        "restore_snapshot",
+    ] {
+        // Each reports its own violations, and may find nothing to restore.
+        drop(cx.run(name).await);
+    }
+    if cx.layout.second_bucket {
+        bootstrap::check_second_buckets(cx).await?;
+    }
+    if cx.layout.has_regions() {
+        let verified = cx.retry(RECOVERY_TIME, async || {
+            cx.admin(0, &["region", "verify"]).await?.success()
+        });
+        cx.require(Invariant::Copies, verified.await)?;
+    }
+    let scrubbed = cx.retry(RECOVERY_TIME, async || {
+        cx.admin(cx.primary(), &["store", "scrub"]).await?.success()
+    });
+    cx.require(Invariant::Garbage, scrubbed.await)
+}
+
+impl Context {
+    /// Runs a command against a proxy of a site.
+    async fn admin(&self, site: usize, args: &[&str]) -> anyhow::Result<Output> {
+        let node = self.client_at(site)?.node;
+        Ok(Box::pin(self.command(&node, args)).await)
+    }
+
+    /// Waits a moment for the operator to be free.
+    async fn begin_incident(&self) -> anyhow::Result<MutexGuard<'_, ()>> {
+        let turn = tokio::time::timeout(Duration::from_secs(1), self.disasters.incident.lock());
+        turn.await
+            .map_err(|_| anyhow::anyhow!("the operator is busy"))
+    }
+
+    /// A name that was not used before.
+    fn new_name(&self, prefix: &str) -> String {
+        format!("{prefix}_{}", self.model.serial())
+    }
+
+    /// Creates and loads a collection that no other operation uses.
+    async fn private_table(&self, client: &Client) -> anyhow::Result<Table> {
+        let (name, spec) = (
+            self.new_name("private"),
+            Spec {
+                shards: self.range(1..3),
+                auto_id: false,
+                partition_key: false,
+            },
+        );
+        let table = self
+            .model
+            .add_table("default", &name, spec, Contents::new());
+        let schema = rows::schema(&name, spec).encode_to_vec().into();
+        client
+            .change(
+                "CreateCollection",
+                request!(CreateCollectionRequest for table { schema, shards_num: spec.shards }),
+            )
+            .await?;
+        client.load(&table.database, &name).await?;
+        Ok(table)
+    }
+
+    /// Whether no fault explains the failure of something that began at this time.
+    fn is_undisturbed_since(&self, began: Duration) -> bool {
+        self.disasters.is_settled.get()
+            || self
+                .history
+                .is_calm_since(began.saturating_sub(RECOVERY_TIME))
+    }
+
+    /// The same for a fault, which does not count itself.
+    fn is_only_fault_since(&self, began: Duration) -> bool {
+        self.history
+            .is_only_fault_since(began.saturating_sub(RECOVERY_TIME))
+    }
+
+    /// Makes a failure a violation.
+    fn require<T>(&self, invariant: Invariant, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        self.require_if(true, invariant, result)
+    }
+
+    /// Makes a failure a violation, if success was due.
+    fn require_if<T>(
+        &self,
+        is_due: bool,
+        invariant: Invariant,
+        result: anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        if let (true, Err(error)) = (is_due, &result) {
+            self.violation(invariant, format_args!("{error:#}"));
+        }
+        result
+    }
+
+    /// Starts a few of these operations and gives each a moment, so that they meet the caller's.
+    async fn provoke(&self, names: &[&'static str]) -> Done {
+        for _ in 0..self.range(0..5) {
+            let (cx, name) = (self.clone(), *self.pick(names)?);
+            let running = spawn_local(async move {
+                if let Ok(_shared) = cx.clients.try_read() {
+                    drop(cx.run(name).await);
+                }
+            });
+            drop(tokio::time::timeout(Duration::from_millis(self.range(50..1500)), running).await);
+        }
+        Ok(())
+    }
+
+    /// Waits until no fault runs but the caller, for a limited time.
+    async fn wait_for_other_faults(&self) -> Done {
+        let has_ended = async || {
+            anyhow::ensure!(
+                self.history.is_only_fault_since(Duration::MAX),
+                "other faults go on"
+            );
+            Ok(())
+        };
+        self.retry(PATIENCE, has_ended).await
+    }
+}
+
+impl Output {
+    /// Fails with all that the command has printed, unless it has succeeded.
+    fn success(&self) -> Done {
+        anyhow::ensure!(
+            self.code == 0,
+            "exit code {}: {}\n{}",
+            self.code,
+            self.stderr.trim(),
+            self.stdout.trim()
+        );
+        Ok(())
+    }
+
+    /// What `--json` has printed, whatever the exit code is. Null if there is nothing.
+    fn report(&self) -> serde_json::Value {
+        serde_json::from_str(&self.stdout).unwrap_or_default()
+    }
+}
+
+/// The elements of a JSON array.
+fn elements(array: &serde_json::Value) -> &[serde_json::Value] {
+    array.as_array().map_or(&[], Vec::as_slice)
 }

@@ -63,6 +63,7 @@ pub struct History {
     record: RefCell<Record>,
     running: RefCell<Vec<&'static Operation>>,
     last_fault: Cell<Option<Duration>>,
+    faults: Cell<u64>,
     violated: Notify,
     pub(crate) echo: Cell<bool>,
 }
@@ -108,6 +109,8 @@ impl History {
 
     pub(crate) fn begin(&self, operation: &'static Operation) {
         self.overlap(operation.name);
+        self.faults
+            .set(self.faults() + u64::from(operation.kind == Kind::Fault));
         self.running.borrow_mut().push(operation);
     }
 
@@ -156,6 +159,22 @@ impl History {
             .iter()
             .all(|operation| operation.kind != Kind::Fault)
             && self.last_fault.get().is_none_or(|last| last < time)
+    }
+
+    /// The same for a running fault, which does not count itself.
+    pub fn is_only_fault_since(&self, time: Duration) -> bool {
+        let running = self.running.borrow();
+        running
+            .iter()
+            .filter(|operation| operation.kind == Kind::Fault)
+            .count()
+            <= 1
+            && self.last_fault.get().is_none_or(|last| last < time)
+    }
+
+    /// How many faults have begun.
+    pub fn faults(&self) -> u64 {
+        self.faults.get()
     }
 
     pub(crate) fn take(&self) -> Record {

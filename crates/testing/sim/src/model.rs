@@ -48,6 +48,8 @@ pub struct TableState {
     pub(crate) published: Cell<Option<Duration>>,
     /// All names that it may have, with the most likely one last.
     pub names: RefCell<Vec<String>>,
+    /// When it was last renamed. `Duration::MAX` while that is in doubt.
+    pub(crate) renamed: Cell<Option<Duration>>,
     /// Whether it may be gone. It is then neither used nor checked.
     pub is_retired: Cell<bool>,
     /// Partitions that may not be loaded.
@@ -115,6 +117,7 @@ impl Model {
             created: (self.clock)(),
             published: Cell::new(None),
             names: vec![name.to_owned()].into(),
+            renamed: Cell::new(None),
             is_retired: Cell::new(false),
             released: RefCell::default(),
         });
@@ -229,6 +232,19 @@ impl Model {
     /// Takes the permission back, because nothing was lost or all has been recovered.
     pub fn revoke_loss(&self, loss: LossId) {
         self.registers.borrow_mut().revoke_loss(loss);
+    }
+
+    /// Answers a question as if this loss were not permitted.
+    pub fn without_loss<T>(&self, loss: LossId, question: impl FnOnce() -> T) -> T {
+        let period = self.registers.borrow_mut().period_of(loss).take();
+        let answer = question();
+        *self.registers.borrow_mut().period_of(loss) = period;
+        answer
+    }
+
+    /// Whether all changes of a register so far were answered by this time.
+    pub fn is_settled(&self, table: &Table, item: &Item, time: Duration) -> bool {
+        self.registers.borrow().is_settled(table.scope, item, time)
     }
 
     /// Lets the changes that may be lost come back even over later ones.

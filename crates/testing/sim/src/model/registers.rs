@@ -238,6 +238,18 @@ impl Registers {
         self.losses[loss.0] = None;
     }
 
+    pub(super) fn period_of(&mut self, loss: LossId) -> &mut Option<(Duration, Duration)> {
+        &mut self.losses[loss.0]
+    }
+
+    pub(super) fn is_settled(&self, scope: usize, item: &Item, time: Duration) -> bool {
+        let mut writes = self.scopes[scope]
+            .versions(item)
+            .iter()
+            .map(|version| &self.writes[version.write.0]);
+        writes.all(|write| write.outcome == Outcome::Rejected || write.ended <= time)
+    }
+
     pub(super) fn permit_repeats(&mut self) {
         for at in 0..self.writes.len() {
             self.writes[at].may_repeat |= self.may_be_lost(WriteId(at));

@@ -51,7 +51,9 @@ async fn rename_collection(cx: Context) -> Done {
         new_name: name.clone(),
         new_db_name: table.database.clone(),
     });
+    table.renamed.set(Some(std::time::Duration::MAX));
     client.change("RenameCollection", request).await?;
+    table.renamed.set(Some(now()));
     table.names.borrow_mut().sort_by_key(|other| *other == name);
     Ok(())
 }

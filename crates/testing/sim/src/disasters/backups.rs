@@ -1,0 +1,204 @@
+//! Backups in a folder or in the server's own store, and their schedules.
+
+use std::{cell::Cell, rc::Rc};
+
+use anyhow::ensure;
+
+use super::{elements, moments::Target};
+use crate::{
+    Context, Done, Invariant, Operation,
+    model::{Table, View},
+    now,
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 15, create_backup, calls: &["Backups/Start"]),
+    operation!(Admin, 10, restore_backup),
+    operation!(Admin, 4, verify_backup),
+    operation!(Admin, 4, delete_backup),
+    operation!(Admin, 3, schedule_backups, calls: &["Schedules/Add", "Schedules/Remove"]),
+];
+
+/// A backup whose command has succeeded.
+pub(super) struct Backup {
+    name: String,
+    /// The site in whose own store it is; `None` for the folder.
+    pub(super) site: Option<usize>,
+    pub(super) view: View,
+    /// The collections, with the names that they have in it.
+    pub(super) tables: Vec<(Table, String)>,
+    pub(super) may_be_gone: Cell<bool>,
+}
+
+impl Backup {
+    /// As `restore --from` takes it.
+    pub(super) fn path(&self, cx: &Context) -> String {
+        match self.site {
+            Some(_) => self.name.clone(),
+            None => format!("{}/{}", folder(cx), self.name),
+        }
+    }
+
+    /// Runs `holdfast backup ARGS` for it.
+    async fn command(&self, cx: &Context, args: &[&str]) -> Done {
+        let place: &[&str] = if self.site.is_some() {
+            &[]
+        } else {
+            &["--from", &folder(cx)]
+        };
+        ensure!(
+            self.site.is_none_or(|site| site == cx.primary()),
+            "its site is a standby"
+        );
+        cx.admin(
+            cx.primary(),
+            &[&["backup"], args, &[&self.name], place].concat(),
+        )
+        .await?
+        .success()
+    }
+
+    fn is_at(&self, site: usize) -> bool {
+        !self.may_be_gone.get() && self.site.is_none_or(|own| own == site)
+    }
+}
+
+fn folder(cx: &Context) -> String {
+    cx.path("backups")
+}
+
+impl Context {
+    pub(super) fn backup(&self) -> anyhow::Result<Rc<Backup>> {
+        self.pick(
+            self.disasters
+                .backups
+                .borrow()
+                .iter()
+                .filter(|backup| !backup.may_be_gone.get())
+                .cloned(),
+        )
+    }
+}
+
+async fn create_backup(cx: Context) -> Done {
+    let (name, site, began, folder) = (cx.new_name("backup"), cx.primary(), now(), folder(&cx));
+    let targets: Vec<Target> = cx.model.tables().iter().map(Target::new).collect();
+    let place = &["--to", &folder, "--rate", "20kB"][..cx.pick([0, 2, 4])?];
+    let done = cx
+        .admin(
+            site,
+            &[&["backup", "create", &name, "--json"], place].concat(),
+        )
+        .await?;
+    let report = cx.require_if(
+        cx.is_undisturbed_since(began),
+        Invariant::Copies,
+        done.json(),
+    )?;
+    let mut tables = Vec::new();
+    for Target { table, .. } in targets.into_iter().filter(|target| target.has_name(&cx)) {
+        let mut listed = elements(&report["backups"][0]["collections"]).iter();
+        if listed.any(|it| it["name"] == table.name() && it["database"] == table.database) {
+            tables.push((Rc::clone(&table), table.name()));
+        } else if !cx.model.has_loss(table.created, now()) {
+            cx.violation(
+                Invariant::Copies,
+                format_args!("{name} lacks {table}: {report}"),
+            );
+        }
+    }
+    let (site, view) = (
+        place.is_empty().then_some(site),
+        View::between(began, now()),
+    );
+    cx.disasters.backups.borrow_mut().push(Rc::new(Backup {
+        name,
+        site,
+        view,
+        tables,
+        may_be_gone: Cell::new(false),
+    }));
+    Ok(())
+}
+
+async fn restore_backup(cx: Context) -> Done {
+    let backup = cx.backup()?;
+    let (table, name) = cx.pick(&backup.tables)?;
+    let (target, site) = (Target::new(table), cx.home_of(&table.database));
+    ensure!(backup.is_at(site), "another site has it");
+    let args = [
+        "restore",
+        "collection",
+        &format!("{}.{name}", table.database),
+        "--from",
+        &backup.path(&cx),
+    ];
+    if *name == table.name() && !cx.disasters.is_settled.get() && cx.chance(0.3) {
+        let contents = cx.model.contents(table, &backup.view);
+        return cx
+            .replace(&cx.replaceable(table)?, contents, &args)
+            .await
+            .map(drop);
+    }
+    let name = cx.new_name("restored");
+    let done = cx
+        .admin(site, &[&args[..], &["--as", &name]].concat())
+        .await?;
+    cx.require_if(
+        backup.is_at(site) && cx.is_undisturbed_since(target.began),
+        Invariant::Garbage,
+        done.success(),
+    )?;
+    cx.adopt(&target, &backup.view, &name).await.map(drop)
+}
+
+async fn verify_backup(cx: Context) -> Done {
+    let (backup, began) = (cx.backup()?, now());
+    let done = backup
+        .command(&cx, cx.pick([&["verify"][..], &["verify", "--restore"]])?)
+        .await;
+    cx.require_if(
+        backup.is_at(cx.primary()) && cx.is_undisturbed_since(began),
+        Invariant::Garbage,
+        done,
+    )
+}
+
+async fn delete_backup(cx: Context) -> Done {
+    let backup = cx.backup()?;
+    backup.may_be_gone.set(true);
+    backup.command(&cx, &["delete"]).await
+}
+
+/// Its backups share objects with the others, and are deleted while those are made and read.
+async fn schedule_backups(cx: Context) -> Done {
+    if cx.disasters.has_schedule.replace(true) {
+        return remove_schedule(&cx).await;
+    }
+    let args = [
+        "backup", "schedule", "add", "often", "--every", "10s", "--keep", "last=1",
+    ];
+    let place: &[&str] = if cx.chance(0.3) {
+        &[]
+    } else {
+        &["--to", &folder(&cx)]
+    };
+    cx.admin(cx.primary(), &[&args, place].concat())
+        .await?
+        .success()
+}
+
+pub(super) async fn remove_schedule(cx: &Context) -> Done {
+    if cx.disasters.has_schedule.get()
+        && cx
+            .admin(cx.primary(), &["backup", "schedule", "list"])
+            .await?
+            .text()?
+            .contains("often")
+    {
+        cx.admin(cx.primary(), &["backup", "schedule", "remove", "often"])
+            .await?
+            .success()?;
+    }
+    Ok(())
+}

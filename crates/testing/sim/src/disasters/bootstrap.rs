@@ -1,0 +1,298 @@
+//! Bootstraps new servers from copies of stores and from backups, and sites that lost their metadata.
+
+use std::{
+    fs,
+    rc::Rc,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Context as _, ensure};
+
+use super::{
+    PATIENCE, RECOVERY_TIME,
+    damage::damage,
+    moments::{DATED_AHEAD_MAX, Target},
+    objects::Objects,
+    past::read_at,
+    restores::load_and_read,
+};
+use crate::{
+    Client, Context, Done, Invariant, Node, Operation, Output, STANDALONE, Site,
+    model::{Table, View},
+    now,
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 12, bootstrap_copy, events: &["a second bucket is bootstrapped", "a damaged copy is bootstrapped"]),
+    operation!(Admin, 4, bootstrap_backup),
+    operation!(Fault, 6, lose_metadata),
+];
+
+/// What the first store and the second bucket of a healthy primary may lack.
+const FIRST_LAG_MAX: Duration = Duration::from_secs(1);
+const SECOND_LAG_MAX: Duration = Duration::from_secs(3);
+
+/// A server for a rehearsal. No fault reaches it.
+struct Trial {
+    cx: Context,
+    node: Rc<Node>,
+}
+
+impl Trial {
+    fn new(cx: &Context) -> Self {
+        let node = cx.add_node(&cx.new_name("trial"), STANDALONE, cx.settings());
+        Self {
+            cx: cx.clone(),
+            node,
+        }
+    }
+
+    async fn bootstrap(&self, from: &str) -> Output {
+        // Otherwise it would go on with the schedule.
+        let is_isolated = self.cx.disasters.has_schedule.get() || self.cx.chance(0.3);
+        bootstrap(
+            &self.cx,
+            &self.node,
+            from,
+            if is_isolated { &["--isolated"] } else { &[] },
+        )
+        .await
+    }
+
+    async fn start(&self) -> anyhow::Result<Client> {
+        self.node.start();
+        let ready = self
+            .cx
+            .retry(RECOVERY_TIME, async || self.node.ready().await)
+            .await;
+        self.cx.require(Invariant::Bootstrap, ready)?;
+        Ok(Client::new(&self.cx, &self.node))
+    }
+
+    async fn check(&self, table: &Table, name: &str, view: &View) -> Done {
+        let (cx, client) = (&self.cx, Client::new(&self.cx, &self.node));
+        let rows = cx
+            .retry(RECOVERY_TIME, async || {
+                load_and_read(&client, &table.database, name).await
+            })
+            .await;
+        cx.verify(
+            Invariant::Bootstrap,
+            cx.model
+                .check_rows(table, &cx.require(Invariant::Bootstrap, rows)?, view),
+        );
+        // The model is not told, so it objects if this reaches the source.
+        let (db_name, collection_name) = (table.database.clone(), name.to_owned());
+        let deleted = client
+            .call(
+                "Delete",
+                request!(DeleteRequest {
+                    db_name,
+                    collection_name,
+                    expr: "key >= 0".to_owned()
+                }),
+            )
+            .await;
+        cx.require(
+            Invariant::Bootstrap,
+            deleted.context("deleting rows of a bootstrapped server"),
+        )
+    }
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        self.node.kill();
+    }
+}
+
+/// Makes the data directory of a standalone server.
+pub(super) async fn bootstrap(cx: &Context, node: &Node, from: &str, flags: &[&str]) -> Output {
+    let (config, data_dir) = (node.config(), node.data_dir());
+    let args = [
+        "bootstrap",
+        "--from",
+        from,
+        "--config",
+        &config,
+        "--data-dir",
+        &data_dir.to_string_lossy(),
+    ];
+    cx.command_on(node.machine, &[&args, flags].concat()).await
+}
+
+async fn bootstrap_copy(cx: Context) -> Done {
+    ensure!(
+        cx.disasters.incident.try_lock().is_ok(),
+        "the store may be damaged or empty"
+    );
+    rehearse(
+        &cx,
+        &*cx.pick(cx.sites())?,
+        cx.layout.second_bucket && cx.chance(0.6),
+        cx.chance(0.4),
+    )
+    .await
+}
+
+/// Whatever has happened, every second bucket has caught up and is enough for a bootstrap.
+pub(super) async fn check_second_buckets(cx: &Context) -> Done {
+    tokio::time::sleep(RECOVERY_TIME).await;
+    for site in cx.sites() {
+        rehearse(cx, &site, true, false).await?;
+    }
+    Ok(())
+}
+
+/// Bootstraps a copy of a store, and checks that the new server has what the report says.
+async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) -> Done {
+    let folder = cx.path(&cx.new_name("copy"));
+    let copy = Objects::Folder(folder.clone().into());
+    Objects::second(site)
+        .filter(|_| is_second)
+        .unwrap_or_else(|| Objects::first(site))
+        .copy_to(&copy)?;
+    cx.note(format_args!(
+        "copies the {} store of {}",
+        if is_second { "second" } else { "first" },
+        site.name
+    ));
+    let (copied, clock) = (now(), SystemTime::now());
+    let is_healthy = cx.is_undisturbed_since(copied) && !is_damaged;
+    let lag_max = if is_second || site.index != cx.primary() || cx.has_homes() {
+        SECOND_LAG_MAX
+    } else {
+        FIRST_LAG_MAX
+    };
+    let due = copied.saturating_sub(lag_max);
+    let mut targets: Vec<_> = cx
+        .model
+        .tables()
+        .iter()
+        .map(|table| (Target::new(table), table.name(), cx.moment_of(table)))
+        .collect();
+    targets.retain(|(target, ..)| target.has_name(cx));
+    if is_damaged {
+        damage(cx, &copy)?;
+    }
+
+    let trial = Trial::new(cx);
+    let done = trial.bootstrap(&folder).await;
+    cx.note(done.stdout.trim());
+    // A second bucket gets the files of a restored collection after its definition.
+    let may_be_partial =
+        !is_healthy || (lag_max == SECOND_LAG_MAX && !cx.disasters.is_settled.get());
+    if !may_be_partial || done.stdout.is_empty() {
+        cx.require_if(
+            is_healthy || !(is_second || is_damaged),
+            Invariant::Bootstrap,
+            done.success(),
+        )?;
+    }
+    let client = trial.start().await?;
+    for (
+        Target {
+            table,
+            name: full_name,
+            ..
+        },
+        name,
+        moment,
+    ) in &targets
+    {
+        let prefix = format!("collection {full_name}: complete up to ");
+        let Some(rest) = done
+            .stdout
+            .lines()
+            .find_map(|line| line.strip_prefix(&prefix))
+        else {
+            if !may_be_partial && table.published.get() < Some(due) {
+                cx.violation(
+                    Invariant::Bootstrap,
+                    format_args!("{full_name} is missing:\n{}", done.stdout),
+                );
+            }
+            continue;
+        };
+        let reported = humantime::parse_rfc3339(rest.split(';').next().unwrap_or(rest))?;
+        let mut from = match cx.disasters.past.had_wrong_clock.get() {
+            true => Duration::ZERO,
+            false => copied.saturating_sub(
+                clock.duration_since(reported).unwrap_or_default() + DATED_AHEAD_MAX,
+            ),
+        };
+        if is_healthy {
+            from = from.max(due);
+        }
+        if let Some(moment) = moment.as_ref().ok().filter(|moment| moment.view.to < from)
+            && let Ok(rows) = read_at(&client, table, moment).await
+        {
+            cx.check_moment(table, moment, rows);
+        }
+        trial
+            .check(table, name, &View::between(from, copied))
+            .await?;
+    }
+    if is_second {
+        cx.count("a second bucket is bootstrapped");
+    }
+    if is_damaged {
+        cx.count("a damaged copy is bootstrapped");
+    }
+    Ok(())
+}
+
+/// With `bootstrap`, or with `restore cluster` on an empty server.
+async fn bootstrap_backup(cx: Context) -> Done {
+    let backup = cx.backup()?;
+    ensure!(backup.site.is_none(), "it is in a server's own store");
+    let trial = Trial::new(&cx);
+    let done = match cx.chance(0.5) {
+        true => trial.bootstrap(&backup.path(&cx)).await,
+        false => {
+            cx.command(
+                &trial.start().await?.node,
+                &["restore", "cluster", "--from", &backup.path(&cx)],
+            )
+            .await
+        }
+    };
+    cx.require_if(
+        !backup.may_be_gone.get(),
+        Invariant::Bootstrap,
+        done.success(),
+    )?;
+    trial.start().await?;
+    for (table, name) in &backup.tables {
+        trial.check(table, name, &backup.view).await?;
+    }
+    Ok(())
+}
+
+/// Loses `meta.redb` or all of etcd. The logs and the objects remain, so nothing else may be lost.
+async fn lose_metadata(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    let site = cx.pick(cx.sites())?;
+    cx.note(site.name);
+    let Some(etcd) = &site.etcd else {
+        site.kill();
+        let removed = fs::remove_file(site.nodes[0].data_dir().join("meta.redb"));
+        site.start();
+        return Ok(removed?);
+    };
+    etcd.mock.wipe();
+    cx.sleep(0..5000).await;
+    let args = [
+        "bootstrap",
+        "--from",
+        &format!("s3://{}", holdfast_mock_s3::BUCKET),
+        "--config",
+        &site.nodes[0].config(),
+    ];
+    let done = cx
+        .retry(PATIENCE, async || {
+            cx.command_on(cx.operator, &args).await.success()
+        })
+        .await;
+    cx.require(Invariant::Bootstrap, done)
+}

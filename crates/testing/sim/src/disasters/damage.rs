@@ -1,0 +1,112 @@
+//! Damages stored objects. Reads may fail meanwhile but are never wrong, and a command that vouches
+//! for a file succeeds only if that is intact.
+
+use bytes::Bytes;
+
+use super::objects::Objects;
+use crate::{Context, Done, Invariant, Operation, now};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Fault, 15, damage_object, calls: &["Cluster/ScrubStore"], events: &["damage is repaired"]),
+    operation!(Admin, 4, scrub, events: &["a deletion is checked"]),
+];
+
+/// Deletes an object, cuts it short, or flips a bit. Returns its name and its former bytes.
+pub(super) fn damage(cx: &Context, store: &Objects) -> anyhow::Result<(String, Bytes)> {
+    let folder = cx.pick([
+        "data/", "data/", "data/", "idx/", "del/", "man/", "history/", "history/", "archive/",
+    ])?;
+    let in_folder = |name: &String| name.starts_with(folder) && !name.ends_with("/dropped");
+    let name = cx.pick(store.live().into_keys().filter(in_folder));
+    let name = name.or_else(|_| cx.pick(store.list().into_iter().filter(in_folder)))?;
+    let original = store.get(&name).unwrap_or_default();
+    anyhow::ensure!(!original.is_empty(), "{name} is empty");
+    let (mut bytes, at) = (original.to_vec(), cx.range(0..original.len()));
+    bytes[at] ^= 1;
+    let (what, bytes) = cx.pick([
+        ("deletes", None),
+        ("truncates", Some(original.slice(..at))),
+        ("flips a bit of", Some(bytes.into())),
+    ])?;
+    cx.note(format_args!("{what} {name}"));
+    store.set(&name, bytes)?;
+    Ok((name, original))
+}
+
+async fn damage_object(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    let (site, began) = (cx.pick(cx.sites())?, now());
+    let (first, second) = (Objects::first(&site), Objects::second(&site));
+    let is_second = second.is_some() && cx.chance(0.3);
+    let store = second.as_ref().filter(|_| is_second).unwrap_or(&first);
+    cx.note(format_args!(
+        "at {}, in its {} store",
+        site.name,
+        if is_second { "second" } else { "first" }
+    ));
+    let (name, original) = damage(&cx, store)?;
+    let is_intact = |store: &Objects| store.get(&name).as_ref() == Some(&original);
+    let has_copy = is_intact(&first) || second.as_ref().is_some_and(is_intact);
+
+    cx.provoke(&[
+        "read_past",
+        "export_past",
+        "restore_beside",
+        "branch",
+        "create_backup",
+        "compact",
+    ])
+    .await?;
+    let (repair, backup) = (
+        ["store", "scrub", "--repair", "--local"],
+        cx.new_name("backup"),
+    );
+    let args: &[&str] = match site.index == cx.primary() {
+        _ if is_second || cx.has_homes() || cx.chance(0.4) => &repair,
+        true => &["backup", "create", &backup],
+        false => &["region", "switchover"],
+    };
+    let done = cx
+        .admin(site.index, args)
+        .await
+        .and_then(|output| output.success());
+    if is_intact(store) {
+        cx.count("damage is repaired");
+        return Ok(());
+    }
+    // A backup needs no deleted rows, and no deletes that it has applied.
+    let is_vouched_for = if args[0] == "backup" {
+        store
+            .backed_up()
+            .get(&name)
+            .is_some_and(|it| it.contains(&backup))
+    } else {
+        true
+    };
+    if is_vouched_for
+        && store.live().contains_key(&name)
+        && cx.is_only_fault_since(began)
+        && (done.is_ok() || has_copy)
+    {
+        cx.violation(
+            Invariant::Copies,
+            format_args!("{name} is still damaged after {args:?}, which ended with {done:?}"),
+        );
+    }
+    // The operator has another copy. What a scrub has given up meanwhile stays gone.
+    if name.starts_with("history/") || name.starts_with("archive/") {
+        cx.disasters.past.is_shortened.set(true);
+    }
+    Ok(store.set(&name, Some(original))?)
+}
+
+/// Finds no damage where there is none, whatever is written and deleted meanwhile.
+async fn scrub(cx: Context) -> Done {
+    let began = now();
+    let done = cx.command(&cx.client()?.node, &["store", "scrub"]).await;
+    cx.require_if(
+        cx.is_undisturbed_since(began),
+        Invariant::Garbage,
+        done.success(),
+    )
+}

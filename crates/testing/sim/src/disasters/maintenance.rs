@@ -1,0 +1,103 @@
+//! Cancels jobs, adds and moves channels, and drains nodes. None of that may show in the rows.
+
+use holdfast_proto::admin::{JobId, JobList, ListJobs};
+
+use super::PATIENCE;
+use crate::{Context, Done, Invariant, Layout, Operation, Site};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 4, cancel_job, calls: &["Jobs/Cancel", "Backups/Cancel"]),
+    operation!(Admin, 3, add_channels, calls: &["Cluster/GrowChannels"]),
+    operation!(Admin, 1, finish_upgrade, calls: &["Upgrade/Finish"]),
+    operation!(Admin, 20, move_channel, applies: Layout::has_cluster),
+    operation!(Admin, 5, rebalance, applies: Layout::has_cluster),
+    operation!(Admin, 10, drain, applies: Layout::has_cluster),
+];
+
+async fn cancel_job(cx: Context) -> Done {
+    let client = cx.client_at(cx.primary())?;
+    let cancelling = async {
+        cx.sleep(0..60).await;
+        let listed: JobList = client.admin("Jobs/List", ListJobs {}).await?;
+        let id = cx
+            .pick(listed.jobs.iter().filter(|job| job.ended_ms.is_none()))?
+            .id;
+        cx.history.disturb();
+        match cx.chance(0.5) {
+            true => cx
+                .command(&client.node, &["jobs", "cancel", &id.to_string()])
+                .await
+                .success(),
+            false => Ok(client.admin("Backups/Cancel", JobId { id }).await?),
+        }
+    };
+    let job = cx.pick([
+        "create_backup",
+        "restore_beside",
+        "restore_in_place",
+        "branch",
+    ])?;
+    tokio::join!(cx.run(job), cancelling).1
+}
+
+async fn add_channels(cx: Context) -> Done {
+    cx.admin(cx.primary(), &["ctl", "channels", cx.pick(["2", "3"])?])
+        .await?
+        .success()
+}
+
+/// A new store has the newest format level, so this must change nothing.
+async fn finish_upgrade(cx: Context) -> Done {
+    cx.admin(cx.primary(), &["upgrade", "finish"])
+        .await?
+        .success()
+}
+
+fn cluster(cx: &Context) -> anyhow::Result<std::rc::Rc<Site>> {
+    cx.pick(
+        cx.sites()
+            .into_iter()
+            .filter(|site| site.shape.is_cluster()),
+    )
+}
+
+async fn ctl(cx: &Context, site: &Site, args: &[&str]) -> Done {
+    // A new owner of a channel dates its first writes ahead.
+    cx.history.disturb();
+    cx.command_on(
+        cx.operator,
+        &[&["ctl", "--config", &site.nodes[0].config()], args].concat(),
+    )
+    .await
+    .success()
+}
+
+async fn move_channel(cx: Context) -> Done {
+    let site = cluster(&cx)?;
+    let node = cx.pick(site.with_role("stream-node"))?;
+    ctl(&cx, &site, &["move", cx.pick(["0", "0", "1"])?, &node.name]).await
+}
+
+async fn rebalance(cx: Context) -> Done {
+    ctl(&cx, &*cluster(&cx)?, &["rebalance"]).await
+}
+
+async fn drain(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    let site = cluster(&cx)?;
+    let node = cx.pick(&site.nodes)?;
+    let is_log = node.roles == "log-node" || (node.has("log-node") && cx.chance(0.3));
+    let (args, force): (&[&str], &[&str]) = match is_log {
+        true => (&["wal", "drain", &node.name], &["--force"]),
+        false => (&["drain", &node.name], &[]),
+    };
+    let drained = ctl(&cx, &site, &[args, force].concat()).await;
+    cx.sleep(500..8000).await;
+    let cancelled = cx
+        .retry(PATIENCE, async || {
+            ctl(&cx, &site, &[args, &["--cancel"]].concat()).await
+        })
+        .await;
+    cx.require_if(drained.is_ok(), Invariant::Liveness, cancelled)
+        .and(drained)
+}

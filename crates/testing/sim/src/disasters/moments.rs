@@ -1,0 +1,225 @@
+//! Times of the past: what a collection may have had then, and whether a server must still have it.
+
+use std::{
+    cell::{Cell, RefCell},
+    ops::Range,
+    rc::Rc,
+    time::{Duration, SystemTime},
+};
+
+use crate::{
+    Context, Invariant,
+    model::{Table, View},
+    now,
+    rows::Row,
+};
+
+/// How far a write may be dated ahead after a restart or a take-over.
+pub(super) const DATED_AHEAD_MAX: Duration = Duration::from_millis(2100);
+/// A time includes its whole millisecond.
+const ROUNDING: Duration = Duration::from_millis(2);
+
+/// A time that commands are given.
+pub(super) struct Moment {
+    pub(super) time: SystemTime,
+    pub(super) view: View,
+    /// The first answer for each collection, which all later ones must equal.
+    answers: RefCell<Vec<(Table, Vec<Row>)>>,
+}
+
+impl Moment {
+    /// In RFC 3339.
+    pub(super) fn text(&self) -> String {
+        humantime::format_rfc3339_millis(self.time).to_string()
+    }
+}
+
+/// Times of some collections.
+#[derive(Default)]
+pub(super) struct Periods(RefCell<Vec<(Table, Range<Duration>)>>);
+
+impl Periods {
+    /// Adds a period without an end, and returns its number.
+    pub(super) fn open(&self, table: &Table, from: Duration) -> usize {
+        self.0
+            .borrow_mut()
+            .push((Rc::clone(table), from..Duration::MAX));
+        self.0.borrow().len() - 1
+    }
+
+    pub(super) fn close(&self, number: usize) {
+        self.0.borrow_mut()[number].1.end = now() + DATED_AHEAD_MAX;
+    }
+
+    pub(super) fn overlap(&self, table: &Table, from: Duration, to: Duration) -> bool {
+        let periods = self.0.borrow();
+        periods.iter().any(|(other, period)| {
+            Rc::ptr_eq(table, other) && period.start <= to && from <= period.end
+        })
+    }
+}
+
+/// What is known about the recovery window.
+#[derive(Default)]
+pub(super) struct Past {
+    moments: RefCell<Vec<Rc<Moment>>>,
+    /// Once a clock was wrong, timestamps do not tell when something happened.
+    pub(super) had_wrong_clock: Cell<bool>,
+    /// Whether history may have been given up, or lost with a store.
+    pub(super) is_shortened: Cell<bool>,
+    /// The same for single collections.
+    pub(super) purged: Periods,
+    /// When collections were restored in place.
+    pub(super) replaced: Periods,
+    /// When the name led to a collection that has lost it again, so that `name@time` means another.
+    pub(super) undone: Periods,
+}
+
+/// Notes a moment now and then.
+pub(super) async fn record(cx: Context) {
+    let past = &cx.disasters.past;
+    loop {
+        for name in cx.history.running() {
+            past.had_wrong_clock
+                .set(past.had_wrong_clock.get() || name == "wrong_clock");
+            past.is_shortened
+                .set(past.is_shortened.get() || name == "full_disk");
+        }
+        if !past.had_wrong_clock.get() && cx.chance(0.2) {
+            past.moments.borrow_mut().push(cx.this_moment());
+        }
+        cx.sleep(50..150).await;
+    }
+}
+
+impl Context {
+    pub(super) fn this_moment(&self) -> Rc<Moment> {
+        let is_exact = self.is_undisturbed_since(now()) && now() > 2 * DATED_AHEAD_MAX;
+        let from = now().saturating_sub(if is_exact { ROUNDING } else { DATED_AHEAD_MAX });
+        Rc::new(Moment {
+            time: SystemTime::now(),
+            view: View::between(from, now() + ROUNDING),
+            answers: RefCell::default(),
+        })
+    }
+
+    /// A moment at which a collection existed. Those that were read before are chosen more often.
+    pub(super) fn moment_of(&self, table: &Table) -> anyhow::Result<Rc<Moment>> {
+        let mut moments = self.disasters.past.moments.borrow().clone();
+        moments.retain(|moment| self.is_defined(table, moment) && moment.view.to < now());
+        let preferred: Vec<_> = match self.range(0..4) {
+            0 => Vec::new(),
+            1 => moments
+                .iter()
+                .filter(|moment| !moment.answers.borrow().is_empty())
+                .cloned()
+                .collect(),
+            _ => moments
+                .iter()
+                .filter(|moment| self.is_in_window(table, moment.view.from))
+                .cloned()
+                .collect(),
+        };
+        self.pick(preferred).or_else(|_| self.pick(moments))
+    }
+
+    /// Whether the model knows what the name of a collection means at a moment.
+    pub(super) fn is_defined(&self, table: &Table, moment: &Moment) -> bool {
+        let View { from, to, .. } = moment.view;
+        table
+            .published
+            .get()
+            .is_some_and(|published| published < from)
+            && !self.disasters.past.undone.overlap(table, from, to)
+    }
+
+    /// Whether every server must still have the history of a collection from this time on.
+    pub(super) fn is_in_window(&self, table: &Table, time: Duration) -> bool {
+        let past = &self.disasters.past;
+        now() + DATED_AHEAD_MAX < time + self.layout.settings.duration("recovery.window")
+            && !past.had_wrong_clock.get()
+            && !past.is_shortened.get()
+            && !past.purged.overlap(table, time, now())
+            && !self.model.has_loss(time, time + 2 * DATED_AHEAD_MAX)
+    }
+
+    /// Checks the rows of a moment against the model, and against all other ways of reading them.
+    pub(super) fn check_moment(&self, table: &Table, moment: &Moment, mut rows: Vec<Row>) {
+        if !self.is_defined(table, moment) || table.is_retired.get() {
+            return;
+        }
+        let dated = |text| format!("at {}: {text}", moment.text());
+        self.verify(
+            Invariant::Copies,
+            self.model
+                .check_rows(table, &rows, &moment.view)
+                .map_err(dated),
+        );
+        if self.model.has_loss(Duration::ZERO, moment.view.to)
+            || self.disasters.past.had_wrong_clock.get()
+        {
+            return;
+        }
+        rows.sort_by_key(|row| row.key);
+        let mut answers = moment.answers.borrow_mut();
+        let Some((_, first)) = answers.iter().find(|(other, _)| Rc::ptr_eq(table, other)) else {
+            return answers.push((Rc::clone(table), rows));
+        };
+        self.count("a moment is read twice");
+        if let Some(at) =
+            (0..first.len().max(rows.len())).find(|at| first.get(*at) != rows.get(*at))
+        {
+            let text = format!(
+                "{table} had {:?} in one answer, and {:?} in another",
+                first.get(at),
+                rows.get(at)
+            );
+            self.violation(Invariant::Copies, dated(text));
+        }
+    }
+}
+
+/// A collection that a command names. Clients may rename or drop it while the command runs.
+pub(super) struct Target {
+    pub(super) table: Table,
+    /// With its database.
+    pub(super) name: String,
+    pub(super) began: Duration,
+}
+
+impl Target {
+    pub(super) fn new(table: &Table) -> Self {
+        Self {
+            table: Rc::clone(table),
+            name: table.to_string(),
+            began: now(),
+        }
+    }
+
+    /// Whether it has had the name all the time.
+    pub(super) fn has_name(&self, cx: &Context) -> bool {
+        let is_known = |renamed| {
+            renamed < self.began.saturating_sub(Duration::from_secs(1))
+                && !cx.model.has_loss(renamed, renamed)
+        };
+        self.table.renamed.get().is_none_or(is_known) && !self.table.is_retired.get()
+    }
+
+    /// Whether nothing excuses a refusal to read its present.
+    pub(super) fn is_available(&self, cx: &Context) -> bool {
+        self.has_name(cx)
+            && cx.is_undisturbed_since(self.began)
+            && !cx
+                .disasters
+                .past
+                .replaced
+                .overlap(&self.table, self.began, now())
+    }
+
+    /// The same for a moment.
+    pub(super) fn is_restorable(&self, cx: &Context, moment: &Moment) -> bool {
+        self.is_available(cx)
+            && cx.is_defined(&self.table, moment)
+            && cx.is_in_window(&self.table, moment.view.from)
+    }
+}

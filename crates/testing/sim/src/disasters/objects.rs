@@ -1,0 +1,273 @@
+//! The objects of a folder or a bucket, and which of them are needed. That follows from the stored
+//! formats alone, without the code of the garbage collector.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use holdfast_mock_s3::MockS3;
+use holdfast_proto::persisted::{
+    manifest::{Manifest, Pointer},
+    mirror::Keys,
+};
+use prost::Message;
+
+use crate::{Context, Invariant, Site, now};
+
+/// The size of the envelope before a stored message.
+const HEADER_BYTES: usize = 20;
+
+/// An object store. No server runs between two of its calls, so they see one instant.
+#[derive(Clone)]
+pub(super) enum Objects {
+    Folder(PathBuf),
+    Bucket(MockS3),
+}
+
+impl Objects {
+    pub(super) fn first(site: &Site) -> Self {
+        match &site.bucket {
+            Some(bucket) => Self::Bucket(bucket.mock.clone()),
+            None => Self::Folder(site.nodes[0].data_dir().join("objects")),
+        }
+    }
+
+    pub(super) fn second(site: &Site) -> Option<Self> {
+        site.second_bucket
+            .as_ref()
+            .map(|bucket| Self::Bucket(bucket.mock.clone()))
+    }
+
+    pub(super) fn list(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        match self {
+            Self::Folder(root) => walk(root, "", &mut names),
+            Self::Bucket(bucket) => names.extend(bucket.list("")),
+        }
+        names
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<Bytes> {
+        match self {
+            Self::Folder(root) => fs::read(root.join(name)).ok().map(Bytes::from),
+            Self::Bucket(bucket) => bucket.get(name),
+        }
+    }
+
+    /// Replaces or deletes an object. A process that has mapped the file keeps the old bytes.
+    pub(super) fn set(&self, name: &str, bytes: Option<Bytes>) -> io::Result<()> {
+        match (self, bytes) {
+            (Self::Bucket(bucket), Some(bytes)) => bucket.put(name, bytes),
+            (Self::Bucket(bucket), None) => drop(bucket.remove(name)),
+            (Self::Folder(root), bytes) => {
+                let path = root.join(name);
+                let folder = path.parent().unwrap_or(root);
+                fs::create_dir_all(folder)?;
+                if path.exists() {
+                    fs::remove_file(&path)?;
+                }
+                if let Some(bytes) = bytes {
+                    File::create(&path)?.write_all(&bytes)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes another store equal to this one.
+    pub(super) fn copy_to(&self, other: &Self) -> io::Result<()> {
+        other.clear()?;
+        self.list()
+            .iter()
+            .try_for_each(|name| other.set(name, self.get(name)))
+    }
+
+    pub(super) fn clear(&self) -> io::Result<()> {
+        match self {
+            Self::Folder(root) if root.exists() => fs::remove_dir_all(root)?,
+            Self::Folder(_) => {}
+            Self::Bucket(bucket) => bucket.wipe(),
+        }
+        Ok(())
+    }
+
+    /// The files of the collections, each with a manifest that names it. The newest manifest of a shard
+    /// may never have been committed, so only the files count that its predecessor has too.
+    pub(super) fn live(&self) -> BTreeMap<String, String> {
+        let names = self.list();
+        let mut shards = BTreeMap::<_, Vec<_>>::new();
+        for name in &names {
+            if let ["man", collection, shard, file] = Vec::from_iter(name.split('/'))[..]
+                && !names.contains(&format!("man/{collection}/dropped"))
+            {
+                shards
+                    .entry((collection, shard))
+                    .or_default()
+                    .push((file.split('.').next(), name));
+            }
+        }
+        let mut live = BTreeMap::new();
+        for manifests in shards.values() {
+            let (version, newest) = manifests[manifests.len() - 1];
+            let previous = self
+                .read::<Manifest>(newest)
+                .and_then(|it| it.previous?.manifest);
+            let mut files = previous
+                .map(|it| {
+                    self.files_of(if names.contains(&it.path) {
+                        &it.path
+                    } else {
+                        newest
+                    })
+                })
+                .unwrap_or_default();
+            for (_, rival) in manifests.iter().filter(|(other, _)| *other == version) {
+                files = &files & &self.files_of(rival);
+            }
+            live.extend(files.into_iter().map(|file| (file, newest.clone())));
+        }
+        live
+    }
+
+    /// The files of snapshots and of the backups in this store, each with the backup's document.
+    pub(super) fn backed_up(&self) -> BTreeMap<String, String> {
+        let (names, mut files) = (self.list(), BTreeMap::new());
+        let is_document = |name: &&String| {
+            name.strip_suffix("/backup")
+                .is_some_and(|it| names.contains(&format!("{it}/begun")))
+        };
+        for document in names.iter().filter(is_document) {
+            let digits: Vec<String> = self
+                .get(document)
+                .iter()
+                .flatten()
+                .map(|byte| format!("{byte:02x}"))
+                .collect();
+            let digits = digits.concat();
+            for manifest in names
+                .iter()
+                .filter(|name| name.starts_with("own-backups/objects/"))
+            {
+                if manifest
+                    .rsplit('/')
+                    .next()
+                    .is_some_and(|hash| digits.contains(hash))
+                {
+                    files.extend(
+                        self.files_of(manifest)
+                            .into_iter()
+                            .map(|file| (file, document.clone())),
+                    );
+                }
+            }
+        }
+        files
+    }
+
+    /// The manifests and files that the bases of the history lead to, each with its base.
+    fn in_history(&self) -> BTreeMap<String, String> {
+        let mut files = BTreeMap::new();
+        for base in self
+            .list()
+            .iter()
+            .filter(|name| name.starts_with("history/") && name.contains(".base"))
+        {
+            let keys = self.read::<Keys>(base).unwrap_or_default().keys.into_iter();
+            let pointers = keys
+                .filter(|it| it.key.starts_with("manifest/"))
+                .filter_map(|it| decode::<Pointer>(&it.value?));
+            for manifest in pointers.filter_map(|pointer| pointer.manifest) {
+                let named = self
+                    .files_of(&manifest.path)
+                    .into_iter()
+                    .chain([manifest.path]);
+                files.extend(named.map(|file| (file, base.clone())));
+            }
+        }
+        files
+    }
+
+    /// Without indexes, which a scrub may give up.
+    fn files_of(&self, manifest: &str) -> BTreeSet<String> {
+        let manifest = self.read::<Manifest>(manifest).unwrap_or_default();
+        let files = manifest
+            .segments
+            .into_iter()
+            .flat_map(|segment| segment.files)
+            .map(|file| file.object);
+        files
+            .chain(manifest.delete_logs.into_iter().map(|log| log.object))
+            .flatten()
+            .map(|object| object.path)
+            .collect()
+    }
+
+    fn read<M: Message + Default>(&self, name: &str) -> Option<M> {
+        decode(&self.get(name)?)
+    }
+}
+
+fn decode<M: Message + Default>(bytes: &[u8]) -> Option<M> {
+    M::decode(bytes.get(HEADER_BYTES..)?).ok()
+}
+
+fn walk(folder: &Path, prefix: &str, names: &mut BTreeSet<String>) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            walk(&entry.path(), &format!("{name}/"), names);
+        } else if !name.contains('#') {
+            names.insert(name);
+        }
+    }
+}
+
+/// Checks every second that nothing needs the objects that have gone from a store.
+pub(super) async fn watch_deletions(cx: Context) {
+    let mut stores = Vec::new();
+    for site in cx.sites() {
+        let both = [Objects::first(&site)]
+            .into_iter()
+            .chain(Objects::second(&site));
+        stores.extend(both.map(|store| (site.name, store, BTreeSet::new())));
+    }
+    loop {
+        cx.sleep(900..1100).await;
+        for (site, store, listed) in &mut stores {
+            let before = std::mem::replace(listed, store.list());
+            let mut deleted = &before - listed;
+            deleted.retain(|name| {
+                ["data/", "del/", "man/"]
+                    .iter()
+                    .any(|folder| name.starts_with(folder))
+            });
+            // An incident deletes objects on purpose.
+            if deleted.is_empty() || cx.disasters.incident.try_lock().is_err() {
+                continue;
+            }
+            cx.count("a deletion is checked");
+            let mut needed = store.live();
+            needed.extend(store.backed_up());
+            let start = std::time::Duration::ZERO;
+            if cx
+                .model
+                .all_tables()
+                .iter()
+                .all(|table| cx.is_in_window(table, start))
+                && !cx.model.has_loss(start, now())
+            {
+                needed.extend(store.in_history());
+            }
+            if let Some((name, user)) = needed.iter().find(|(name, _)| deleted.contains(*name)) {
+                cx.violation(
+                    Invariant::Garbage,
+                    format_args!("{site} has deleted {name}, which {user} needs"),
+                );
+            }
+        }
+    }
+}

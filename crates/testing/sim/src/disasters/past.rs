@@ -1,0 +1,252 @@
+//! Reads the past through `name@time`, exports and the change stream, and gives it up.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use holdfast_proto::{
+    admin::{Change, ChangeBatch, ReadChanges, change, read_changes},
+    kv::pair,
+};
+use holdfast_types::Pk;
+use serde_json::Value;
+
+use super::{
+    elements,
+    moments::{Moment, Target},
+};
+use crate::{
+    Client, ConsistencyLevel, Context, Done, Invariant, Operation,
+    model::{Spec, Table, View},
+    now,
+    rows::{Row, partition_name, partition_of},
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 20, read_past, events: &["a moment is read twice"]),
+    operation!(Admin, 10, export_past),
+    operation!(Admin, 4, export_present),
+    operation!(Admin, 12, follow_changes),
+    operation!(Admin, 3, show_history),
+    operation!(Admin, 2, trim, calls: &["Backups/TrimHistory"]),
+    operation!(Admin, 3, purge),
+    operation!(Admin, 3, close_window),
+];
+
+/// Rows by their primary keys.
+type Rows = BTreeMap<i64, Row>;
+
+pub(super) async fn read_at(
+    client: &Client,
+    table: &Table,
+    moment: &Moment,
+) -> anyhow::Result<Vec<Row>> {
+    let name = format!("{}@{}", table.name(), moment.text());
+    let rows = client
+        .read_all(&table.database, &name, ConsistencyLevel::Strong)
+        .await;
+    rows.with_context(|| format!("reading {name}"))
+}
+
+async fn read_past(cx: Context) -> Done {
+    let table = cx.table()?;
+    let (target, moment) = (Target::new(&table), cx.moment_of(&table)?);
+    let rows = read_at(&cx.client()?, &table, &moment).await;
+    let rows = cx.require_if(target.is_restorable(&cx, &moment), Invariant::Copies, rows)?;
+    cx.check_moment(&table, &moment, rows);
+    Ok(())
+}
+
+async fn export(cx: &Context, name: &str, flags: &[&str]) -> anyhow::Result<Rows> {
+    let file = cx.path(&format!("{}.jsonl", cx.new_name("export")));
+    cx.command(
+        &cx.client()?.node,
+        &[&["export", name, "--to", &file], flags].concat(),
+    )
+    .await
+    .success()?;
+    let parse = || {
+        let mut rows = Rows::new();
+        for line in fs::read_to_string(&file)?.lines() {
+            let row: Value = serde_json::from_str(line)?;
+            let id = row["id"].as_i64().context("an exported row has no id")?;
+            ensure!(
+                rows.insert(id, Row::from_json(&row)?).is_none(),
+                "row {id} was exported twice"
+            );
+        }
+        Ok(rows)
+    };
+    cx.require(Invariant::Copies, parse())
+}
+
+async fn export_at(cx: &Context, table: &Table, moment: &Moment) -> anyhow::Result<Rows> {
+    let target = Target::new(table);
+    let rows = export(cx, &target.name, &["--at", &moment.text()]).await;
+    let rows = cx.require_if(target.is_restorable(cx, moment), Invariant::Copies, rows)?;
+    cx.check_moment(table, moment, rows.values().cloned().collect());
+    Ok(rows)
+}
+
+async fn export_past(cx: Context) -> Done {
+    let table = cx.table()?;
+    let moment = cx.moment_of(&table)?;
+    export_at(&cx, &table, &moment).await?;
+    cx.check_moment(
+        &table,
+        &moment,
+        read_at(&cx.client()?, &table, &moment).await?,
+    );
+    Ok(())
+}
+
+async fn export_present(cx: Context) -> Done {
+    let target = Target::new(&cx.table()?);
+    let rows = export(&cx, &target.name, &[]).await?;
+    check_present(&cx, &target, &rows, target.began)
+}
+
+fn check_present(cx: &Context, target: &Target, rows: &Rows, began: Duration) -> Done {
+    ensure!(target.has_name(cx), "it was renamed or dropped");
+    let rows: Vec<Row> = rows.values().cloned().collect();
+    cx.verify(
+        Invariant::Copies,
+        cx.model
+            .check_rows(&target.table, &rows, &View::between(began, now())),
+    );
+    Ok(())
+}
+
+/// Keeps an export up to date from the change stream, asking any site for each batch.
+async fn follow_changes(cx: Context) -> Done {
+    let table = cx.table()?;
+    let (target, moment) = (Target::new(&table), cx.moment_of(&table)?);
+    let mut rows = export_at(&cx, &table, &moment).await?;
+    let mut from = read_changes::From::SinceMs(
+        moment
+            .time
+            .duration_since(UNIX_EPOCH)?
+            .as_millis()
+            .try_into()?,
+    );
+    let (bytes_max, until) = (
+        cx.pick([0, 2000])?,
+        now() + Duration::from_secs(cx.range(1..12)),
+    );
+    while now() < until {
+        let (database, collection, began) = (table.database.clone(), table.name(), now());
+        let request = ReadChanges {
+            database,
+            collection,
+            from: Some(from.clone()),
+            wait_ms: 0,
+            bytes_max,
+        };
+        let batch = cx
+            .client()?
+            .admin::<ChangeBatch>("Changes/Read", request)
+            .await;
+        // A restored collection begins with rows that are no changes.
+        ensure!(
+            !cx.disasters
+                .past
+                .replaced
+                .overlap(&table, moment.view.from, now()),
+            "it was restored in place"
+        );
+        let is_due =
+            target.is_restorable(&cx, &moment) && !cx.model.has_loss(moment.view.from, now());
+        if let Ok(batch) = cx.require_if(is_due, Invariant::Copies, batch.map_err(Into::into)) {
+            for change in &batch.changes {
+                apply(&mut rows, change, table.spec)?;
+            }
+            from = read_changes::From::Cursor(batch.cursor);
+            if !batch.is_caught_up {
+                continue;
+            }
+            check_present(&cx, &target, &rows, began)?;
+        }
+        cx.sleep(300..3000).await;
+    }
+    Ok(())
+}
+
+fn apply(rows: &mut Rows, change: &Change, spec: Spec) -> Done {
+    match (change.kind(), &change.key) {
+        (change::Kind::Insert, Some(change::Key::IntKey(id))) => {
+            rows.insert(*id, Row::from_json(&serde_json::from_str(&change.json)?)?);
+        }
+        (change::Kind::Delete, Some(change::Key::IntKey(id))) => drop(rows.remove(id)),
+        (change::Kind::Truncate, _) => {
+            rows.retain(|id, _| {
+                Pk::Int(*id).stable_hash() % spec.shards as u64 != u64::from(change.shard)
+            });
+        }
+        (change::Kind::Definition, _) => {
+            let definition: Value = serde_json::from_str(&change.json)?;
+            let exists = |number| {
+                number == 0
+                    || elements(&definition["partitions"]).contains(&partition_name(number).into())
+            };
+            rows.retain(|_, row| exists(partition_of(row.key)));
+        }
+        _ => bail!("the stream ends with {change:?}"),
+    }
+    Ok(())
+}
+
+async fn show_history(cx: Context) -> Done {
+    let table = cx.table()?;
+    let (target, moment) = (Target::new(&table), cx.moment_of(&table)?);
+    let shown = cx
+        .admin(
+            cx.home_of(&table.database),
+            &["history", &target.name, "--json"],
+        )
+        .await?;
+    let includes_moment = shown.json().and_then(|report| {
+        let from = report["history"]["from"].as_str().unwrap_or_default();
+        ensure!(
+            *from <= *moment.text(),
+            "the history of {table} begins at {from}, after {}",
+            moment.text()
+        );
+        Ok(())
+    });
+    cx.require_if(
+        target.is_restorable(&cx, &moment),
+        Invariant::Copies,
+        includes_moment,
+    )
+}
+
+async fn trim(cx: Context) -> Done {
+    cx.disasters.past.is_shortened.set(true);
+    cx.command(
+        &cx.client()?.node,
+        &["store", "trim", "--keep", cx.pick(["0s", "5s"])?],
+    )
+    .await
+    .success()
+}
+
+async fn purge(cx: Context) -> Done {
+    let (table, purged) = (cx.pick(cx.model.all_tables())?, &cx.disasters.past.purged);
+    let period = purged.open(&table, Duration::ZERO);
+    cx.command(&cx.client()?.node, &["store", "purge", &table.to_string()])
+        .await
+        .success()?;
+    purged.close(period);
+    Ok(())
+}
+
+/// Keeps no history of one collection, which must not affect the others.
+async fn close_window(cx: Context) -> Done {
+    let table = cx.pick(cx.model.tables().into_iter().skip(1))?;
+    cx.disasters.past.purged.open(&table, Duration::ZERO);
+    let request = request!(AlterCollectionRequest for table { properties: vec![pair("recovery.window", "0s")] });
+    Ok(cx.client()?.change("AlterCollection", request).await?)
+}

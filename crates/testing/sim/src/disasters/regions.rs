@@ -1,0 +1,217 @@
+//! Planned changes between sites, which lose nothing: switchovers, homes, and replacing a standby.
+
+use std::rc::Rc;
+
+use anyhow::ensure;
+use holdfast_proto::milvus::common::{CrossClusterTopology, MilvusCluster, ReplicateConfiguration};
+
+use super::{PATIENCE, bootstrap::bootstrap, objects::Objects};
+use crate::{Context, Done, Invariant, Layout, Operation, Site, now};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 30, switchover, applies: Layout::has_regions, calls: &["Regions/Run", "UpdateReplicateConfiguration"]),
+    operation!(Admin, 6, move_database, applies: Layout::has_regions),
+    operation!(Admin, 8, compare_sites, applies: Layout::has_regions),
+    operation!(Fault, 6, replace_standby, applies: Layout::has_regions),
+    operation!(Fault, 6, rejoin_standby, applies: Layout::has_regions),
+];
+
+impl Context {
+    pub(super) fn site_other_than(&self, index: usize) -> anyhow::Result<Rc<Site>> {
+        self.pick(self.sites().into_iter().filter(|site| site.index != index))
+    }
+}
+
+async fn switchover(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    let (group, (_, primary)) = cx.pick(cx.terms())?;
+    let (site, was_healthy) = (cx.site_other_than(primary)?, cx.is_undisturbed_since(now()));
+    // Commands that go to the former primary are refused.
+    cx.history.disturb();
+    let faults = cx.history.faults();
+    let done = match cx.has_homes() || cx.chance(0.8) {
+        true => cx
+            .admin(site.index, &["region", "switchover", "--group", &group])
+            .await?
+            .success(),
+        false => update_replicate_configuration(&cx, &site).await,
+    };
+    cx.history.disturb();
+    cx.require_if(
+        was_healthy && faults == cx.history.faults(),
+        Invariant::Liveness,
+        done,
+    )?;
+    cx.groups_at(site.index).await.map(drop)
+}
+
+async fn update_replicate_configuration(cx: &Context, primary: &Site) -> Done {
+    let mut sites = ReplicateConfiguration::default();
+    for site in cx.sites() {
+        sites.clusters.push(MilvusCluster {
+            cluster_id: site.name.to_owned(),
+            ..MilvusCluster::default()
+        });
+        if site.index != primary.index {
+            let (source_cluster_id, target_cluster_id) =
+                (primary.name.to_owned(), site.name.to_owned());
+            sites.cross_cluster_topology.push(CrossClusterTopology {
+                source_cluster_id,
+                target_cluster_id,
+            });
+        }
+    }
+    let request = request!(UpdateReplicateConfigurationRequest {
+        replicate_configuration: Some(sites)
+    });
+    Ok(cx
+        .client_at(primary.index)?
+        .change("UpdateReplicateConfiguration", request)
+        .await?)
+}
+
+/// Gives a new database a home of its own, and a collection.
+async fn move_database(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    ensure!(!cx.has_homes(), "one is enough");
+    let (database, site) = (cx.new_name("home"), cx.pick(cx.sites())?);
+    let client = cx.client_at(site.index)?;
+    client
+        .change(
+            "CreateDatabase",
+            request!(CreateDatabaseRequest {
+                db_name: database.clone()
+            }),
+        )
+        .await?;
+    cx.history.disturb();
+    cx.command(&client.node, &["region", "move", &database])
+        .await
+        .success()?;
+    cx.groups_at(site.index).await?;
+    client.create_table(&database).await.map(drop)
+}
+
+async fn compare_sites(cx: Context) -> Done {
+    let began = now();
+    let done = cx.command(&cx.client()?.node, &["region", "verify"]).await;
+    cx.require_if(
+        cx.is_undisturbed_since(began),
+        Invariant::Copies,
+        done.success(),
+    )
+}
+
+/// Stops a standalone site that has nothing which the others lack, and keeps clients away from it.
+async fn stop_standby(cx: &Context) -> anyhow::Result<Rc<Site>> {
+    cx.check_sites().await?;
+    let site = cx.site_other_than(cx.primary())?;
+    ensure!(
+        !site.shape.is_cluster() && cx.terms().values().all(|(_, home)| *home != site.index),
+        "it is a cluster or a home"
+    );
+    ensure!(
+        cx.disasters.forks.borrow().is_empty() && cx.is_only_fault_since(now()),
+        "it may have a salvage, or take over"
+    );
+    cx.note(site.name);
+    site.takes_clients.set(false);
+    site.kill();
+    Ok(site)
+}
+
+async fn replace_standby(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    let site = stop_standby(&cx).await?;
+    cx.require(Invariant::Liveness, start_empty(&cx, &site).await)
+}
+
+/// Removes a standalone site, and lets it join again without any data.
+pub(super) async fn start_empty(cx: &Context, site: &Site) -> Done {
+    site.kill();
+    for backup in cx
+        .disasters
+        .backups
+        .borrow()
+        .iter()
+        .filter(|backup| backup.site == Some(site.index))
+    {
+        backup.may_be_gone.set(true);
+    }
+    let remove = async || {
+        let done = cx
+            .admin(cx.primary(), &["region", "remove", site.name])
+            .await?;
+        if done.stderr.contains("there is no site") {
+            Ok(())
+        } else {
+            done.success()
+        }
+    };
+    cx.retry(PATIENCE, remove).await?;
+    // Its last puts may still be on their way.
+    cx.wait_for_other_faults().await?;
+    cx.sleep(1000..3000).await;
+    let stores = [
+        Objects::first(site),
+        Objects::Folder(site.nodes[0].data_dir()),
+    ];
+    stores
+        .into_iter()
+        .chain(Objects::second(site))
+        .try_for_each(|store| store.clear())?;
+    site.set("region.standby_of", &cx.site(cx.primary()).url());
+    site.start();
+    cx.wait_for_sites().await?;
+    site.takes_clients.set(true);
+    Ok(())
+}
+
+/// A standby loses all but its objects, is bootstrapped from them, and takes its former place.
+async fn rejoin_standby(cx: Context) -> Done {
+    let _incident = cx.begin_incident().await?;
+    let site = stop_standby(&cx).await?;
+    let node = &site.nodes[0];
+    let rejoining = async {
+        let mut from = format!("s3://{}", holdfast_mock_s3::BUCKET);
+        if site.bucket.is_none() {
+            from = cx.path(&cx.new_name("copy"));
+            Objects::first(&site).copy_to(&Objects::Folder(from.clone().into()))?;
+        }
+        let by_command = cx.chance(0.5);
+        site.set(
+            "region.standby_of",
+            &if by_command {
+                String::new()
+            } else {
+                cx.site(cx.primary()).url()
+            },
+        );
+        let attempt = async || {
+            for entry in std::fs::read_dir(node.machine.dir())? {
+                std::fs::remove_dir_all(entry?.path())?;
+            }
+            let done = bootstrap(&cx, node, &from, &["--assume-dead"]).await;
+            // The primary has whatever the report names as missing.
+            if done.stdout.is_empty() {
+                done.success()
+            } else {
+                Ok(())
+            }
+        };
+        cx.retry(PATIENCE, attempt).await?;
+        // Calls that had chosen this site must not reach it while it stands alone.
+        let _alone = cx.clients.write().await;
+        site.start();
+        if by_command {
+            cx.retry(PATIENCE, async || {
+                cx.admin(site.index, &["region", "rejoin"]).await?.success()
+            })
+            .await?;
+        }
+        cx.wait_for_sites().await
+    };
+    cx.require(Invariant::Liveness, Box::pin(rejoining).await)?;
+    site.takes_clients.set(true);
+    Ok(())
+}

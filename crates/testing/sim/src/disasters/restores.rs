@@ -1,0 +1,452 @@
+//! Branches, and restores from the recovery window: beside a collection, in its place, or of some rows.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tokio::time::timeout;
+
+use super::{RECOVERY_TIME, elements, moments::Target, past::read_at};
+use crate::{
+    Client, ConsistencyLevel, Context, Done, Invariant, Operation,
+    model::{Contents, Item, Outcome, Table, View},
+    now,
+    rows::{Row, keys_of, partition_name, partition_of},
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 10, branch),
+    operation!(Admin, 10, restore_beside),
+    operation!(Admin, 10, restore_in_place, events: &["a restore is undone"]),
+    operation!(Admin, 5, restore_database),
+    operation!(Admin, 10, restore_rows),
+    operation!(Admin, 6, restore_dropped),
+    operation!(Admin, 6, restore_partitions),
+];
+
+/// With this many collections in use, a restored one is dropped after its check.
+const TABLES_MAX: usize = 4;
+
+pub(super) async fn load_and_read(
+    client: &Client,
+    database: &str,
+    name: &str,
+) -> anyhow::Result<Vec<Row>> {
+    let reading = async {
+        client.load(database, name).await?;
+        anyhow::Ok(
+            client
+                .read_all(database, name, ConsistencyLevel::Strong)
+                .await?,
+        )
+    };
+    Box::pin(reading)
+        .await
+        .with_context(|| format!("reading {database}.{name} at {}", client.node.name))
+}
+
+impl Context {
+    /// Reads a collection that a command has made, which began at this time.
+    pub(super) async fn read_restored(
+        &self,
+        database: &str,
+        name: &str,
+        began: Duration,
+    ) -> anyhow::Result<Vec<Row>> {
+        let rows = self
+            .retry(RECOVERY_TIME, async || {
+                load_and_read(&self.client()?, database, name).await
+            })
+            .await;
+        self.require_if(self.is_undisturbed_since(began), Invariant::Copies, rows)
+    }
+
+    /// Checks a new copy of a collection, and lets all operations use it. Returns its rows.
+    pub(super) async fn adopt(
+        &self,
+        source: &Target,
+        view: &View,
+        name: &str,
+    ) -> anyhow::Result<Vec<Row>> {
+        let (parent, purged) = (&source.table, &self.disasters.past.purged);
+        let table = self.model.add_table(
+            &parent.database,
+            name,
+            parent.spec,
+            self.model.contents(parent, view),
+        );
+        if purged.overlap(parent, Duration::MAX, Duration::MAX) {
+            // It may have the parent's window.
+            purged.open(&table, Duration::ZERO);
+        }
+        let rows = self
+            .read_restored(&table.database, name, source.began)
+            .await?;
+        ensure!(
+            !self.model.has_loss(source.began, now()),
+            "a failover may have lost it"
+        );
+        self.verify(
+            Invariant::Copies,
+            self.model
+                .check_rows(&table, &rows, &View::strong(now(), now())),
+        );
+        if self.model.tables().len() < TABLES_MAX && !self.disasters.is_settled.get() {
+            table.publish();
+        } else {
+            table.is_retired.set(true);
+            self.drop_copy(&table.database, name).await?;
+        }
+        Ok(rows)
+    }
+
+    async fn drop_copy(&self, database: &str, name: &str) -> Done {
+        let request = request!(DropCollectionRequest {
+            db_name: database.to_owned(),
+            collection_name: name.to_owned()
+        });
+        Ok(self.client()?.change("DropCollection", request).await?)
+    }
+
+    /// A collection that the model can follow through a restore in place.
+    pub(super) fn replaceable(&self, table: &Table) -> anyhow::Result<Target> {
+        let target = Target::new(table);
+        ensure!(target.has_name(self), "it is being renamed");
+        ensure!(
+            !self.disasters.past.replaced.overlap(table, now(), now()),
+            "it is being restored"
+        );
+        Ok(target)
+    }
+
+    /// Runs a command that gives the name of a collection to one with these contents. Returns the name
+    /// that the former one gets.
+    pub(super) async fn replace(
+        &self,
+        target: &Target,
+        contents: Contents,
+        args: &[&str],
+    ) -> anyhow::Result<String> {
+        let (table, replaced) = (&target.table, &self.disasters.past.replaced);
+        let (period, write) = (
+            replaced.open(table, now()),
+            self.model.begin_replace(table, contents),
+        );
+        let report = self
+            .admin(self.home_of(&table.database), &[args, &["--json"]].concat())
+            .await?
+            .json();
+        if !target.has_name(self) {
+            // Either collection may have got the new name.
+            table.is_retired.set(true);
+        }
+        let report = report?;
+        self.verify(
+            Invariant::Copies,
+            self.model.end(write, Outcome::Acknowledged),
+        );
+        replaced.close(period);
+        Ok(report["restored"][0]["previous"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned())
+    }
+}
+
+async fn branch(cx: Context) -> Done {
+    let (target, name) = (Target::new(&cx.table()?), cx.new_name("branch"));
+    let done = cx
+        .admin(
+            cx.home_of(&target.table.database),
+            &["branch", &target.name, &name],
+        )
+        .await?;
+    cx.require_if(target.is_available(&cx), Invariant::Copies, done.success())?;
+    cx.adopt(&target, &View::between(target.began, now()), &name)
+        .await
+        .map(drop)
+}
+
+async fn restore_beside(cx: Context) -> Done {
+    let table = cx.table()?;
+    let (target, moment, name) = (
+        Target::new(&table),
+        cx.moment_of(&table)?,
+        cx.new_name("restored"),
+    );
+    let at = moment.text();
+    let args: &[&str] = match cx.chance(0.5) {
+        true => &["branch", &target.name, &name, "--at", &at],
+        false => &[
+            "restore",
+            "collection",
+            &target.name,
+            "--as",
+            &name,
+            "--at",
+            &at,
+        ],
+    };
+    let done = cx.admin(cx.home_of(&table.database), args).await?;
+    cx.require_if(
+        target.is_restorable(&cx, &moment),
+        Invariant::Copies,
+        done.success(),
+    )?;
+    ensure!(
+        cx.is_defined(&table, &moment),
+        "a restore was undone meanwhile"
+    );
+    let rows = cx.adopt(&target, &moment.view, &name).await?;
+    cx.check_moment(&table, &moment, rows);
+    Ok(())
+}
+
+async fn restore_in_place(cx: Context) -> Done {
+    let table = cx.table()?;
+    let (target, moment, past) = (
+        cx.replaceable(&table)?,
+        cx.moment_of(&table)?,
+        &cx.disasters.past,
+    );
+    ensure!(
+        cx.is_in_window(&table, moment.view.from),
+        "the moment may be gone"
+    );
+    let contents = cx.model.contents(&table, &moment.view);
+    let previous = cx
+        .replace(
+            &target,
+            contents,
+            &[
+                "restore",
+                "collection",
+                &target.name,
+                "--at",
+                &moment.text(),
+            ],
+        )
+        .await;
+    let is_due = target.has_name(&cx)
+        && cx.is_undisturbed_since(target.began)
+        && cx.is_in_window(&table, moment.view.from);
+    let previous = cx.require_if(is_due, Invariant::Copies, previous)?;
+    if cx.chance(0.7) {
+        return cx.drop_copy(&table.database, &previous).await;
+    }
+    let before = cx
+        .model
+        .contents(&table, &View::between(target.began, now()));
+    let (undone, replaced) = (
+        past.undone.open(&table, target.began),
+        past.replaced.open(&table, now()),
+    );
+    cx.sleep(0..4000).await;
+    let previous = cx
+        .replace(&target, before, &["restore", "undo", &target.name])
+        .await;
+    let previous = cx.require_if(
+        target.has_name(&cx) && cx.is_undisturbed_since(target.began),
+        Invariant::Copies,
+        previous,
+    )?;
+    past.undone.close(undone);
+    past.replaced.close(replaced);
+    cx.count("a restore is undone");
+    cx.drop_copy(&table.database, &previous).await
+}
+
+/// Whatever is wrong with one collection, the others are restored.
+async fn restore_database(cx: Context) -> Done {
+    let table = cx.table()?;
+    ensure!(
+        table.database == "default",
+        "a new database would be in another group"
+    );
+    // The command goes by the names of the moment.
+    let (target, moment, database) = (
+        Target::new(&table),
+        cx.this_moment(),
+        cx.new_name("restored"),
+    );
+    ensure!(
+        !cx.disasters.past.had_wrong_clock.get(),
+        "timestamps may be off"
+    );
+    cx.sleep(100..3000).await;
+    let args = [
+        "restore",
+        "database",
+        "default",
+        "--as",
+        &database,
+        "--at",
+        &moment.text(),
+        "--json",
+    ];
+    let done = cx.admin(cx.primary(), &args).await?;
+    let report = done.report();
+    let names: Vec<&str> = elements(&report["restored"])
+        .iter()
+        .filter_map(|it| it["name"].as_str())
+        .collect();
+    if names.contains(&&*table.name()) {
+        let rows = cx
+            .read_restored(&database, &table.name(), target.began)
+            .await?;
+        ensure!(
+            !cx.model.has_loss(target.began, now()),
+            "a failover may have lost it"
+        );
+        cx.check_moment(&table, &moment, rows);
+    } else if target.is_restorable(&cx, &moment) && cx.is_undisturbed_since(moment.view.from) {
+        cx.violation(
+            Invariant::Copies,
+            format_args!("{table} is not restored: {done:?}"),
+        );
+    }
+    for name in names {
+        cx.drop_copy(&database, name).await?;
+    }
+    done.success()
+}
+
+async fn restore_rows(cx: Context) -> Done {
+    let table = cx.table()?;
+    let (client, moment) = (cx.client()?, cx.moment_of(&table)?);
+    let mut rows = read_at(&client, &table, &moment).await?;
+    cx.check_moment(&table, &moment, rows.clone());
+    rows.retain(|row| partition_of(row.key) == 0 && cx.chance(0.5));
+    ensure!(!rows.is_empty(), "there were no rows");
+    ensure!(
+        !cx.model.has_loss(moment.view.from, moment.view.to),
+        "the moment may still change"
+    );
+    let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
+
+    // A row that still exists keeps its values of later fields, and the model knows no such mixture.
+    let _alone = timeout(Duration::from_secs(2), cx.clients.write()).await?;
+    let target = Target::new(&table);
+    if cx
+        .model
+        .items(Some(&table))
+        .iter()
+        .any(|item| matches!(item, Item::Field(_)))
+    {
+        client.delete_keys(&table, &keys).await?;
+    }
+    let values = |row: &Row| {
+        [
+            (Item::Row(row.key), Some(row.serial)),
+            (Item::Note(row.key), Some(row.note)),
+        ]
+    };
+    let write = cx.model.begin(Some(&table), rows.iter().flat_map(values));
+    let args = [
+        "restore",
+        "rows",
+        &target.name,
+        "--filter",
+        &format!("key in {keys:?}"),
+        "--at",
+        &moment.text(),
+    ];
+    let done = cx.admin(cx.home_of(&table.database), &args).await?;
+    cx.require_if(
+        target.is_restorable(&cx, &moment),
+        Invariant::Copies,
+        done.success(),
+    )?;
+    cx.verify(
+        Invariant::Copies,
+        cx.model.end(write, Outcome::Acknowledged),
+    );
+    client.check_table(&table).await.map(drop)
+}
+
+async fn restore_dropped(cx: Context) -> Done {
+    let table = cx.pick(cx.model.tables().into_iter().skip(1))?;
+    let target = cx.replaceable(&table)?;
+    table.is_retired.set(true);
+    cx.drop_copy(&table.database, &table.name()).await?;
+    let (view, name) = (View::between(target.began, now()), cx.new_name("undropped"));
+    cx.sleep(0..8000).await;
+    ensure!(table.to_string() == target.name, "it was renamed");
+    let done = cx
+        .admin(
+            cx.home_of(&table.database),
+            &["restore", "dropped", &target.name, "--as", &name],
+        )
+        .await?;
+    let is_due = cx.is_undisturbed_since(target.began) && cx.is_in_window(&table, target.began);
+    cx.require_if(is_due, Invariant::Copies, done.success())?;
+    cx.adopt(&target, &view, &name).await.map(drop)
+}
+
+/// Fills and drops some partitions of a new collection, and brings them back one by one.
+async fn restore_partitions(cx: Context) -> Done {
+    let (client, began) = (cx.client()?, now());
+    let table = cx.private_table(&client).await?;
+    let numbers = 1..cx.range(2..4);
+    for number in numbers.clone() {
+        let partition_name = partition_name(number);
+        client
+            .change(
+                "CreatePartition",
+                request!(CreatePartitionRequest for table { partition_name }),
+            )
+            .await?;
+        client
+            .write_keys(&table, &Vec::from_iter(keys_of(number)))
+            .await?;
+        if cx.chance(0.5) {
+            client.flush(&table).await?;
+        }
+    }
+    client
+        .change(
+            "ReleaseCollection",
+            request!(ReleaseCollectionRequest for table {}),
+        )
+        .await?;
+    for partition_name in numbers.clone().map(partition_name) {
+        client
+            .change(
+                "DropPartition",
+                request!(DropPartitionRequest for table { partition_name }),
+            )
+            .await?;
+    }
+    for partition in numbers.map(partition_name) {
+        cx.sleep(0..3000).await;
+        let done = cx
+            .admin(
+                cx.primary(),
+                &[
+                    "restore",
+                    "dropped",
+                    &table.name(),
+                    "--partition",
+                    &partition,
+                ],
+            )
+            .await?;
+        cx.require_if(
+            cx.is_undisturbed_since(began) && cx.is_in_window(&table, began),
+            Invariant::Copies,
+            done.success(),
+        )?;
+    }
+    let rows = cx
+        .read_restored(&table.database, &table.name(), began)
+        .await?;
+    ensure!(
+        !cx.model.has_loss(began, now()),
+        "a failover may have lost a restore"
+    );
+    cx.verify(
+        Invariant::Copies,
+        cx.model
+            .check_rows(&table, &rows, &View::between(now(), now())),
+    );
+    cx.drop_copy(&table.database, &table.name()).await
+}
