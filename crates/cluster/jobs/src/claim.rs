@@ -161,8 +161,20 @@ impl Claim {
         id
     }
 
-    /// Claims the job, runs it and ends it.
-    async fn attempt(&mut self, executor: &dyn Executor, cancel: &Shutdown) -> Result<(), Failure> {
+    /// Claims the job and ends it, without running it.
+    pub(crate) async fn fail(
+        mut self,
+        executor: &dyn Executor,
+        failure: Failure,
+    ) -> Result<(), Failure> {
+        match self.take().await? {
+            true => self.end(executor, Err(failure)).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Claims the job. False if it has ended.
+    async fn take(&mut self) -> Result<bool, Failure> {
         let claimed = self.catalog.update_job(&self.job, |job| {
             if !job.has_ended() {
                 job.state = JobState::Running;
@@ -171,9 +183,17 @@ impl Claim {
             }
         });
         let Some(job) = claimed.await?.filter(|job| !job.has_ended()) else {
-            return Ok(());
+            return Ok(false);
         };
         (self.job, self.is_counted) = (job, true);
+        Ok(true)
+    }
+
+    /// Claims the job, runs it and ends it.
+    async fn attempt(&mut self, executor: &dyn Executor, cancel: &Shutdown) -> Result<(), Failure> {
+        if !self.take().await? {
+            return Ok(());
+        }
         let cancelled = Err(Failure::new(Code::Conflict, "cancelled"));
         let outcome = if self.job.is_cancelled {
             cancelled

@@ -4,6 +4,7 @@
 //! |----------|------------------------------------------------------------------------|
 //! | `runner` | which jobs run, and when those that have ended are forgotten           |
 //! | `claim`  | one job in one process: who may save it, how it is retried, how it ends |
+//! | `stranded` | which jobs fail when another site becomes the primary                |
 //!
 //! **Invariant:** only the process that claimed a job last can save or end it. An [`Executor`] may
 //! be stopped anywhere, so it saves what a later attempt must know before any step that can't be
@@ -11,8 +12,10 @@
 
 mod claim;
 mod runner;
+mod stranded;
 #[cfg(test)]
 mod tests;
 
 pub use claim::{Claim, is_temporary, logged};
 pub use runner::{Executor, run};
+pub use stranded::fail_stranded;

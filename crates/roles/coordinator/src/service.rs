@@ -149,6 +149,11 @@ impl CoordinatorService {
             self.follow_manifests(&shutdown),
             stop.run_until_cancelled(self.follow_terms()),
             self.run_jobs_while_primary(&executors, &shutdown),
+            stop.run_until_cancelled(holdfast_jobs::fail_stranded(
+                &self.parts.catalog,
+                &self.parts.clock,
+                &executors
+            )),
         );
     }
 
