@@ -224,7 +224,7 @@ class Cluster:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-#: By default an owner that gets no processor for 300 ms loses its channels, and watches ask etcd several times a second
+#: By default an owner that gets no processor for 300 ms loses its channels, and watches ask etcd twice a second
 #: whether they should move to another member. Here the machine is busy, and etcd has one member.
 PATIENT = {"HOLDFAST_QUORUM_WAL__HEARTBEAT_INTERVAL": "150ms", "HOLDFAST_ETCD__WATCH_SILENCE_MAX": "5s"}
 

@@ -89,6 +89,8 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
                 client.add_collection_field("first", "newer", kind, nullable=True)
         assert importer.run("first", "rows.csv") == ""
         assert FINISH in importer.run("first", "rows.tsv")
+        with pytest.raises(MilvusException, match=f"a replica on every query-node .*{FINISH}"):
+            client.alter_collection_properties("first", {"collection.replica.number": "all"})
         assert FINISH in importer.run("first", "rows.csv", nullkey="NULL")
         with pytest.raises(RuntimeError, match=FINISH):
             operator.restore("collection newer", "newer")
