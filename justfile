@@ -121,6 +121,12 @@ bench *flags:
     cargo build --release --bin holdfast
     python3 benches/servers --bin target/release/holdfast {{flags}}
 
+# Measure what more nodes buy, as root: just bench-scale-out --data FOLDER searches imports
+bench-scale-out *flags:
+    cargo build --release --bin holdfast
+    .venv/bin/pip install --quiet -r benches/scale_out/requirements.txt
+    .venv/bin/python benches/scale_out --bin target/release/holdfast {{flags}}
+
 # Measure searches of fresh rows, of ten times the rows and beyond memory, as root: just bench-growth --rows 200000
 bench-growth *flags:
     cargo build --release --bin holdfast
