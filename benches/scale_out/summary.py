@@ -60,7 +60,10 @@ GROWTH: tuple[tuple[str, str, Callable[[Result], float], dict[int, float]], ...]
     ("inserts, quotas", "inserts", Result.rate, {}),
     ("imports, quotas", "rows imported and indexed", Result.rate, {4: 3}),
 )
-METHODS = {Result.allowed: "by the busiest node", Result.rate: "measured under quotas"}
+METHODS: dict[Callable[[Result], float], str] = {
+    Result.allowed: "by the busiest node",
+    Result.rate: "measured under quotas",
+}
 #: Two cases whose processor time is compared, and the highest ratio that meets the target.
 COSTS = (
     ("searches, one client", "standalone, one client", "separate roles over standalone, one client", 2),

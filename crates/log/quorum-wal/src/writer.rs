@@ -253,10 +253,10 @@ impl Shared {
                     request:
                         Request {
                             storage,
-                            ask: Ask::Heartbeat(beat),
+                            ask: Ask::Heartbeat(heartbeat),
                             ..
                         },
-                } => round.entry((to, storage)).or_default().extend(beat.at),
+                } => round.entry((to, storage)).or_default().extend(heartbeat.at),
                 other => others.push(other),
             }
         }

@@ -129,7 +129,7 @@ impl Simulation {
         self.callers += 1;
         let may_wait = matches!(&request.ask, Ask::Read(read) if read.wait);
         let is_one_way =
-            matches!(&request.ask, Ask::Heartbeat(beat) if beat.nonce == Heartbeat::ONE_WAY);
+            matches!(&request.ask, Ask::Heartbeat(it) if it.nonce == Heartbeat::ONE_WAY);
         if !may_wait && !is_one_way {
             self.unanswered.insert(caller);
         }

@@ -347,8 +347,11 @@ fn tells(actions: &[NodeAction], caller: Caller) -> bool {
 #[test]
 fn nothing_is_sent_until_a_writer_falls_silent() {
     let mut node = watched_node();
-    for beat in 1..=10 {
-        assert_eq!(node.step(one_way_heartbeat(EPOCH), SILENCE / 2 * beat), []);
+    for heartbeat in 1..=10 {
+        assert_eq!(
+            node.step(one_way_heartbeat(EPOCH), SILENCE / 2 * heartbeat),
+            []
+        );
     }
     assert_eq!(node.wake_at(), Some(SILENCE * 6));
     assert!(tells(&node.step(NodeEvent::Tick, SILENCE * 6), STANDBY));
