@@ -103,12 +103,8 @@ pub(crate) async fn upsert(
 ) -> Result<milvus::MutationResult, Failure> {
     check_all_loaded(meta)
         .map_err(|f| f.within("a partial upsert reads its rows, but failed to query"))?;
-    let fields = meta.schema.fields.iter().map(|f| f.id);
-    // Local functions recompute theirs.
-    let fields = fields.filter(|id| !meta.schema.is_computed(*id));
-    let fields: Vec<FieldId> = fields.collect();
     let every = Output {
-        fields: fields.clone(),
+        fields: stored_fields(meta),
         ..Output::default()
     };
     let bytes = every
@@ -138,12 +134,12 @@ pub(crate) async fn upsert(
     // All rows are checked before any is written.
     let attempts = by_channel
         .iter()
-        .map(|partial| prepare(proxy, meta, partial, &fields));
+        .map(|partial| prepare(proxy, meta, partial));
     let attempts = try_join_all(attempts).await?;
     let writes = by_channel
         .iter()
         .zip(attempts)
-        .map(|(partial, first)| write(proxy, meta, partial, &fields, first));
+        .map(|(partial, first)| write(proxy, meta, partial, first));
     let written = join_all(writes).await;
     let found: usize = written.iter().flatten().map(|(_, found)| found).sum();
     let ts = outcome(written.into_iter().map(|result| result.map(|(ts, _)| ts)))?;
@@ -154,6 +150,12 @@ pub(crate) async fn upsert(
         delete_cnt,
         ..mutation_result(keys, rows, ts)
     })
+}
+
+/// The fields that are read and written back. Local functions recompute the others.
+fn stored_fields(meta: &CollectionMeta) -> Vec<FieldId> {
+    let fields = meta.schema.fields.iter().map(|f| f.id);
+    fields.filter(|id| !meta.schema.is_computed(*id)).collect()
 }
 
 /// A write that is valid if none of its keys was written since they were read.
@@ -168,8 +170,8 @@ async fn prepare(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
     partial: &Arc<PartialUpsert>,
-    fields: &[FieldId],
 ) -> Result<Attempt, Failure> {
+    let fields = &stored_fields(meta);
     let before = with_view!(proxy, meta, ALL_PARTITIONS, Guarantee::Strong, |view| read(
         proxy, view, partial, fields
     ))?;
@@ -193,7 +195,6 @@ async fn write(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
     partial: &Arc<PartialUpsert>,
-    fields: &[FieldId],
     mut attempt: Attempt,
 ) -> Result<(Timestamp, usize), Failure> {
     let mut tries = 0;
@@ -208,7 +209,9 @@ async fn write(
         tries += 1;
         tracing::debug!(tries, %failure, "another write changed the rows of a partial upsert; trying again");
         tokio::time::sleep(BACKOFF.pause_after(tries)).await;
-        attempt = prepare(proxy, meta, partial, fields).await?;
+        // A field that was added meanwhile is a conflict too.
+        let current = proxy.snapshot().collection(meta.id).cloned();
+        attempt = prepare(proxy, current.as_ref().unwrap_or(meta), partial).await?;
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
 use holdfast_runtime::Reservation;
-use holdfast_types::{Code, Failure, PkList, Timestamp};
+use holdfast_types::{Code, Failure, PkList, Timestamp, columns};
 use holdfast_wal::{AppendDone, record::Record};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
@@ -141,6 +141,7 @@ impl Channel {
         self.check_writable()?;
         if let Some(since) = write.unchanged_since {
             self.check_unchanged(sequencer, &write.prepared, since)?;
+            self.check_has_all_fields(&write.prepared.record)?;
         }
         let ts = self.node.hlc.next();
         if sequencer.recent.is_tracking() {
@@ -174,6 +175,25 @@ impl Channel {
             Some(key) => Err(Failure::new(
                 Code::Conflict,
                 format!("the row of key {key} was changed by another write at the same time"),
+            )),
+        }
+    }
+
+    /// Refuses rows that were read and merged by a process that had not heard of a new field. They
+    /// would erase its values.
+    fn check_has_all_fields(&self, record: &Record) -> Result<(), Failure> {
+        let rows = record.parts().iter().find_map(|part| part.rows.as_ref());
+        let (Record::Write(write), Some(rows)) = (record, rows) else {
+            return Ok(());
+        };
+        let snapshot = self.node.components.catalog.snapshot();
+        let schema = &snapshot.require_collection(write.collection)?.schema;
+        let mut stored = schema.fields.iter().filter(|f| !schema.is_computed(f.id));
+        match stored.find(|field| columns::column(rows, field.id).is_none()) {
+            None => Ok(()),
+            Some(field) => Err(Failure::new(
+                Code::Conflict,
+                format!("field {} was added at the same time; try again", field.name),
             )),
         }
     }
