@@ -106,6 +106,8 @@ const CHOICES: &[(&str, &[&str])] = &[
 ];
 
 const CLUSTER_CHOICES: &[(&str, &[&str])] = &[
+    ("quorum_wal.heartbeat_interval", &["150ms", "150ms", "50ms"]),
+    ("etcd.watch_silence_max", &["5s", "5s", "1s"]),
     ("quorum_wal.segment_age", &["10m", "8s"]),
     ("log_maintenance.local_age_max", &["1h", "5s"]),
     ("log_maintenance.loss_grace", &["30s", "5s"]),

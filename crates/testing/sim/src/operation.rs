@@ -20,9 +20,9 @@ pub type Body = fn(Context) -> LocalBoxFuture<'static, Done>;
 pub enum Kind {
     /// Reads and writes of rows: several a second.
     Rows,
-    /// Other calls of applications: about one a second.
+    /// Other calls of applications: two a second.
     Definition,
-    /// Commands of operators: about one in two seconds.
+    /// Commands of operators: about one in three seconds.
     Admin,
     /// A few in a run. A fault ends before its operation returns.
     Fault,

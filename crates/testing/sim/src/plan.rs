@@ -31,12 +31,12 @@ impl Plan {
     pub fn draw(seed: u64) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
         let layout = Layout::draw(rng);
-        let seconds = rng.random_range(15..30);
+        let seconds = rng.random_range(8..20);
         let counts = [
             (Kind::Admin, rng.random_range(0..seconds * 2 / 3)),
-            (Kind::Definition, seconds),
-            (Kind::Fault, rng.random_range(0..8)),
-            (Kind::Rows, seconds * 5),
+            (Kind::Definition, seconds * 2),
+            (Kind::Fault, rng.random_range(0..seconds * 2 / 3)),
+            (Kind::Rows, seconds * 7),
         ];
         let mut steps: Vec<Step> = Vec::new();
         for (kind, count) in counts {

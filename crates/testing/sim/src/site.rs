@@ -120,6 +120,23 @@ impl Site {
             .collect()
     }
 
+    /// The nodes of a cluster that have last claimed a channel.
+    pub fn owners(&self) -> Vec<Rc<Node>> {
+        let keys = self
+            .etcd
+            .iter()
+            .flat_map(|etcd| etcd.mock.keys("/holdfast/default/channel/"));
+        let holder = |(_, claim): (String, Vec<u8>)| {
+            self.nodes
+                .iter()
+                .find(|node| claim.ends_with(node.name.as_bytes()))
+                .cloned()
+        };
+        keys.filter(|(key, _)| key.ends_with("/epoch"))
+            .filter_map(holder)
+            .collect()
+    }
+
     /// The machines of its servers.
     pub fn machines(&self) -> Vec<Machine> {
         self.nodes.iter().map(|node| node.machine).collect()

@@ -8,7 +8,7 @@ use holdfast_mock_s3::Faults as BucketFaults;
 use holdfast_sim_os::{Disk, Machine};
 use tokio::time::timeout;
 
-use crate::{Context, Done, Etcd, Layout, Node, Operation};
+use crate::{Context, Done, Etcd, Layout, Node, Operation, Shape};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 15, crash),
@@ -17,6 +17,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 6, restart),
     operation!(Fault, 10, pause),
     operation!(Fault, 15, isolate_node, applies: Layout::has_cluster),
+    operation!(Fault, 40, cut_off_from_log, applies: |layout| layout.sites[0] == Shape::Separate),
     operation!(Fault, 15, cut_some_links, applies: has_links),
     operation!(Fault, 12, cut_sites, applies: Layout::has_regions),
     operation!(Fault, 8, slow_links, applies: has_links),
@@ -95,6 +96,22 @@ async fn isolate_node(cx: Context) -> Done {
     let node = victim(&cx)?;
     cx.cut(&[node.machine], &some_machines(&cx, 1.0), a_while(&cx))
         .await;
+    Ok(())
+}
+
+/// Proxies still reach the owner of a channel, which can't learn that it was replaced.
+async fn cut_off_from_log(cx: Context) -> Done {
+    let site = cx.site(0);
+    let owner = cx.pick(site.owners())?;
+    cx.note(&owner.name);
+    let log_nodes = site
+        .with_role("log-node")
+        .into_iter()
+        .map(|node| node.machine);
+    let others: Vec<Machine> = log_nodes
+        .chain(site.etcd.iter().map(|etcd| etcd.machine))
+        .collect();
+    cx.cut(&[owner.machine], &others, a_while(&cx)).await;
     Ok(())
 }
 
@@ -315,11 +332,11 @@ async fn break_bucket(cx: &Context, faults: BucketFaults) -> Done {
     Ok(())
 }
 
-/// A running server. Stream-nodes have the most to lose, so they are chosen more often.
+/// A running server. Owners of channels have the most to lose, so they are chosen more often.
 fn victim(cx: &Context) -> anyhow::Result<Rc<Node>> {
     let site = cx.pick(cx.sites())?;
-    let nodes = if cx.chance(0.4) {
-        site.with_role("stream-node")
+    let nodes = if site.shape.is_cluster() && cx.chance(0.4) {
+        site.owners()
     } else {
         site.nodes.clone()
     };

@@ -69,7 +69,7 @@ async fn load_partitions(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.table()?);
     let partition_names = vec![
         "_default".to_owned(),
-        rows::partition_name(cx.pick(cx.partitions(&table))?),
+        rows::partition_name(super::schemas::some_partition(&cx, &table).await?),
     ];
     client.note(format_args!("{partition_names:?} of {table}"));
     // If the collection was released, no other partition is loaded afterwards.

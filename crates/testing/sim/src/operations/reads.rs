@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures::future::try_join_all;
 use holdfast_proto::{
     kv::pair,
     milvus::{
@@ -27,6 +28,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Rows, 5, count),
     operation!(Rows, 10, search),
     operation!(Rows, 10, read_after_write),
+    operation!(Rows, 4, read_in_parallel),
     operation!(Rows, 2, iterate),
 ];
 
@@ -81,6 +83,15 @@ async fn read_after_write(cx: Context) -> Done {
         }
     }
     reader.check_level(&table, level).await
+}
+
+/// A busy proxy shares confirmations among its reads, and sends some to standbys.
+async fn read_in_parallel(cx: Context) -> Done {
+    let (client, table, level) = (cx.client()?, cx.table()?, draw_level(&cx)?);
+    client.write(&table).await?;
+    try_join_all((0..4).map(|_| client.check_level(&table, level)))
+        .await
+        .map(drop)
 }
 
 /// All pages must show the moment of the first, whatever is written or merged in between.

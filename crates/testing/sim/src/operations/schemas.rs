@@ -47,6 +47,10 @@ async fn add_field(cx: Context) -> Done {
 
 async fn drop_field(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.table()?);
+    if cx.fields(&table).is_empty() {
+        client.add_field(&table).await?;
+        client.write(&table).await?;
+    }
     let number = cx.pick(cx.fields(&table))?;
     let name = rows::field_name(number);
     client.note(format_args!("{name} of {table}"));
@@ -101,21 +105,34 @@ async fn set_property(cx: Context) -> Done {
 }
 
 async fn create_partition(cx: Context) -> Done {
-    let table = cx.table()?;
-    ensure!(
-        !table.spec.partition_key && !table.spec.auto_id,
-        "{table} has no partitions of clients"
-    );
-    let number = cx.client()?.create_partition(&table).await?;
-    let keys: Vec<i64> = rows::keys_of(number).take(4).collect();
-    cx.client()?.write_keys(&table, &keys).await
+    fill_partition(&cx, &cx.table()?).await.map(drop)
 }
 
 async fn drop_partition(cx: Context) -> Done {
     let table = cx.table()?;
-    cx.client()?
-        .drop_partition(&table, cx.pick(cx.partitions(&table))?)
-        .await
+    let number = some_partition(&cx, &table).await?;
+    cx.client()?.drop_partition(&table, number).await?;
+    cx.client()?.check_table(&table).await
+}
+
+/// A partition other than the default one, which is created if there is none.
+pub(super) async fn some_partition(cx: &Context, table: &Table) -> anyhow::Result<i64> {
+    match cx.pick(cx.partitions(table)) {
+        Ok(number) => Ok(number),
+        Err(_) => fill_partition(cx, table).await,
+    }
+}
+
+async fn fill_partition(cx: &Context, table: &Table) -> anyhow::Result<i64> {
+    ensure!(
+        !table.spec.partition_key && !table.spec.auto_id,
+        "{table} has no partitions of clients"
+    );
+    let number = cx.client()?.create_partition(table).await?;
+    let keys: Vec<i64> = rows::keys_of(number).take(4).collect();
+    cx.client()?.write_keys(table, &keys).await?;
+    cx.client()?.check_table(table).await?;
+    Ok(number)
 }
 
 async fn use_file_resource(cx: Context) -> Done {

@@ -48,25 +48,9 @@ async fn upsert(cx: Context) -> Done {
 }
 
 async fn partial_upsert(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, table_with_own_keys(&cx)?);
-    let (keys, note) = (cx.draw_keys(&table, 1..3), cx.model.serial());
-    client.note(format_args!("note {note} for {keys:?} of {table}"));
-    let write = cx.model.begin(
-        Some(&table),
-        keys.iter().map(|key| (Item::Note(*key), Some(note))),
-    );
-    cx.model.expect_atomic(write);
-    let request = request!(UpsertRequest for table {
-        partition_name: partition_name(&keys),
-        fields_data: vec![
-            rows::integer_column("id", keys.clone()),
-            rows::integer_column("note", vec![note; keys.len()]),
-        ],
-        num_rows: keys.len() as u32,
-        partial_update: true,
-    });
-    client
-        .end_rows(&table, write, client.call("Upsert", request).await)
+    let table = table_with_own_keys(&cx)?;
+    cx.client()?
+        .write_notes(&table, &cx.draw_keys(&table, 1..3))
         .await
 }
 
@@ -88,11 +72,9 @@ async fn delete_by_filter(cx: Context) -> Done {
 }
 
 async fn truncate(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
-    client.note(&table);
-    let write = cx.model.begin_truncate(&table);
-    let request = request!(TruncateCollectionRequest for table {});
-    Ok(client.end(write, client.call("TruncateCollection", request).await)?)
+    let table = cx.table()?;
+    cx.client()?.truncate(&table).await?;
+    cx.client()?.check_table(&table).await
 }
 
 fn table_with_own_keys(cx: &Context) -> anyhow::Result<Table> {
@@ -134,6 +116,36 @@ impl Client {
     /// Inserts rows with these keys of one partition.
     pub async fn write_keys(&self, table: &Table, keys: &[i64]) -> Done {
         self.insert(table, keys, self.cx.model.serial()).await
+    }
+
+    /// Changes one field of these rows with a partial upsert.
+    pub async fn write_notes(&self, table: &Table, keys: &[i64]) -> Done {
+        let note = self.cx.model.serial();
+        self.note(format_args!("note {note} for {keys:?} of {table}"));
+        let write = self.cx.model.begin(
+            Some(table),
+            keys.iter().map(|key| (Item::Note(*key), Some(note))),
+        );
+        self.cx.model.expect_atomic(write);
+        let request = request!(UpsertRequest for table {
+            partition_name: partition_name(keys),
+            fields_data: vec![
+                rows::integer_column("id", keys.to_vec()),
+                rows::integer_column("note", vec![note; keys.len()]),
+            ],
+            num_rows: keys.len() as u32,
+            partial_update: true,
+        });
+        self.end_rows(table, write, self.call("Upsert", request).await)
+            .await
+    }
+
+    /// Deletes all rows.
+    pub async fn truncate(&self, table: &Table) -> Done {
+        self.note(format_args!("truncates {table}"));
+        let write = self.cx.model.begin_truncate(table);
+        let request = request!(TruncateCollectionRequest for table {});
+        Ok(self.end(write, self.call("TruncateCollection", request).await)?)
     }
 
     /// Deletes the rows with these keys.

@@ -1,5 +1,100 @@
-//! Faults within one site that seeds have found.
+//! Faults within one site that were found once.
 
-use crate::Scenario;
+use std::time::Duration;
 
-pub(super) const SCENARIOS: &[Scenario] = &[];
+use crate::{Client, Context, Done, Layout, Scenario, Shape, rows};
+
+/// A [`Scenario`] that is named after its `async fn`.
+macro_rules! scenario {
+    ($shape:ident, $body:ident) => {
+        Scenario {
+            name: stringify!($body),
+            layout: || Layout::of(&[Shape::$shape]),
+            body: |cx| Box::pin($body(cx)),
+        }
+    };
+}
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    scenario!(Combined, a_lagging_proxy_reads_a_new_partition),
+    scenario!(Combined, a_lagging_proxy_reads_no_dropped_partition),
+    scenario!(Combined, a_lagging_proxy_reads_no_truncated_rows),
+    scenario!(Combined, a_lagging_proxy_keeps_a_new_field),
+];
+
+async fn a_lagging_proxy_reads_a_new_partition(cx: Context) -> Done {
+    let table = plain_table(&cx).await?;
+    with_lagging_proxy(&cx, async |current, lagging| {
+        let keys = rows::keys_of(current.create_partition(&table).await?);
+        current.write_keys(&table, &[keys.start]).await?;
+        lagging.check_table(&table).await
+    })
+    .await
+}
+
+async fn a_lagging_proxy_reads_no_dropped_partition(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, plain_table(&cx).await?);
+    let partition = client.create_partition(&table).await?;
+    client
+        .write_keys(&table, &[rows::keys_of(partition).start])
+        .await?;
+    with_lagging_proxy(&cx, async |current, lagging| {
+        current.drop_partition(&table, partition).await?;
+        lagging.check_table(&table).await
+    })
+    .await
+}
+
+async fn a_lagging_proxy_reads_no_truncated_rows(cx: Context) -> Done {
+    let table = cx.table()?;
+    cx.client()?.flush(&table).await?;
+    with_lagging_proxy(&cx, async |current, lagging| {
+        current.truncate(&table).await?;
+        lagging.check_table(&table).await
+    })
+    .await
+}
+
+async fn a_lagging_proxy_keeps_a_new_field(cx: Context) -> Done {
+    let table = cx.table()?;
+    with_lagging_proxy(&cx, async |current, lagging| {
+        current.add_field(&table).await?;
+        for key in 0..3 {
+            current.write_keys(&table, &[key]).await?;
+        }
+        lagging.write_notes(&table, &[0, 1, 2]).await
+    })
+    .await
+}
+
+async fn plain_table(cx: &Context) -> anyhow::Result<crate::model::Table> {
+    let spec = crate::model::Spec {
+        shards: 1,
+        auto_id: false,
+        partition_key: false,
+    };
+    cx.client()?.create_table_with("default", spec).await
+}
+
+/// Runs `script` with clients of two proxies. The second hears from etcd late.
+async fn with_lagging_proxy(
+    cx: &Context,
+    script: impl AsyncFnOnce(Client, Client) -> Done,
+) -> Done {
+    let site = cx.site(0);
+    let (etcd, owner) = (cx.pick(&site.etcd)?, cx.pick(site.owners())?);
+    let (_, active) = cx.pick(etcd.mock.keys("/holdfast/default/coordinator/active"))?;
+    let others = site
+        .nodes
+        .iter()
+        .filter(|node| node.name != owner.name && !active.starts_with(node.name.as_bytes()));
+    let lagging = cx.pick(others)?;
+    let script = script(Client::new(cx, &owner), Client::new(cx, lagging));
+    cx.delay(
+        &[etcd.machine],
+        &[lagging.machine],
+        Duration::from_millis(700),
+        script,
+    )
+    .await
+}
