@@ -66,7 +66,8 @@ async fn generation(store: &dyn MetaStore, groups: usize, number: usize) -> u64 
     last
 }
 
-pub(crate) async fn a_range_of_large_values_is_read_in_smaller_pages(cluster: Etcd) {
+pub(crate) async fn a_range_of_large_values_is_read_in_smaller_pages() {
+    let cluster = EtcdCluster::start(1).await;
     let store = EtcdStore::connect(cluster.options("a")).await.unwrap();
     // More than fits into one answer.
     let value = Bytes::from(vec![7; MAX_VALUE_BYTES]);

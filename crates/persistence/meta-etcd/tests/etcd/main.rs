@@ -47,6 +47,7 @@ macro_rules! with_both {
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
     let mut tests = tests![
+        large::a_range_of_large_values_is_read_in_smaller_pages,
         large::a_transaction_too_large_for_this_etcd_is_refused,
         faults::the_leader_is_killed,
         faults::the_leader_is_paused,
@@ -68,7 +69,6 @@ fn main() -> ExitCode {
         contract::clusters_that_share_an_etcd_do_not_see_each_other,
         contract::a_key_that_is_not_text_is_damage,
         large::a_range_of_many_pages_is_of_one_revision,
-        large::a_range_of_large_values_is_read_in_smaller_pages,
         large::transactions_that_etcd_cuts_are_delivered_whole,
         faults::history_is_compacted,
         faults::a_session_without_a_cluster_ends,
