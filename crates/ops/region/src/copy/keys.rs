@@ -122,7 +122,15 @@ impl Copier {
         }
         // Garbage collection needs the proof.
         for collection in dropped {
-            self.manifests.delete_all(collection).await?;
+            // A collection that stays loses a pointer if only a former primary had flushed the shard.
+            if self
+                .meta
+                .get(&keys::collection(collection))
+                .await?
+                .is_none()
+            {
+                self.manifests.delete_all(collection).await?;
+            }
         }
         Ok(())
     }
