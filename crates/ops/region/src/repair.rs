@@ -4,7 +4,10 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use async_trait::async_trait;
 use futures::{StreamExt, stream};
-use holdfast_meta::topology::{Freshness, Group, Phase, Topology};
+use holdfast_meta::{
+    keys,
+    topology::{Freshness, Group, Phase, Topology},
+};
 use holdfast_node_api::coordinator::ScrubRequest;
 use holdfast_proto::admin::{self as pb, replication_client::ReplicationClient};
 use holdfast_restore::scrub::Replicas;
@@ -211,6 +214,8 @@ impl Replicas for Region {
                     object
                         .keys
                         .into_iter()
+                        // Its key in the inventory comes along, and is no part of the object.
+                        .filter(|it| !it.key.starts_with(keys::HISTORY))
                         .map(|it| (it.key, it.value))
                         .collect(),
                     site,
