@@ -156,13 +156,18 @@ def run_regions(
     login: str = "",
     prepare: Callable[[Site], None] | None = None,
     clusters: tuple[str, ...] = (),
+    third: bool = False,
 ) -> Iterator[Regions]:
     """Runs the primary during the `with` block, and the standby from `add_standby` on. With `login`, such as
     `root:password`, clients must log in. The logs of `servers` are shown when a test fails. `prepare` can change
-    each site before it starts. The sites named in `clusters` are clusters.
+    each site before it starts. The sites named in `clusters` are clusters. With `third`, `sites` also has the
+    standby `north`, which the test starts.
     """
     folder.mkdir(parents=True, exist_ok=True)
     regions = Regions(folder, link or Link(), env or {}, login, clusters)
+    if third:
+        regions.sites.append(Site(folder, "north", regions.link, env or {}, login))
+        regions.sites[2].args += ["--standby-of", regions.east.address]
     for site in regions.sites if prepare else []:
         prepare(site)
     servers.extend(regions.sites)

@@ -269,3 +269,72 @@ def test_a_primary_that_went_back_in_time_gets_no_confirmation_for_a_position_th
         east.kill9()
         west.region("failover", "--assume-dead")
         assert rows(west) == dict.fromkeys(range(8), "before")
+
+
+@pytest.mark.parametrize("lost", [[], [2, 3, 4]], ids=["only a definition", "records too"])
+def test_after_a_primary_went_back_in_time_neither_site_loses_what_it_has(tmp_path, start_regions, lost):
+    with start_regions({"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}) as regions:
+        east, west = regions.sites
+        create(east)
+        put(east, [1], "shared")
+        regions.add_standby()
+        east.stop()
+        shutil.copytree(east.data_dir, tmp_path / "earlier")
+        east.start(TIMEOUT)
+        for key in lost:
+            put(east, [key], "before")
+        # A call that is forwarded returns when the standby has stored it.
+        for number in range(8):
+            call(west, "roles/create", roleName=f"before_{number}")
+        assert len(rows(west)) == 1 + len(lost)
+        east.kill9()
+        shutil.rmtree(east.data_dir)
+        (tmp_path / "earlier").rename(east.data_dir)
+        create(east.start(TIMEOUT), "after")
+        put(east, [100], "after")
+        wait_until("it refuses to follow", lambda: "the primary lacks" in west.state().get("problem", ""), TIMEOUT)
+        with pytest.raises(RuntimeError, match="the primary lacks"):
+            west.region("switchover")
+
+        west.region("failover", "--assume-dead")
+        east.wait_for("standby")
+        assert west.ask("/region/salvage/apply", {})[0] == 200
+        assert rows(east) == {1: "shared", 100: "after"} | dict.fromkeys(lost, "before")
+        assert sorted(call(west, "collections/list")) == ["after", "books"]
+        assert "before_7" in call(east, "roles/list")
+
+
+def test_three_sites_go_through_a_switchover_a_failover_and_salvages_that_overlap(tmp_path, request):
+    env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env, third=True) as regions:
+        east, west, north = regions.sites
+        create(east)
+        regions.add_standby()
+        north.start(TIMEOUT).wait_for("standby")
+        with writing(regions.sites) as (acknowledged, errors):
+            wait_for_more(acknowledged)
+            west.region("switchover")
+            wait_for_more(acknowledged)
+        assert errors == []
+        expected = dict.fromkeys(acknowledged, "writer")
+        assert [rows(site) for site in regions.sites] == [expected] * 3
+
+        north.kill9()
+        put(west, [1, 2, 3, 4], "two sites")
+        assert rows(east)[4] == "two sites"
+        east.kill9()
+        put(west, [2, 4], "one site")
+        delete(west, [3])
+        west.kill9()
+        north.start(TIMEOUT).region("failover", "--assume-dead")
+        put(north, [4], "newer")
+        for site in (east, west):
+            site.start(TIMEOUT)
+            wait_until("it hears of it", lambda site=site: site.state().get("term") == 3, TIMEOUT)
+            site.wait_for("standby")
+            north.region("salvage", "apply", f"{site.name}-default-2")
+        expected |= {1: "two sites", 2: "one site", 4: "newer"}
+        assert [rows(site) for site in regions.sites] == [expected] * 3
+        east.region("salvage", "apply", "--overwrite")
+        assert rows(west) == expected | {4: "one site"}
+        north.operate("region", "verify")

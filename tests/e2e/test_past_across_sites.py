@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from contextlib import closing
 
 import pytest
@@ -11,6 +12,8 @@ from regions import TIMEOUT, run_regions
 from server import wait_until
 from test_failover import call
 from test_homes import create, keys, put, roles
+from test_scrub import flip, scrub
+from test_standby_files import KEYS, TRICKLE, fill, restart, wait_until_copying
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 
@@ -146,6 +149,70 @@ def test_after_a_failback_the_past_has_both_terms_and_no_lost_write(regions):
     with pytest.raises(RuntimeError, match="no collection lost"):
         east.operate("restore", "dropped", "lost")
     assert "snapshot-lost-" in east.operate("backup", "list")
+
+
+def test_a_site_that_takes_over_without_the_past_says_so_and_gets_it_from_the_former_primary(regions):
+    east, west = regions.sites
+    fill(east)
+    regions.add_standby()
+    caught_up(west)
+    west.kill9()
+    do(east, "create_snapshot", "s", "books")
+    east.operate("branch", "books", "copy")
+    do(east, "drop_collection", "copy")
+    wait_until_copying(restart(west, TRICKLE))
+    wait_until("the check says so", lambda: "it lacks files or records of the" in east.ask("/check")[1], TIMEOUT)
+    assert "west: it lacks files of snapshots" in east.operate("region", "status")
+    east.kill9()
+    assert len(restart(west).region("failover", "--assume-dead")["missing_past"]) == 2
+    assert "this site took over without files" in west.ask("/check")[1]
+
+    east.start(TIMEOUT)
+    wait_until("it has the past", lambda: west.state()["missing_past"] == [], TIMEOUT, interval=0.1)
+    east.kill9()
+    assert in_snapshot(west, "s") == list(KEYS)
+    west.operate("restore", "dropped", "copy")
+    assert keys(west, "default", "copy") == list(KEYS)
+
+
+def test_a_scrub_repairs_history_and_archive_from_another_site(regions):
+    east, west = regions.sites
+    east.stop()
+    shutil.rmtree(east.data_dir)
+    for site in regions.sites:
+        site.env |= {"HOLDFAST_WAL__SEGMENT_BYTES": "65536", "HOLDFAST_SCRUB__REPAIR": "false"}
+    east.start(TIMEOUT)
+    regions.add_standby()
+    before = make_mistakes(east, "books")
+    for _ in range(3):
+        do(east, "upsert", "books", [{"id": key, "vector": [key, 1], "text": "x" * 40_000} for key in (8, 9)])
+        keys(west, "default")
+    do(east, "flush", "books")
+    # After it, both sites have all manifests.
+    west.region("switchover")
+    caught_up(east)
+    for site, other in [(east, west), (west, east)]:
+        site.operate("store", "scrub")
+        site.stop()
+        # What a site does by itself once the records are a minute old.
+        for file in sorted(site.data_dir.glob("wal/channel-*/*.wal"))[:-1]:
+            file.unlink()
+        site.start(TIMEOUT)
+        caught_up(east)
+        wait_until("it is current", lambda: east.get("/readyz")[1] == "ready\n", TIMEOUT)
+        flip(min(site.data_dir.glob("objects/archive/*/*/*-*")))
+        lost = [it for it in site.data_dir.glob("objects/history/*/*") if it.suffix != ".base" and "#" not in it.name]
+        assert len(lost) > 4
+        for file in lost:
+            file.write_bytes(b"damaged")
+        code, findings = scrub(site, "--repair")
+        repairs = {(it["object"].partition("/")[0], it["repair"]) for it in findings}
+        assert code == 0, findings
+        assert repairs >= {(it, f"copied from site {other.name}") for it in ("archive", "history")}
+    check_undone(west, "books", before)
+    west.kill9()
+    east.region("failover", "--assume-dead")
+    check_undone(east, "books", before)
 
 
 def test_seeding_one_group_leaves_the_past_of_another(regions):

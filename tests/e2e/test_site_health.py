@@ -55,6 +55,11 @@ def test_a_cluster_without_etcd_sends_its_records_and_all_its_nodes_are_fenced(s
         expected = dict.fromkeys(range(20), "without etcd")
         assert rows(west) == expected
         assert "unhealthy" in problem(east)
+        # A stream that breaks resumes without etcd too.
+        west.kill9()
+        put(east, range(20), "after a break")
+        expected = dict.fromkeys(range(20), "after a break")
+        assert rows(west.start(TIMEOUT)) == expected
 
         west.region("failover", "--assume-dead")
         for node in owners:

@@ -208,6 +208,35 @@ def test_the_files_of_an_import_hold_up_no_other_change(start_regions, tmp_path)
         assert rows(west) == dict.fromkeys(KEYS, "first") | {200: "later"}
 
 
+def test_an_import_that_a_site_has_missed_holds_up_only_what_followed_it_in_its_channel(start_regions, tmp_path):
+    (tmp_path / "imports").mkdir()
+    (tmp_path / "imports/rows.json").write_text(json.dumps(large_rows()))
+    env = {"HOLDFAST_IMPORT__LOCATION": str(tmp_path / "imports"), "HOLDFAST_IMPORT__DIRECT_BYTES_MIN": "1000"}
+    with start_regions(PATIENT | env | {"HOLDFAST_CHANNELS": "2"}) as regions:
+        east, west = regions.sites
+        create(east)
+        regions.add_standby()
+        west.kill9()
+        put(east, [200], "earlier")
+        job = call(east, "jobs/import/create", collectionName="books", files=[["rows.json"]])["jobId"]
+        wait_until("it is done", lambda: call(east, "jobs/import/describe", jobId=job)["state"] == "Completed", TIMEOUT)
+        put(east, [201], "later")
+        restart(west, TRICKLE)
+        wait_until("it says so", lambda: "files of an import" in west.state().get("problem", ""), TIMEOUT)
+        assert "it copies the files of an import" in east.ask("/check")[1]
+        create(east, "other")
+        put(east, [1], "later", "other")
+        assert rows(west, "other") == {1: "later"}
+
+        east.kill9()
+        west.region("failover", "--assume-dead")
+        assert rows(west) == {200: "earlier"}
+        assert "salvage apply" in call(west, "jobs/import/describe", jobId=job)["reason"]
+        east.start(TIMEOUT).wait_for("standby")
+        west.region("salvage", "apply")
+        assert rows(west) == dict.fromkeys(KEYS, "first") | {200: "earlier", 201: "later"}
+
+
 def test_a_file_that_the_primary_has_lost_keeps_no_other_collection_from_being_seeded(start_regions):
     with start_regions(PATIENT) as regions:
         east, west = regions.sites

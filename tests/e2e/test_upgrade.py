@@ -217,6 +217,7 @@ def test_sites_finish_an_upgrade_together(tmp_path, request):
     with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
         east, west = regions.sites
         regions.add_standby()
+        assert status(west)["level"] == 2
         west.kill9()
         refused = finish(east)
         assert refused.returncode == 1 and "needs site west" in refused.stderr, refused
