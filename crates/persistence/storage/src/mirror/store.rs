@@ -259,6 +259,27 @@ impl MirroredStore {
 }
 
 impl Shared {
+    /// Executes a transaction, and puts its changes into the outbox.
+    async fn commit(&self, txn: Txn, mut changes: Vec<KeyChange>) -> Result<TxnOutcome, MetaError> {
+        let changing = self.changing.read().await;
+        let undecided = Undecided(Some(&self.outbox));
+        let revision = match self.inner.txn(txn).await {
+            Ok(TxnOutcome::Done { revision }) => revision,
+            Err(unknown @ MetaError::OutcomeUnknown { .. }) => return Err(unknown),
+            refused => {
+                undecided.resolve();
+                return refused;
+            }
+        };
+        for change in &mut changes {
+            change.revision = revision;
+        }
+        self.outbox.lock().changes.append(&mut changes);
+        undecided.resolve();
+        drop(changing);
+        Ok(TxnOutcome::Done { revision })
+    }
+
     /// Like [`Self::settle`], for a client's call: it does not wait for an object store that is down.
     async fn settle_for_call(&self) -> Result<(), MirrorError> {
         match self.sink.get() {
@@ -417,7 +438,7 @@ impl MetaStore for MirroredStore {
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        let mut changes = mirrored_changes(&txn);
+        let changes = mirrored_changes(&txn);
         if changes.is_empty() {
             return self.0.inner.txn(txn).await;
         }
@@ -433,22 +454,19 @@ impl MetaStore for MirroredStore {
             let answers = sink.mirror.store.check_answers().await;
             answers.map_err(|error| MirrorError::from(error).of_refusal())?;
         }
-        let changing = self.0.changing.read().await;
-        let undecided = Undecided(Some(&self.0.outbox));
-        let revision = match self.0.inner.txn(txn).await {
-            Ok(TxnOutcome::Done { revision }) => revision,
-            Err(unknown @ MetaError::OutcomeUnknown { .. }) => return Err(unknown),
-            refused => {
-                undecided.resolve();
-                return refused;
-            }
+        // In a task of its own: a transaction goes on when its caller leaves, and a complete copy that
+        // is made then may still lack it.
+        let store = Arc::clone(&self.0);
+        let committing = tokio::spawn(async move { store.commit(txn, changes).await });
+        let outcome = committing
+            .await
+            .map_err(|stopped| MetaError::OutcomeUnknown {
+                what: "copy of the definitions".to_owned(),
+                problem: stopped.to_string(),
+            })??;
+        let TxnOutcome::Done { revision } = outcome else {
+            return Ok(outcome);
         };
-        for change in &mut changes {
-            change.revision = revision;
-        }
-        self.0.outbox.lock().changes.append(&mut changes);
-        undecided.resolve();
-        drop(changing);
         if begins_restore {
             let store = Arc::clone(&self.0);
             drop(tokio::spawn(async move {
