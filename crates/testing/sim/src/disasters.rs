@@ -140,6 +140,10 @@ pub(crate) async fn check(cx: &Context) -> Done {
     if cx.layout.second_bucket {
         bootstrap::check_second_buckets(cx).await?;
     }
+    let proofs = cx.retry(RECOVERY_TIME, async || {
+        objects::check_proofs_of_drops(cx).await
+    });
+    cx.require(Invariant::Garbage, proofs.await)?;
     if cx.layout.has_regions() {
         let verified = cx.retry(RECOVERY_TIME, async || {
             cx.admin(0, &["region", "verify"]).await?.success()

@@ -68,7 +68,12 @@ fn folder(cx: &Context) -> String {
 }
 
 impl Context {
-    pub(super) fn backup(&self) -> anyhow::Result<Rc<Backup>> {
+    /// One of the backups. The first is made here, some time before it is used.
+    pub(super) async fn backup(&self) -> anyhow::Result<Rc<Backup>> {
+        if self.disasters.backups.borrow().is_empty() && !self.disasters.is_settled.get() {
+            self.run("create_backup").await?;
+            self.sleep(0..5000).await;
+        }
         self.pick(
             self.disasters
                 .backups
@@ -122,7 +127,7 @@ async fn create_backup(cx: Context) -> Done {
 }
 
 async fn restore_backup(cx: Context) -> Done {
-    let backup = cx.backup()?;
+    let backup = cx.backup().await?;
     let (table, name) = cx.pick(&backup.tables)?;
     let (target, site) = (Target::new(table), cx.home_of(&table.database));
     ensure!(backup.is_at(site), "another site has it");
@@ -153,7 +158,7 @@ async fn restore_backup(cx: Context) -> Done {
 }
 
 async fn verify_backup(cx: Context) -> Done {
-    let (backup, began) = (cx.backup()?, now());
+    let (backup, began) = (cx.backup().await?, now());
     let done = backup
         .command(&cx, cx.pick([&["verify"][..], &["verify", "--restore"]])?)
         .await;
@@ -165,7 +170,7 @@ async fn verify_backup(cx: Context) -> Done {
 }
 
 async fn delete_backup(cx: Context) -> Done {
-    let backup = cx.backup()?;
+    let backup = cx.backup().await?;
     backup.may_be_gone.set(true);
     backup.command(&cx, &["delete"]).await
 }

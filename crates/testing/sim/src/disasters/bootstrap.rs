@@ -244,7 +244,7 @@ async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) 
 
 /// With `bootstrap`, or with `restore cluster` on an empty server.
 async fn bootstrap_backup(cx: Context) -> Done {
-    let backup = cx.backup()?;
+    let backup = cx.backup().await?;
     ensure!(backup.site.is_none(), "it is in a server's own store");
     let trial = Trial::new(&cx);
     let done = match cx.chance(0.5) {

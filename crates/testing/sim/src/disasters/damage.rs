@@ -13,12 +13,20 @@ pub(super) const OPERATIONS: &[Operation] = &[
 
 /// Deletes an object, cuts it short, or flips a bit. Returns its name and its former bytes.
 pub(super) fn damage(cx: &Context, store: &Objects) -> anyhow::Result<(String, Bytes)> {
-    let folder = cx.pick([
-        "data/", "data/", "data/", "idx/", "del/", "man/", "history/", "history/", "archive/",
-    ])?;
+    let (names, folders) = (
+        store.list(),
+        [
+            "data/", "data/", "data/", "idx/", "del/", "man/", "history/", "history/", "archive/",
+        ],
+    );
+    let folder = cx.pick(
+        folders
+            .into_iter()
+            .filter(|folder| names.iter().any(|name| name.starts_with(folder))),
+    )?;
     let in_folder = |name: &String| name.starts_with(folder) && !name.ends_with("/dropped");
     let name = cx.pick(store.live().into_keys().filter(in_folder));
-    let name = name.or_else(|_| cx.pick(store.list().into_iter().filter(in_folder)))?;
+    let name = name.or_else(|_| cx.pick(names.into_iter().filter(in_folder)))?;
     let original = store.get(&name).unwrap_or_default();
     anyhow::ensure!(!original.is_empty(), "{name} is empty");
     let (mut bytes, at) = (original.to_vec(), cx.range(0..original.len()));

@@ -8,15 +8,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use anyhow::ensure;
 use bytes::Bytes;
 use holdfast_mock_s3::MockS3;
+use holdfast_proto::milvus::milvus::DescribeCollectionResponse;
 use holdfast_proto::persisted::{
     manifest::{Manifest, Pointer},
     mirror::Keys,
 };
 use prost::Message;
 
-use crate::{Context, Invariant, Site, now};
+use crate::{Context, Done, Invariant, Site, now};
 
 /// The size of the envelope before a stored message.
 const HEADER_BYTES: usize = 20;
@@ -270,4 +272,25 @@ pub(super) async fn watch_deletions(cx: Context) {
             }
         }
     }
+}
+
+/// No store says that a collection in use was dropped: garbage collection would delete all its files.
+pub(super) async fn check_proofs_of_drops(cx: &Context) -> Done {
+    for table in cx.model.tables() {
+        let request = request!(DescribeCollectionRequest for table {});
+        let described: DescribeCollectionResponse =
+            cx.client()?.call("DescribeCollection", request).await?;
+        let proof = format!("man/{}/dropped", described.collection_id);
+        for site in cx.sites() {
+            let mut stores = [Objects::first(&site)]
+                .into_iter()
+                .chain(Objects::second(&site));
+            ensure!(
+                stores.all(|store| store.get(&proof).is_none()),
+                "{} has {proof} for {table}",
+                site.name
+            );
+        }
+    }
+    Ok(())
 }

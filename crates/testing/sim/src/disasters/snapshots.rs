@@ -30,7 +30,12 @@ pub(super) struct Snapshot {
     may_be_gone: Cell<bool>,
 }
 
-fn choose(cx: &Context) -> anyhow::Result<Rc<Snapshot>> {
+/// The first is made here, some time before it is used.
+async fn choose(cx: &Context) -> anyhow::Result<Rc<Snapshot>> {
+    if cx.disasters.snapshots.borrow().is_empty() && !cx.disasters.is_settled.get() {
+        cx.run("create_snapshot").await?;
+        cx.sleep(0..5000).await;
+    }
     cx.pick(
         cx.disasters
             .snapshots
@@ -68,7 +73,7 @@ async fn create_snapshot(cx: Context) -> Done {
 }
 
 async fn restore_snapshot(cx: Context) -> Done {
-    let snapshot = choose(&cx)?;
+    let snapshot = choose(&cx).await?;
     let (Snapshot { table, view, .. }, name) = (&*snapshot, cx.new_name("restored"));
     let target = Target::new(table);
     let restoring = async {
@@ -108,7 +113,7 @@ async fn restore_snapshot(cx: Context) -> Done {
 }
 
 async fn drop_snapshot(cx: Context) -> Done {
-    let snapshot = choose(&cx)?;
+    let snapshot = choose(&cx).await?;
     let (table, name) = (&snapshot.table, snapshot.name.clone());
     snapshot.may_be_gone.set(true);
     Ok(cx
@@ -121,7 +126,7 @@ async fn drop_snapshot(cx: Context) -> Done {
 }
 
 async fn pin_snapshot(cx: Context) -> Done {
-    let snapshot = choose(&cx)?;
+    let snapshot = choose(&cx).await?;
     let table = &snapshot.table;
     let request =
         request!(PinSnapshotDataRequest for table { name: snapshot.name.clone(), ttl_seconds: 10 });
