@@ -249,28 +249,6 @@ def test_changes_fail_while_the_standby_is_away_if_the_operator_says_so(start_re
         assert not east.state()["protection"]["is_synchronous"]
 
 
-def test_a_primary_that_went_back_in_time_gets_no_confirmation_for_a_position_that_it_reuses(tmp_path, start_regions):
-    with start_regions({"HOLDFAST_REGION__SYNCHRONOUS": "wait"}) as regions:
-        east, west = regions.sites
-        create(east)
-        regions.add_standby()
-        east.wait_for("primary", 4 * TIMEOUT, is_synchronous=True)
-        east.stop()
-        shutil.copytree(east.data_dir, tmp_path / "earlier")
-        east.start(TIMEOUT)
-        for key in range(8):
-            wait_until("it acknowledges", lambda key=key: succeeds(lambda: put(east, [key], "before")), TIMEOUT)
-        east.kill9()
-        shutil.rmtree(east.data_dir)
-        (tmp_path / "earlier").rename(east.data_dir)
-        east.start(TIMEOUT)
-        with pytest.raises(Refused, match="the standby site does not confirm"):
-            put(east, [100], "after")
-        east.kill9()
-        west.region("failover", "--assume-dead")
-        assert rows(west) == dict.fromkeys(range(8), "before")
-
-
 @pytest.mark.parametrize("lost", [[], [2, 3, 4]], ids=["only a definition", "records too"])
 def test_after_a_primary_went_back_in_time_neither_site_loses_what_it_has(tmp_path, start_regions, lost):
     with start_regions({"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}) as regions:

@@ -3,9 +3,7 @@ recover.
 """
 
 import contextlib
-import itertools
 import re
-import socket
 from pathlib import Path
 
 import bulk
@@ -180,20 +178,6 @@ def anonymous_bytes(server):
     """Memory of the process without a file behind it. Mapped segments belong to the page cache and do not count."""
     text = Path(f"/proc/{server.process.pid}/status").read_text()
     return int(re.search(r"RssAnon:\s+(\d+) kB", text).group(1)) * 1024
-
-
-@pytest.mark.slow
-def test_a_request_that_is_never_finished_does_not_keep_its_connection(start_server):
-    server = start_server()
-    beginnings = [b"", b"POST /v2/vectordb/collections/list HTTP/1.1\r\nHost: x\r\n", b"PRI * HTTP/2.0\r\n"]
-    with contextlib.ExitStack() as stack:
-        connections = []
-        for port, beginning in itertools.product((server.grpc_port, server.http_port), beginnings):
-            connection = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=60))
-            connection.sendall(beginning)
-            connections.append((port == server.http_port, beginning, connection))
-        for is_http_port, beginning, connection in connections:
-            assert connection.recv(1000) == b"", (is_http_port, beginning)
 
 
 def test_millions_of_empty_elements_are_refused_before_they_take_memory(start_server):

@@ -20,8 +20,6 @@ pub struct Drill {
     pub expect: &'static [Expect],
     /// Number of replicas of each collection, if there are enough query-nodes.
     pub replicas: u8,
-    /// Whether it is one of the few drills that run together with all other tests.
-    pub short: bool,
 }
 
 /// A condition that must hold.
@@ -60,7 +58,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Kill("stream-node"),
         expect: &[Expect::WriteGap(ms(1_000), ms(2_500)), Expect::NoFailedRead],
         replicas: 2,
-        short: true,
     },
     Drill {
         name: "kill-query-node",
@@ -68,7 +65,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Kill("query-node"),
         expect: &[Expect::NoFailedRead, Expect::Reads(5.0)],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "kill-only-replica",
@@ -76,7 +72,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Kill("query-node"),
         expect: &[Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "kill-log-node",
@@ -84,7 +79,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Kill("log-node"),
         expect: &[Expect::NoFailedWrite, Expect::Redundant(ms(60_000))],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "kill-coordinator",
@@ -96,7 +90,6 @@ pub const ALL: &[Drill] = &[
             Expect::DefinedAfterFault(ms(3_000)),
         ],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "kill-proxy",
@@ -104,7 +97,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Kill("proxy"),
         expect: &[Expect::WriteGap(ms(1_000), ms(2_500)), Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "cut-zone",
@@ -115,7 +107,6 @@ pub const ALL: &[Drill] = &[
             Expect::Redundant(ms(60_000)),
         ],
         replicas: 2,
-        short: true,
     },
     Drill {
         name: "pause-primary",
@@ -123,7 +114,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Pause("stream-node", ms(10_000)),
         expect: &[],
         replicas: 2,
-        short: true,
     },
     Drill {
         name: "one-way",
@@ -131,7 +121,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::OneWay(ms(5_000)),
         expect: &[],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "etcd-down",
@@ -143,7 +132,6 @@ pub const ALL: &[Drill] = &[
             Expect::DefinedAfterRepair(ms(2_000)),
         ],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "bucket-busy",
@@ -151,7 +139,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::BucketBusy(ms(60_000)),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "bucket-gone",
@@ -159,7 +146,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::BucketGone(ms(60_000)),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "full-disk",
@@ -167,7 +153,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::FullDisks(1, ms(10_000)),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "full-disks",
@@ -175,7 +160,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::FullDisks(3, ms(10_000)),
         expect: &[Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "flip-log",
@@ -183,7 +167,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::FlipLog,
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "flip-segment",
@@ -191,7 +174,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::FlipObjects("data"),
         expect: &[],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "flip-index",
@@ -199,7 +181,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::FlipObjects("idx"),
         expect: &[],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "rolling-restart",
@@ -211,7 +192,6 @@ pub const ALL: &[Drill] = &[
             Expect::NoFailedRead,
         ],
         replicas: 2,
-        short: true,
     },
     Drill {
         name: "scale-stream-nodes",
@@ -223,7 +203,6 @@ pub const ALL: &[Drill] = &[
             Expect::NoFailedRead,
         ],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "scale-query-nodes",
@@ -231,7 +210,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::QueryNodes,
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "power-loss",
@@ -239,7 +217,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::KillAll,
         expect: &[Expect::Back(ms(15_000))],
         replicas: 2,
-        short: true,
     },
     Drill {
         name: "clock-primary",
@@ -247,7 +224,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Clock(WrongClock::Of("stream-node")),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "clock-all",
@@ -255,7 +231,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Clock(WrongClock::All),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "clock-at-start",
@@ -263,7 +238,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Clock(WrongClock::AtStart("stream-node")),
         expect: &[Expect::NoFailedRead],
         replicas: 2,
-        short: false,
     },
     Drill {
         name: "etcd-lost",
@@ -271,7 +245,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::EtcdLost),
         expect: &[],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "etcd-old",
@@ -279,7 +252,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::EtcdOld),
         expect: &[],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "region-lost",
@@ -287,7 +259,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::RegionLost),
         expect: &[],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "second-bucket",
@@ -295,7 +266,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::SecondBucket),
         expect: &[],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "bucket-copied",
@@ -303,7 +273,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::BucketCopied),
         expect: &[],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "all-log-disks-lost",
@@ -311,7 +280,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::LogDisksLost),
         expect: &[],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "backup-under-load",
@@ -319,7 +287,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::BackupUnderLoad),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "restore-elsewhere",
@@ -327,7 +294,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::RestoreElsewhere),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "restore-undo",
@@ -335,7 +301,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::RestoreUndo),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "damaged-backup",
@@ -343,7 +308,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::DamagedBackup),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "wrong-delete",
@@ -351,7 +315,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::WrongDelete),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
     Drill {
         name: "drop-by-mistake",
@@ -359,7 +322,6 @@ pub const ALL: &[Drill] = &[
         fault: Fault::Recovery(Recovery::DropByMistake),
         expect: &[Expect::NoFailedWrite, Expect::NoFailedRead],
         replicas: 1,
-        short: false,
     },
 ];
 
@@ -377,21 +339,6 @@ impl Drill {
 }
 
 impl Expect {
-    /// The same condition for servers that are `factor` times slower.
-    #[must_use]
-    pub fn slowed(self, factor: u32) -> Self {
-        match self {
-            Self::WriteGap(half, most) => Self::WriteGap(half * factor, most * factor),
-            Self::DefinedAfterFault(most) => Self::DefinedAfterFault(most * factor),
-            Self::DefinedAfterRepair(most) => Self::DefinedAfterRepair(most * factor),
-            Self::Back(most) => Self::Back(most * factor),
-            Self::Redundant(most) => Self::Redundant(most * factor),
-            Self::NoFailedWrite | Self::NoUnknownWrite | Self::NoFailedRead | Self::Reads(_) => {
-                self
-            }
-        }
-    }
-
     /// Describes how the condition was violated, if it was.
     #[must_use]
     pub fn check(&self, all: &[Figures]) -> Option<String> {
@@ -477,15 +424,6 @@ mod tests {
             let found = expect.check(&[good.clone(), bad.clone(), good.clone()]);
             assert!(found.is_some(), "{expect:?}");
         }
-    }
-
-    #[test]
-    fn slow_servers_get_more_time_but_may_not_fail_requests() {
-        let gap = Expect::WriteGap(ms(10), ms(10)).slowed(4);
-        assert_eq!(gap.check(&[figures(ms(40), 0)]), None);
-        assert!(gap.check(&[figures(ms(41), 0)]).is_some());
-        let answers = Expect::NoUnknownWrite.slowed(4);
-        assert!(answers.check(&[figures(ms(1), 1)]).is_some());
     }
 
     #[test]

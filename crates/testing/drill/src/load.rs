@@ -89,17 +89,6 @@ impl LoadProfile {
             ..Self::default()
         }
     }
-
-    /// The same load for servers that are `factor` times slower: fewer requests, and more patience.
-    #[must_use]
-    pub fn slowed(self, factor: u32) -> Self {
-        Self {
-            write_every: self.write_every * factor,
-            write_timeout: self.write_timeout * factor,
-            read_every: self.read_every * factor,
-            ..self
-        }
-    }
 }
 
 /// Running clients.

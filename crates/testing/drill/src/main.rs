@@ -110,8 +110,7 @@ struct ClusterOptions {
 
 #[derive(Args)]
 struct Run {
-    /// Names of drills; `all`; `recovery` for those that need a backup or `holdfast bootstrap`; or
-    /// `short` for those that run with the project's other tests.
+    /// Names of drills; `all`; or `recovery` for those that need a backup or `holdfast bootstrap`.
     #[arg(required = true)]
     names: Vec<String>,
     /// Seed that decides which processes are hit.
@@ -120,10 +119,6 @@ struct Run {
     /// Minimum number of times that each fault is injected, on the same cluster.
     #[arg(long, default_value_t = 1)]
     repeat: usize,
-    /// Divide the rate of reads and writes by this, and multiply time limits by it: for debug builds
-    /// on few cores.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
-    slowdown: u32,
     /// File for the report as JSON; without it the report is printed.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -193,7 +188,6 @@ async fn main() -> anyhow::Result<ExitCode> {
 async fn run(given: Run) -> anyhow::Result<ExitCode> {
     let asked = |drill: &Drill, name: &str| match name {
         "all" => true,
-        "short" => drill.short,
         "recovery" => matches!(drill.fault, Fault::Recovery(_)),
         name => drill.name == name,
     };
@@ -210,7 +204,6 @@ async fn run(given: Run) -> anyhow::Result<ExitCode> {
         secure: given.options.secure,
         settings: given.options.settings,
         profile: LoadProfile::default(),
-        slowdown: given.slowdown,
     };
     let mut outcomes = Vec::new();
     for drill in drills::ALL {

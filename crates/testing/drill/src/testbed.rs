@@ -56,8 +56,6 @@ pub struct Plan {
     pub settings: Vec<(String, String)>,
     /// The load from clients.
     pub profile: LoadProfile,
-    /// How many times slower the servers are than those that load and time limits are meant for.
-    pub slowdown: u32,
 }
 
 impl Default for Plan {
@@ -71,7 +69,6 @@ impl Default for Plan {
             secure: false,
             settings: Vec::new(),
             profile: LoadProfile::default(),
-            slowdown: 1,
         }
     }
 }
@@ -158,7 +155,7 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
     };
     let profile = LoadProfile {
         replicas: drill.replicas,
-        ..profile.slowed(plan.slowdown)
+        ..profile
     };
     let load = Load::start(cluster.public_api()?, profile, plan.seed).await?;
     let mut testbed = Testbed {
@@ -182,7 +179,7 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
     let expected = drill
         .expect
         .iter()
-        .filter_map(|e| e.slowed(plan.slowdown).check(&outcome.figures));
+        .filter_map(|e| e.check(&outcome.figures));
     outcome.failures.extend(expected);
     testbed.finish(plan, outcome, result).await
 }

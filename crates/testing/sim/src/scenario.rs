@@ -1,7 +1,20 @@
 //! Scripts that run in place of a drawn plan. A seed means something else after the next commit, so
 //! each fault that a seed has found gets one.
 
+/// A [`Scenario`] that is named after its `async fn(Context) -> Done`.
+macro_rules! scenario {
+    ($body:ident, $layout:expr) => {
+        $crate::Scenario {
+            name: stringify!($body),
+            layout: $layout,
+            body: |cx| Box::pin($body(cx)),
+        }
+    };
+}
+
+mod drills;
 mod found;
+mod timers;
 
 use crate::{Body, Layout, disasters};
 
@@ -20,6 +33,13 @@ pub struct Scenario {
 impl Scenario {
     /// All of them.
     pub fn all() -> impl Iterator<Item = &'static Self> {
-        found::SCENARIOS.iter().chain(disasters::SCENARIOS)
+        [
+            drills::SCENARIOS,
+            timers::SCENARIOS,
+            found::SCENARIOS,
+            disasters::SCENARIOS,
+        ]
+        .into_iter()
+        .flatten()
     }
 }

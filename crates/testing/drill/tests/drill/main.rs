@@ -1,5 +1,5 @@
 //! Runs two drills. They count as ignored if etcd or the built server is missing. The other
-//! drills need the machine for themselves: see `scripts/test`.
+//! drills need the machine for themselves: see `scripts/test release`.
 
 use std::{process::ExitCode, time::Duration};
 

@@ -1,0 +1,170 @@
+//! What takes a timeout or a period to show, and so would keep a test with real clocks waiting.
+
+use std::{
+    collections::VecDeque,
+    fs,
+    path::Path,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{ConsistencyLevel::Strong, Context, Done, Layout, Scenario, Shape};
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    scenario!(
+        a_request_that_is_never_finished_does_not_keep_its_connection,
+        || Layout::of(&[Shape::Folder])
+    ),
+    scenario!(
+        a_primary_that_went_back_in_time_gets_no_confirmation,
+        synchronous
+    ),
+    scenario!(
+        moments_stay_whole_while_merges_and_garbage_collection_run,
+        short_window
+    ),
+];
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn synchronous() -> Layout {
+    let mut layout = Layout::of(&[Shape::Folder; 2]);
+    layout.settings.set("region.synchronous", "wait");
+    layout
+}
+
+fn short_window() -> Layout {
+    let mut layout = Layout::of(&[Shape::Bucket]);
+    layout.settings.set("recovery.window", "20s");
+    layout.settings.set("coordinator.gc_grace", "5s");
+    layout
+        .settings
+        .set("stream_node.archive_cleanup_period", "5s");
+    layout
+}
+
+async fn a_request_that_is_never_finished_does_not_keep_its_connection(cx: Context) -> Done {
+    let (server, deadline) = (cx.client()?.node, Instant::now() + MINUTE);
+    let rest = "POST /v2/vectordb/collections/list HTTP/1.1\r\nHost: x\r\n";
+    let mut connections = Vec::new();
+    for address in [server.address(), server.http_address()] {
+        for beginning in ["", rest, "PRI * HTTP/2.0\r\n"] {
+            let mut connection = TcpStream::connect(address).await?;
+            connection.write_all(beginning.as_bytes()).await?;
+            connections.push((address, beginning, connection));
+        }
+    }
+    for (address, beginning, mut connection) in connections {
+        let read = timeout_at(deadline, connection.read(&mut [0; 100])).await;
+        ensure!(
+            matches!(read, Ok(Ok(0))),
+            "{address} after {beginning:?}: {read:?}"
+        );
+    }
+    Ok(())
+}
+
+/// Its next record has a position at which the standby site has confirmed another.
+async fn a_primary_that_went_back_in_time_gets_no_confirmation(cx: Context) -> Done {
+    let (mut east, west, table) = (cx.client_at(0)?, cx.client_at(1)?, cx.table()?);
+    east.patience = MINUTE;
+    let (primary, earlier) = (&east.node, cx.path("earlier"));
+    cx.retry(MINUTE, async || {
+        let (_, status) = primary.http("GET", "/region/status?local=true", "").await?;
+        let status: serde_json::Value = serde_json::from_str(&status)?;
+        ensure!(
+            status["groups"][0]["protection"]["is_synchronous"] == true,
+            "{status}"
+        );
+        Ok(())
+    })
+    .await?;
+    primary.kill();
+    copy_folder(&primary.data_dir(), Path::new(&earlier))?;
+    primary.start();
+    for key in 0..8 {
+        cx.retry(MINUTE, async || east.write_keys(&table, &[key]).await)
+            .await?;
+    }
+    let before = east
+        .read_all(&table.database, &table.name(), Strong)
+        .await?;
+    primary.kill();
+    fs::remove_dir_all(primary.data_dir())?;
+    copy_folder(Path::new(&earlier), &primary.data_dir())?;
+    primary.start();
+    cx.retry(MINUTE, async || {
+        Ok(east.call::<()>("GetVersion", ()).await?)
+    })
+    .await?;
+    let Err(refusal) = east.write_keys(&table, &[9]).await else {
+        bail!("the write is acknowledged");
+    };
+    ensure!(
+        refusal
+            .to_string()
+            .contains("the standby site does not confirm"),
+        refusal
+    );
+    primary.kill();
+    cx.command(&west.node, &["region", "failover", "--assume-dead"])
+        .await
+        .text()?;
+    let after = cx.retry(MINUTE, async || {
+        Ok(west
+            .read_all(&table.database, &table.name(), Strong)
+            .await?)
+    });
+    ensure!(after.await? == before, "the new primary has other rows");
+    primary.start();
+    Ok(())
+}
+
+fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
+    if from.is_file() {
+        return fs::write(to, fs::read(from)?);
+    }
+    fs::create_dir(to)?;
+    for entry in from.read_dir()? {
+        let name = entry?.file_name();
+        copy_folder(&from.join(&name), &to.join(&name))?;
+    }
+    Ok(())
+}
+
+/// Reads moments near the end of the window, whose files merges replaced longer ago than `gc_grace`.
+async fn moments_stay_whole_while_merges_and_garbage_collection_run(cx: Context) -> Done {
+    let (client, table, site) = (cx.client()?, cx.table()?, cx.site(0));
+    let bucket = &site.bucket.as_ref().context("it has a bucket")?.mock;
+    client.flush(&table).await?;
+    let first_files = bucket.list("data/");
+    let mut moments = VecDeque::new();
+    for round in 0..20 {
+        client.write(&table).await?;
+        client.flush(&table).await?;
+        client.delete_keys(&table, &[round]).await?;
+        client.write(&table).await?;
+        cx.sleep(10..20).await;
+        let rows = client
+            .read_all(&table.database, &table.name(), Strong)
+            .await?;
+        moments.push_back((humantime::format_rfc3339_millis(SystemTime::now()), rows));
+        sleep(Duration::from_secs(3)).await;
+        if round >= 4
+            && let Some((moment, rows)) = moments.pop_front()
+        {
+            let name = format!("{}@{moment}", table.name());
+            let then = client.read_all(&table.database, &name, Strong).await?;
+            ensure!(then == rows, "{name} has {then:?}, not {rows:?}");
+        }
+    }
+    let is_gone = |file: &String| bucket.get(file).is_none();
+    ensure!(first_files.iter().any(is_gone), "no garbage was collected");
+    Ok(())
+}
