@@ -189,7 +189,7 @@ impl Client {
             collection_name: name.to_owned()
         });
         match self.change("LoadCollection", load.clone()).await {
-            Err(error) if error.code == NO_INDEX => {}
+            Err(error) if error.code == NO_INDEX || error.text.contains("no vector index") => {}
             loaded => return Ok(loaded?),
         }
         let index = request!(CreateIndexRequest {

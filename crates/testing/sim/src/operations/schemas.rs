@@ -30,7 +30,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Definition, 3, alter_field, calls: &["AlterCollectionField"]),
     operation!(Definition, 4, set_property, calls: &["AlterCollection"]),
     operation!(Definition, 10, create_partition, calls: &["CreatePartition"]),
-    operation!(Definition, 8, drop_partition, calls: &["ReleasePartitions", "DropPartition"]),
+    operation!(Definition, 8, drop_partition, calls: &["DropPartition"]),
+    operation!(Definition, 4, release_partition, calls: &["ReleasePartitions"]),
     operation!(Definition, 2, use_file_resource, calls: &["AddFileResource", "RemoveFileResource"]),
     operation!(Rows, 3, describe),
 ];
@@ -106,6 +107,12 @@ async fn set_property(cx: Context) -> Done {
 
 async fn create_partition(cx: Context) -> Done {
     fill_partition(&cx, &cx.table()?).await.map(drop)
+}
+
+async fn release_partition(cx: Context) -> Done {
+    let table = cx.table()?;
+    let number = some_partition(&cx, &table).await?;
+    cx.client()?.release_partition(&table, number).await
 }
 
 async fn drop_partition(cx: Context) -> Done {
@@ -193,13 +200,21 @@ impl Client {
         Ok(number)
     }
 
+    /// Releases a partition. Its rows are not demanded again before the last checks.
+    pub async fn release_partition(&self, table: &Table, number: i64) -> Done {
+        let partition_name = rows::partition_name(number);
+        self.note(format_args!("releases {partition_name} of {table}"));
+        table.released.borrow_mut().push(number..number + 1);
+        let request =
+            request!(ReleasePartitionsRequest for table { partition_names: vec![partition_name] });
+        Ok(self.change("ReleasePartitions", request).await?)
+    }
+
     /// Releases a partition and drops it.
     pub async fn drop_partition(&self, table: &Table, number: i64) -> Done {
+        self.release_partition(table, number).await?;
         let partition_name = rows::partition_name(number);
         self.note(format_args!("drops {partition_name} of {table}"));
-        table.released.borrow_mut().push(number..number + 1);
-        let request = request!(ReleasePartitionsRequest for table { partition_names: vec![partition_name.clone()] });
-        self.change("ReleasePartitions", request).await?;
         let rows = rows::keys_of(number).flat_map(|key| [Item::Row(key), Item::Note(key)]);
         let items = rows.chain([Item::Partition(number)]);
         let write = self

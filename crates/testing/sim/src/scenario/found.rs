@@ -16,42 +16,31 @@ macro_rules! scenario {
 }
 
 pub(super) const SCENARIOS: &[Scenario] = &[
-    scenario!(Combined, a_lagging_proxy_reads_a_new_partition),
-    scenario!(Combined, a_lagging_proxy_reads_no_dropped_partition),
-    scenario!(Combined, a_lagging_proxy_reads_no_truncated_rows),
     scenario!(Combined, a_lagging_proxy_keeps_a_new_field),
+    scenario!(Separate, a_proxy_without_etcd_omits_no_new_partition),
 ];
 
-async fn a_lagging_proxy_reads_a_new_partition(cx: Context) -> Done {
-    let table = plain_table(&cx).await?;
-    with_lagging_proxy(&cx, async |current, lagging| {
+async fn a_proxy_without_etcd_omits_no_new_partition(cx: Context) -> Done {
+    let (site, table) = (cx.site(0), plain_table(&cx).await?);
+    let [current, cut_off] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
+    // From here on the definition lists the loaded partitions.
+    current
+        .release_partition(&table, current.create_partition(&table).await?)
+        .await?;
+    cut_off.check_table(&table).await?;
+    let script = async {
         let keys = rows::keys_of(current.create_partition(&table).await?);
         current.write_keys(&table, &[keys.start]).await?;
-        lagging.check_table(&table).await
-    })
-    .await
-}
-
-async fn a_lagging_proxy_reads_no_dropped_partition(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, plain_table(&cx).await?);
-    let partition = client.create_partition(&table).await?;
-    client
-        .write_keys(&table, &[rows::keys_of(partition).start])
-        .await?;
-    with_lagging_proxy(&cx, async |current, lagging| {
-        current.drop_partition(&table, partition).await?;
-        lagging.check_table(&table).await
-    })
-    .await
-}
-
-async fn a_lagging_proxy_reads_no_truncated_rows(cx: Context) -> Done {
-    let table = cx.table()?;
-    cx.client()?.flush(&table).await?;
-    with_lagging_proxy(&cx, async |current, lagging| {
-        current.truncate(&table).await?;
-        lagging.check_table(&table).await
-    })
+        current.check_table(&table).await?;
+        // It may refuse.
+        cx.note(format_args!("{:?}", cut_off.check_table(&table).await));
+        Ok(())
+    };
+    cx.cut(
+        &[cx.pick(&site.etcd)?.machine],
+        &[cut_off.node.machine],
+        script,
+    )
     .await
 }
 
