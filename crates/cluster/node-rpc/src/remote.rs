@@ -269,8 +269,12 @@ impl Peer {
             Ok(response) => response.metadata(),
             Err(status) => status.metadata(),
         };
-        // The call was executed, so its answer counts even if this catalog does not catch up.
         if let Err(behind) = catalog_sync.wait_for(handshake::revision(metadata)).await {
+            // A read that follows an outdated definition may leave out a partition.
+            if only_reads && only.is_some() && answer.is_ok() {
+                return Err(behind);
+            }
+            // Any other call was executed, so its answer counts.
             tracing::debug!(node = &*self.address, %behind, "using an answer although this node's catalog is behind");
         }
         match answer {

@@ -2,22 +2,19 @@
 
 use std::time::Duration;
 
-use crate::{Client, Context, Done, Layout, Scenario, Shape, rows};
-
-/// A [`Scenario`] that is named after its `async fn`.
-macro_rules! scenario {
-    ($shape:ident, $body:ident) => {
-        Scenario {
-            name: stringify!($body),
-            layout: || Layout::of(&[Shape::$shape]),
-            body: |cx| Box::pin($body(cx)),
-        }
-    };
-}
+use crate::{
+    Client, Context, Done, Layout, Scenario, Shape,
+    model::{Spec, Table},
+    rows,
+};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
-    scenario!(Combined, a_lagging_proxy_keeps_a_new_field),
-    scenario!(Separate, a_proxy_without_etcd_omits_no_new_partition),
+    scenario!(a_lagging_proxy_keeps_a_new_field, || Layout::of(&[
+        Shape::Combined
+    ])),
+    scenario!(a_proxy_without_etcd_omits_no_new_partition, || Layout::of(
+        &[Shape::Separate]
+    )),
 ];
 
 async fn a_proxy_without_etcd_omits_no_new_partition(cx: Context) -> Done {
@@ -56,8 +53,8 @@ async fn a_lagging_proxy_keeps_a_new_field(cx: Context) -> Done {
     .await
 }
 
-async fn plain_table(cx: &Context) -> anyhow::Result<crate::model::Table> {
-    let spec = crate::model::Spec {
+async fn plain_table(cx: &Context) -> anyhow::Result<Table> {
+    let spec = Spec {
         shards: 1,
         auto_id: false,
         partition_key: false,
