@@ -45,6 +45,8 @@ struct State {
     points: Vec<Guarantee>,
     /// How long a point is on its way back.
     points_in: Option<Duration>,
+    /// It refuses to close recent timestamps, which would move `applied`.
+    refuses_closing: bool,
     /// The last record of channels that get no more writes.
     last_record: Option<ChannelPoint>,
     /// The applied points of shards whose channel has another last record.
@@ -141,6 +143,10 @@ impl fake::StreamNode for Node {
     }
 
     async fn read_point(&self, shards: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {
+        let is_closing = guarantee == Guarantee::AtLeast(Timestamp::from_unix_ms(NOW_MS - 1_000));
+        if is_closing && self.state.lock().refuses_closing {
+            return Err(Failure::invalid("as the test wants it"));
+        }
         let (point, takes) = (self.point(&shards, guarantee), self.state.lock().points_in);
         if let Some(takes) = takes {
             advance_clock(takes).await;

@@ -11,6 +11,7 @@ async fn world() -> World {
     for node in [&world.a, &world.b] {
         let mut state = node.state.lock();
         (state.applied, state.points_in) = (5, Some(MS * 4));
+        state.refuses_closing = true;
     }
     world
 }
