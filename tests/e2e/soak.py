@@ -30,7 +30,7 @@ from regions import TIMEOUT, ClusterSite, Regions, run_regions
 from s3 import S3
 
 PASSWORD = "Soak-password-1"
-RESTORED = "restored"
+BACKUP, RESTORED = "before-the-round", "restored"
 SETTINGS = {
     "HOLDFAST_RECOVERY__WINDOW": "5m",
     "HOLDFAST_COORDINATOR__DEAD_ROWS_RETENTION": "1m",
@@ -100,14 +100,17 @@ class Soak:
         for number, event in enumerate(itertools.cycle(events)):
             if number >= len(events) and time.monotonic() - began > 60 * self.options.minutes:
                 return
-            rows = self.round(event, f"round-{number}")
+            rows = self.round(event)
             print(f"{time.monotonic() - began:6.0f} s  {event.__name__:<16} {rows:,} rows at both sites", flush=True)
 
-    def round(self, event, backup: str) -> int:
+    def round(self, event) -> int:
         """Returns the number of rows at its end."""
         self.primary, self.standby = self.regions.by_role()
-        self.before, self.moment, self.backup = self.ledger.content(self.primary), datetime.now(UTC), backup
-        self.primary.operate("backup", "create", backup)
+        self.before, self.moment = self.ledger.content(self.primary), datetime.now(UTC)
+        # A moment includes its whole millisecond.
+        time.sleep(0.1)
+        if event == self.restore_backup:
+            self.primary.operate("backup", "create", BACKUP)
         steps = [(0.1, self.insert), (0.5, self.upsert), (0.2, self.search), (10, self.merge)]
         self.errors: list[str] = []
         load = [
@@ -121,7 +124,6 @@ class Soak:
         if event not in (self.kill_at_primary, self.kill_at_standby):
             assert not self.errors, f"{len(self.errors)} calls failed during {event.__name__}: {self.errors[0]}"
         primary, standby = self.regions.by_role()
-        primary.operate("backup", "delete", backup)
         rows = self.ledger.check(primary, standby)
         self.ledger.delete_oldest(self.clients[primary], keep=self.options.rows)
         for site in self.regions.sites:
@@ -181,7 +183,8 @@ class Soak:
         self.restore("--at", self.moment.isoformat(timespec="milliseconds").replace("+00:00", "Z"))
 
     def restore_backup(self) -> None:
-        self.restore("--from", self.backup)
+        self.restore("--from", BACKUP)
+        self.primary.operate("backup", "delete", BACKUP)
 
     def restore(self, *source: str) -> None:
         """Brings back the collection as it was before this round."""
