@@ -10,7 +10,7 @@ mod schemas;
 mod writes;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -42,6 +42,8 @@ const NOT_FOUND: i32 = 100;
 pub(crate) struct State {
     /// The writes of rows that each process has acknowledged.
     acknowledged: RefCell<BTreeMap<(String, usize), BTreeSet<WriteId>>>,
+    /// Whether a resource group may have a node. A second one could take the last.
+    has_resource_group: Cell<bool>,
     /// The last write to each collection, with its timestamp.
     sessions: RefCell<BTreeMap<usize, (WriteId, u64)>>,
 }

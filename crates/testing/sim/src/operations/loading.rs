@@ -1,5 +1,6 @@
 //! Indexes, what is loaded, and where. None of it may change an answer.
 
+use anyhow::ensure;
 use holdfast_proto::{
     kv::pair,
     milvus::{
@@ -134,6 +135,10 @@ async fn move_segment(cx: Context) -> Done {
 /// Moves a node and a replica to a new group, and back.
 async fn use_resource_group(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.table()?);
+    ensure!(
+        !cx.operations.has_resource_group.replace(true),
+        "there is a group already"
+    );
     let group = format!("group_{}", cx.model.serial());
     client.note(format_args!("{group} for {table}"));
     let transfer_replica = |from: &str, to: &str| {
@@ -171,6 +176,7 @@ async fn use_resource_group(cx: Context) -> Done {
         resource_groups: [(group.clone(), empty)].into()
     });
     client.change("UpdateResourceGroups", request).await?;
+    cx.operations.has_resource_group.set(false);
     Ok(client
         .change(
             "DropResourceGroup",

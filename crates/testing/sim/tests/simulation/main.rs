@@ -11,10 +11,10 @@ use holdfast_sim::{
 };
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// Seeds with different layouts.
-const SEEDS: &[u64] = &[];
-/// Seeds that run twice.
-const REPEATED_SEEDS: &[u64] = &[];
+/// Two sites with logins and second buckets; a server with a folder; one with a bucket.
+const SEEDS: &[u64] = &[104, 110, 114];
+/// Three combined nodes.
+const REPEATED_SEEDS: &[u64] = &[101];
 
 fn main() -> ExitCode {
     let mut trials = model::trials();
