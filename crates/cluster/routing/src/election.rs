@@ -182,7 +182,7 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
             };
             match self.is_alive(&active).await {
                 Some(true) => {
-                    (misses, pause, answered) = (0, CHECK_AFTER_ANSWER, Some(active.clone()))
+                    (misses, pause, answered) = (0, CHECK_AFTER_ANSWER, Some(active.clone()));
                 }
                 Some(false) => {
                     misses += 1;

@@ -221,7 +221,7 @@ impl OwnBackups {
                 None => {
                     self.location
                         .remove_all(vec![copy(folder), document(folder)])
-                        .await?
+                        .await?;
                 }
             }
         }

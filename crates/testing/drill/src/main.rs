@@ -241,6 +241,7 @@ fn publish(to: Option<PathBuf>, results: &serde_json::Value) -> anyhow::Result<(
 }
 
 /// Resolves at SIGINT or SIGTERM. From now on these signals have no other effect.
+#[expect(clippy::disallowed_methods, reason = "drills are not simulated")]
 fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut end = signal(SignalKind::terminate())?;

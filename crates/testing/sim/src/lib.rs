@@ -15,6 +15,10 @@
     clippy::missing_errors_doc,
     reason = "under faults nearly every step can fail, for any reason"
 )]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it is the host, and its clocks are simulated"
+)]
 
 #[macro_use]
 mod client;

@@ -264,7 +264,7 @@ impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         // A node that has left the cluster meanwhile is counted from 0 again.
         self.0.with_health(self.1, |health, _| {
-            health.in_flight = health.in_flight.saturating_sub(1)
+            health.in_flight = health.in_flight.saturating_sub(1);
         });
     }
 }

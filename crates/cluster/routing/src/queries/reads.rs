@@ -199,7 +199,7 @@ impl QueryRouter {
         match <[_; 1]>::try_from(found.await?) {
             Ok([(found, Some((node, address)))]) => {
                 self.0.with_health(&node, |health, now| {
-                    health.report(found.other_searches, now)
+                    health.report(found.other_searches, now);
                 });
                 Ok((found, Some(address)))
             }

@@ -51,7 +51,7 @@ impl Region {
         for line in &summary.definitions {
             match stored_change(line) {
                 Some((key, "dropped")) => {
-                    lines.extend(self.meta.get(&key).await?.map(|_| line.clone()))
+                    lines.extend(self.meta.get(&key).await?.map(|_| line.clone()));
                 }
                 Some((key, "created or changed")) if !self.has_database(summary, &key) => {
                     lines.push(format!("{line} (reported until the salvage is discarded)"));

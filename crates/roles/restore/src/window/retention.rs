@@ -151,7 +151,7 @@ impl RestoreService {
         match earlier.filter(is_same) {
             Some(it) => {
                 (kept.objects, kept.replays, kept.checkpoints) =
-                    (it.objects, it.replays, it.checkpoints)
+                    (it.objects, it.replays, it.checkpoints);
             }
             None => self.read_bases(&mut kept).await?,
         }

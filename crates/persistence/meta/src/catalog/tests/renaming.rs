@@ -109,7 +109,7 @@ async fn after_a_crash_at_any_step_one_collection_has_all_names() {
             };
             let now = agreed(&inner).await;
             assert_eq!((now.id, &now.aliases), expect, "{bytes} {is_undo} {steps}");
-            if mortal.left.load(Ordering::Relaxed) > 0 {
+            if mortal.failures() == 0 {
                 assert!(is_done);
                 break;
             }
