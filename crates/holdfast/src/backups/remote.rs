@@ -196,6 +196,10 @@ async fn connect(flags: &RemoteFlags) -> anyhow::Result<Channel> {
         let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authorities));
         endpoint = endpoint.tls_config(tls).context("--ca-file")?;
     }
+    // A machine that loses power closes no connection, so a call would wait for ever.
+    let endpoint = endpoint
+        .http2_keep_alive_interval(SILENCE_MAX / 4)
+        .keep_alive_timeout(SILENCE_MAX);
     let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await;
     channel.with_context(|| NoServer(server.clone()))
 }
