@@ -11,8 +11,8 @@ use holdfast_sim::{
 };
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// Two sites with logins and second buckets; a server with a folder; one with a bucket.
-const SEEDS: &[u64] = &[104, 110, 114];
+/// A server with logins, one with a folder, and one with a bucket.
+const SEEDS: &[u64] = &[102, 110, 114];
 /// Three combined nodes.
 const REPEATED_SEEDS: &[u64] = &[101];
 
