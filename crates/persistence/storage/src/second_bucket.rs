@@ -13,6 +13,7 @@
 //! | `definitions` | the lane of the definitions                                      |
 //! | `records`     | the lane of a channel's archive                                  |
 //! | `files`       | the lane of manifests and what they name; flush marks and bases  |
+//! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
 //! | `garbage`     | deletes what is older than its retention                         |
 //! | `progress`    | how far each lane is behind, and why                             |
@@ -24,6 +25,7 @@
 mod claim;
 mod definitions;
 mod files;
+mod first_rows;
 mod garbage;
 mod progress;
 mod records;

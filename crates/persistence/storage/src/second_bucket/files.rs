@@ -65,7 +65,7 @@ impl Files {
         Ok(files)
     }
 
-    fn note(&mut self, path: &ObjectPath) {
+    pub(super) fn note(&mut self, path: &ObjectPath) {
         match path.name() {
             ObjectName::Dropped { collection } => drop(self.dropped.insert(collection)),
             ObjectName::Manifest { shard, version, .. } => {
@@ -99,9 +99,20 @@ impl Files {
     pub(super) async fn run(&mut self, session: &Session<'_>) -> Result<Infallible, Failure> {
         let (progress, period) = (&session.parts.progress, session.parts.retention / 4);
         let (mut base_due, mut garbage_due) = (Instant::now(), Instant::now());
-        let (mut seen, mut pause) = (None, BACKOFF);
+        let (mut seen, mut pause) = (None::<u64>, BACKOFF);
         let mut known_gaps = 0;
+        let (mut first_rows_due, mut first_rows_pause) = (Instant::now(), LOOK_EVERY);
         loop {
+            if seen.is_some() && Instant::now() >= first_rows_due {
+                first_rows_pause = match Box::pin(session.copy_first_rows(self)).await {
+                    Ok(()) => LOOK_EVERY,
+                    Err(error) => {
+                        tracing::debug!(%error, "the first rows of a restored collection can't be copied yet");
+                        (first_rows_pause * 2).min(BASE_PERIOD)
+                    }
+                };
+                first_rows_due = Instant::now() + first_rows_pause;
+            }
             let began = Instant::now();
             // The next flush mark may close a new gap, and a bootstrap fails until then.
             let gaps = session.lanes().values().filter(|it| it.has_gap()).count();
@@ -251,7 +262,7 @@ impl Files {
 
     /// Writes the proof for each collection that has lost its definition. A bootstrap then leaves
     /// its objects to the recovery window, and later to garbage collection.
-    async fn prove_drops(&mut self, session: &Session<'_>) -> Result<(), StorageError> {
+    pub(super) async fn prove_drops(&mut self, session: &Session<'_>) -> Result<(), StorageError> {
         let state = session.state.lock().await;
         let gone = self.newest.keys().map(|shard| shard.collection);
         let gone = gone.filter(|id| !self.dropped.contains(id) && !state.knows(*id));

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_meta::{Changes, Definition, Event, Range, envelope, keys};
+use holdfast_meta::{
+    Changes, Definition, Event, Range, catalog::inventory::RecordedChange, envelope, keys,
+};
 use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 
 use crate::{
@@ -67,6 +69,9 @@ pub(super) struct State {
     pub(super) version: u64,
     /// The manifests of the bases of single collections, until they are taken to be copied.
     pub(super) owed: Vec<ObjectInfo>,
+    /// Restored collections whose base is to be copied from the first store, with its timestamp. A
+    /// standby site gets their definitions before their pointers.
+    pub(super) awaited: BTreeMap<CollectionId, Timestamp>,
 }
 
 impl State {
@@ -115,12 +120,21 @@ impl State {
         self.noted.extend(pointers.map(|(shard, _)| shard));
         // The pointers have these manifests too.
         self.owed.clear();
+        if self.is_site() {
+            let recorded = events.iter().filter_map(recorded);
+            self.awaited
+                .extend(recorded.filter_map(|change| restored(&change)));
+        }
         puts
     }
 
     /// Moves over one transaction.
     pub(super) fn apply(&mut self, changes: &Changes, observed: Observed, puts: &mut Puts) {
         let Changes { revision, events } = changes;
+        let new = events
+            .iter()
+            .filter(|event| !self.definitions.contains_key(&event.key));
+        let recorded: Vec<RecordedChange> = new.filter_map(recorded).collect();
         let dated = events.iter().find(|event| event.key == keys::LAST_CHANGE);
         match dated.and_then(|event| decode_timestamp(event.value.as_ref())) {
             Some(ts) => self.apply_at(events, *revision, ts, None, puts),
@@ -129,6 +143,47 @@ impl State {
                 let ts = observed.now.max(self.changed.max(self.based).next());
                 self.apply_at(events, *revision, ts, observed.after, puts);
             }
+        }
+        if self.is_site() {
+            self.add_followed(&recorded, puts);
+        }
+        // Until it has its pointers, the topology keeps a bootstrap from opening such a collection.
+        if events.iter().any(|event| event.key == keys::TOPOLOGY) {
+            for id in Vec::from_iter(self.awaited.keys().copied()) {
+                let pointers = self.with_prefix(&keys::manifests(id));
+                for (shard, _) in pointers.iter().filter_map(|key| pointer(key)?.ok()) {
+                    puts.notes.push(paths::ancestor(shard, id));
+                    self.noted.insert(shard);
+                }
+            }
+        }
+    }
+
+    fn is_site(&self) -> bool {
+        self.definitions.contains_key(keys::TOPOLOGY)
+    }
+
+    /// Accounts for the changes in the inventory whose objects the transaction has not made. A standby
+    /// site that was away gets only the outcome of those changes, so their time is a gap.
+    fn add_followed(&mut self, recorded: &[RecordedChange], puts: &mut Puts) {
+        let mut missed = BTreeSet::new();
+        for change in recorded {
+            let ts = change.ts;
+            let lacks = |kind: Kind| {
+                puts.history
+                    .iter()
+                    .all(|(entry, _)| *entry != Entry { ts, kind })
+            };
+            if lacks(Kind::Change(Subject::from(change))) {
+                missed.insert(ts);
+            }
+            if lacks(Kind::Base(change.collection)) {
+                self.awaited.extend(restored(change));
+            }
+        }
+        if let Some((first, last)) = missed.first().zip(missed.last()) {
+            let kind = Kind::Gap(Timestamp(first.0.saturating_sub(1)));
+            puts.history.push((Entry { ts: *last, kind }, Vec::new()));
         }
     }
 
@@ -274,6 +329,18 @@ impl State {
         self.based = now.max(self.changed.max(self.based).next());
         self.based
     }
+}
+
+/// The change that an event adds to the inventory of the history.
+fn recorded(Event { key, value }: &Event) -> Option<RecordedChange> {
+    let value = value.as_ref().filter(|_| key.starts_with(keys::HISTORY))?;
+    RecordedChange::decode(key, value).ok()
+}
+
+/// The collection that a change has published with rows, and when.
+fn restored(change: &RecordedChange) -> Option<(CollectionId, Timestamp)> {
+    let id = change.collection.filter(|_| change.has_base)?;
+    Some((id, change.ts))
 }
 
 /// The shard and the manifest of a key, if it is a pointer.
