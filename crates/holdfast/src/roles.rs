@@ -187,10 +187,11 @@ impl Process<'_> {
                 Some(_) => follower(),
             });
             service.set_guard(self.fence.clone());
-            service.set_primary_site(Arc::new(Primaries {
-                link: Arc::clone(&self.site.link),
-                catalog: Arc::clone(&catalog),
-            }));
+            service.set_primary_site(Arc::new(Primaries::new(
+                Arc::clone(&self.site.link),
+                Arc::clone(&catalog),
+                Arc::clone(&self.meta),
+            )));
             if let Some(cluster) = cluster {
                 drop(shutdown.spawn(Arc::clone(&service).run(
                     cluster.members.clone(),

@@ -34,7 +34,7 @@ use std::{
 
 use async_trait::async_trait;
 use holdfast_meta::{
-    Catalog,
+    Catalog, MetaStore,
     topology::{Group, Phase, Topology},
 };
 use holdfast_node_api::stream_node::ChannelPoint;
@@ -49,6 +49,7 @@ use self::{backfill::Backfill, manifests::Pending, progress::Progress};
 use crate::{
     Region,
     copy::{Copier, client, topology},
+    followed::wait_for_definitions,
 };
 
 /// Pause after the link broke; it doubles up to [`PAUSE_MAX`].
@@ -231,10 +232,42 @@ impl Follower {
 
 /// Asks primaries for the stream-node of this process.
 pub struct Primaries {
-    /// Connections to other sites.
-    pub link: Arc<Link>,
-    /// Knows the topology.
-    pub catalog: Arc<Catalog>,
+    link: Arc<Link>,
+    catalog: Arc<Catalog>,
+    meta: Arc<dyn MetaStore>,
+    /// For each group, the last term and revision of its primary that this process has waited for.
+    reached: parking_lot::Mutex<BTreeMap<String, (u64, u64)>>,
+}
+
+impl Primaries {
+    /// Asks over these connections, for the site with this catalog and metadata store.
+    #[must_use]
+    pub fn new(link: Arc<Link>, catalog: Arc<Catalog>, meta: Arc<dyn MetaStore>) -> Self {
+        Self {
+            link,
+            catalog,
+            meta,
+            reached: parking_lot::Mutex::default(),
+        }
+    }
+
+    /// Waits for the primary's definitions. Dropping a partition or restoring in place changes rows
+    /// without a record.
+    async fn reach(&self, group: &Group, revision: u64) -> Result<(), Failure> {
+        let wanted = (group.term, revision);
+        let is_reached = self.reached.lock().get(&group.name) == Some(&wanted);
+        if revision > 0 && !is_reached {
+            Box::pin(wait_for_definitions(
+                &*self.meta,
+                &self.catalog,
+                &group.name,
+                wanted,
+            ))
+            .await?;
+            self.reached.lock().insert(group.name.clone(), wanted);
+        }
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -262,6 +295,10 @@ impl PrimarySite for Primaries {
         let point = point
             .map_err(|status| failure_of(&primary.address, &status))?
             .into_inner();
+        // Other reads ask for a time, and not for all that was acknowledged.
+        if ts == Timestamp::ZERO {
+            self.reach(group, point.revision).await?;
+        }
         Ok(ChannelPoint {
             lsn: Lsn(point.lsn),
             ts: Timestamp(point.ts),

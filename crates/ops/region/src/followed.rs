@@ -2,7 +2,8 @@
 //! tell.
 
 use bytes::Bytes;
-use holdfast_meta::{MetaError, MetaStore, Txn, envelope};
+use futures::StreamExt;
+use holdfast_meta::{Catalog, MetaError, MetaStore, Txn, envelope, keys, topology::Topology};
 use holdfast_proto::{
     admin::{DefinitionsWatermark, FollowRequest, ReplicatedEnd},
     persisted::topology as pb,
@@ -95,6 +96,13 @@ impl Followed {
         })
     }
 
+    async fn read(meta: &dyn MetaStore, group: &str) -> Result<Option<Self>, Failure> {
+        let key = Self::key(group);
+        let found = meta.get(&key).await?;
+        let decoded = found.map(|found| Self::decode(&key, &found.value));
+        Ok(decoded.transpose()?)
+    }
+
     pub(crate) async fn store(&self, meta: &dyn MetaStore, group: &str) -> Result<(), Failure> {
         let key = Self::key(group);
         let value = self.encode(&key);
@@ -120,9 +128,41 @@ impl Region {
     /// # Errors
     /// The metadata store fails.
     pub async fn followed(&self, group: &str) -> Result<Option<Followed>, Failure> {
-        let key = Followed::key(group);
-        let found = self.meta.get(&key).await?;
-        let decoded = found.map(|found| Followed::decode(&key, &found.value));
-        Ok(decoded.transpose()?)
+        Followed::read(&*self.meta, group).await
     }
+}
+
+/// Returns when this process has the definitions that the primary of a group had in a term at a
+/// revision, or when that term has ended.
+pub(crate) async fn wait_for_definitions(
+    meta: &dyn MetaStore,
+    catalog: &Catalog,
+    group: &str,
+    (term, revision): (u64, u64),
+) -> Result<(), Failure> {
+    let key = Followed::key(group);
+    let arrived = async {
+        let since = meta.range(&key).await?.revision;
+        let mut changes = meta.watch(&key, since).await?;
+        loop {
+            let followed = Followed::read(meta, group).await?.unwrap_or_default();
+            if (followed.term, followed.revision) >= (term, revision) {
+                return Ok::<_, Failure>(());
+            }
+            let ended = || MetaError::Closed("its watch has ended".to_owned());
+            changes.next().await.ok_or_else(ended)??;
+        }
+    };
+    let has_ended = |now: Option<&Topology>| {
+        let group = now.and_then(|now| now.group(group));
+        group.is_none_or(|group| group.term > term)
+    };
+    tokio::select! {
+        arrived = arrived => arrived?,
+        ended = catalog.wait_for_topology(has_ended) => ended?,
+    }
+    // The follower may run in another process.
+    let last = meta.range(keys::LAST_CHANGE).await?.items.pop();
+    let last = last.map_or(0, |last| last.mod_revision);
+    catalog.wait_for_revision(last).await
 }

@@ -2,13 +2,12 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::StreamExt;
-use holdfast_meta::{MetaError, Txn, TxnOutcome, keys, topology::Topology};
+use holdfast_meta::{Txn, TxnOutcome};
 use holdfast_proxy::Sites;
 use holdfast_types::Failure;
 use tonic::transport::Channel;
 
-use crate::{Followed, Region};
+use crate::{Region, followed::wait_for_definitions};
 
 /// A key whose changes standby sites confirm at once. Only its revision counts.
 pub(crate) const BARRIER: &str = "coordinator/barrier";
@@ -31,31 +30,7 @@ impl Sites for Region {
     }
 
     async fn catch_up(&self, group: &str, term: u64, revision: u64) -> Result<(), Failure> {
-        let key = Followed::key(group);
-        let arrived = async {
-            let since = self.meta.range(&key).await?.revision;
-            let mut changes = self.meta.watch(&key, since).await?;
-            loop {
-                let followed = self.followed(group).await?.unwrap_or_default();
-                if (followed.term, followed.revision) >= (term, revision) {
-                    return Ok::<_, Failure>(());
-                }
-                let ended = || MetaError::Closed("its watch has ended".to_owned());
-                changes.next().await.ok_or_else(ended)??;
-            }
-        };
-        let has_ended = |now: Option<&Topology>| {
-            let group = now.and_then(|now| now.group(group));
-            group.is_none_or(|group| group.term > term)
-        };
-        tokio::select! {
-            arrived = arrived => arrived?,
-            ended = self.catalog.wait_for_topology(has_ended) => ended?,
-        }
-        // The follower may run in another process.
-        let last = self.meta.range(keys::LAST_CHANGE).await?.items.pop();
-        let last = last.map_or(0, |last| last.mod_revision);
-        self.catalog.wait_for_revision(last).await
+        wait_for_definitions(&*self.meta, &self.catalog, group, (term, revision)).await
     }
 
     async fn promote(&self, group: &str, is_forced: bool) -> Result<(), Failure> {

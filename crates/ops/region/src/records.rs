@@ -27,10 +27,11 @@ impl Region {
     pub async fn acknowledged(&self, channel: ChannelId) -> Result<ChannelPoint, Failure> {
         let mut ts = Timestamp::ZERO;
         if !self.catalog.snapshot().is_home(channel) {
-            let primaries = Primaries {
-                link: Arc::clone(&self.link),
-                catalog: Arc::clone(&self.catalog),
-            };
+            let primaries = Primaries::new(
+                Arc::clone(&self.link),
+                Arc::clone(&self.catalog),
+                Arc::clone(&self.meta),
+            );
             let theirs = within(ASK_MAX, "it", primaries.point(channel, ts)).await;
             let theirs = theirs.map_err(|failure| {
                 let problem = format!(

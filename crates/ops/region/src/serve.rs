@@ -124,6 +124,7 @@ impl Region {
             channel: channel.0,
             lsn: point.lsn.0,
             ts: point.ts.0,
+            revision: self.catalog.last_change_revision(),
         })
     }
 

@@ -307,6 +307,7 @@ mod tests {
             channel,
             lsn,
             ts: Timestamp::from_unix_ms(ms).0,
+            revision: 0,
         };
         let points = points.iter().map(point).collect();
         progress.reported(&pb::ReplicationProgress {

@@ -382,6 +382,7 @@ impl Feed {
                     channel: channel.0,
                     lsn: point.lsn.0,
                     ts: point.ts.0,
+                    revision: 0,
                 })
             });
         }

@@ -42,6 +42,21 @@ const NO_ORDER: &str = "order_by is not supported for hybrid search: its ranker 
 pub(crate) async fn hybrid_search(
     proxy: &Proxy,
     caller: &Caller,
+    request: milvus::HybridSearchRequest,
+) -> Result<Reply<milvus::SearchResults>, Failure> {
+    super::renamed::read_again(
+        proxy,
+        caller,
+        request,
+        |it| (it.db_name.as_str(), it.collection_name.as_str()),
+        |request| hybrid_search_once(proxy, caller, request),
+    )
+    .await
+}
+
+async fn hybrid_search_once(
+    proxy: &Proxy,
+    caller: &Caller,
     mut request: milvus::HybridSearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);

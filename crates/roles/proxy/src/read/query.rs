@@ -81,6 +81,21 @@ pub(crate) async fn query(
     caller: &Caller,
     request: milvus::QueryRequest,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
+    super::renamed::read_again(
+        proxy,
+        caller,
+        request,
+        |it| (it.db_name.as_str(), it.collection_name.as_str()),
+        |request| query_once(proxy, caller, request),
+    )
+    .await
+}
+
+async fn query_once(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::QueryRequest,
+) -> Result<Reply<milvus::QueryResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
         past::collection(proxy, caller, database, name, request.travel_timestamp).await?;

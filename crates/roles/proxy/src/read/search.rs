@@ -112,6 +112,21 @@ pub(crate) async fn search(
     caller: &Caller,
     request: milvus::SearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
+    super::renamed::read_again(
+        proxy,
+        caller,
+        request,
+        |it| (it.db_name.as_str(), it.collection_name.as_str()),
+        |request| search_once(proxy, caller, request),
+    )
+    .await
+}
+
+async fn search_once(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: milvus::SearchRequest,
+) -> Result<Reply<milvus::SearchResults>, Failure> {
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
         past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
