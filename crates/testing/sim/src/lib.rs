@@ -24,6 +24,8 @@
 mod client;
 #[macro_use]
 mod operation;
+#[macro_use]
+mod scenario;
 
 pub mod coverage;
 mod disasters;
@@ -37,7 +39,6 @@ mod plan;
 mod program;
 pub mod rows;
 pub mod run;
-mod scenario;
 mod site;
 mod stores;
 pub mod sweep;

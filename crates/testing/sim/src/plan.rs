@@ -32,12 +32,22 @@ impl Plan {
         let rng = &mut StdRng::seed_from_u64(seed);
         let layout = Layout::draw(rng);
         let seconds = rng.random_range(8..20);
-        let counts = [
-            (Kind::Admin, rng.random_range(0..seconds * 2 / 3)),
-            (Kind::Definition, seconds * 2),
-            (Kind::Fault, rng.random_range(0..seconds * 2 / 3)),
-            (Kind::Rows, seconds * 7),
-        ];
+        // A fault excuses a refused command, so some plans have many commands and few faults.
+        let counts = if seed % 4 == 3 {
+            [
+                (Kind::Admin, seconds * 3 / 2),
+                (Kind::Definition, seconds),
+                (Kind::Fault, rng.random_range(0..3)),
+                (Kind::Rows, seconds * 3),
+            ]
+        } else {
+            [
+                (Kind::Admin, rng.random_range(0..seconds * 2 / 3)),
+                (Kind::Definition, seconds * 2),
+                (Kind::Fault, rng.random_range(0..seconds * 2 / 3)),
+                (Kind::Rows, seconds * 7),
+            ]
+        };
         let mut steps: Vec<Step> = Vec::new();
         for (kind, count) in counts {
             let weights = draw_weights(rng, &layout, kind);

@@ -5,32 +5,32 @@ use std::time::Duration;
 use anyhow::ensure;
 use holdfast_sim_os::Disk;
 
-use crate::{Context, Done, Layout, Scenario, Shape::Folder};
-
-/// A [`Scenario`] that is named after its function.
-macro_rules! scenario {
-    ($body:ident, $layout:expr) => {
-        Scenario {
-            name: stringify!($body),
-            layout: || $layout,
-            body: |cx| Box::pin($body(cx)),
-        }
-    };
-}
+use super::PATIENCE;
+use crate::{Context, Done, Layout, Scenario, Shape::Folder, model::View, now};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(
         a_first_flush_that_a_failover_loses_drops_no_collection,
-        Layout::of(&[Folder, Folder])
+        || Layout::of(&[Folder, Folder])
     ),
-    scenario!(
-        a_definition_whose_caller_has_left_is_mirrored,
+    scenario!(a_definition_whose_caller_has_left_is_mirrored, || {
         Layout::of(&[Folder])
-    ),
-    scenario!(
-        a_switchover_ends_the_jobs_of_the_former_primary,
+    }),
+    scenario!(a_switchover_ends_the_jobs_of_the_former_primary, || {
         Layout::of(&[Folder, Folder])
-    ),
+    }),
+    scenario!(a_command_ends_when_its_server_loses_power, || Layout::of(
+        &[Folder]
+    )),
+    scenario!(a_strong_read_at_a_standby_sees_a_restore_in_place, || {
+        Layout::of(&[Folder, Folder])
+    }),
+    scenario!(a_standbys_second_bucket_has_the_history_of_branches, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
 ];
 
 async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {
@@ -59,7 +59,7 @@ async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {
 /// Seeding deletes the pointer of that flush, which is no proof that its collection was dropped.
 async fn a_first_flush_that_a_failover_loses_drops_no_collection(cx: Context) -> Done {
     let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
-    cx.retry(super::PATIENCE, async || {
+    cx.retry(PATIENCE, async || {
         cx.client_at(1)?.check_table(&table).await
     })
     .await?;
@@ -99,4 +99,59 @@ async fn a_definition_whose_caller_has_left_is_mirrored(cx: Context) -> Done {
     cx.client()?.admin::<()>("Jobs/List", ()).await?;
     client.node.machine.set_disk(Disk::Healthy);
     Ok(())
+}
+
+async fn a_command_ends_when_its_server_loses_power(cx: Context) -> Done {
+    let machine = cx.site(0).nodes[0].machine;
+    machine.set_disk(Disk::Slow(Duration::from_secs(1)));
+    let outage = async {
+        cx.sleep(100..200).await;
+        machine.lose_power();
+        machine.set_disk(Disk::Healthy);
+    };
+    let backup = tokio::join!(cx.admin(0, &["backup", "create", "late"]), outage).0?;
+    ensure!(backup.code == 1, "{backup:?}");
+    Ok(())
+}
+
+async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done {
+    let (table, west) = (cx.table()?, cx.client_at(1)?);
+    cx.admin(0, &["backup", "create", "first"])
+        .await?
+        .success()?;
+    let contents = cx.model.contents(&table, &View::between(now(), now()));
+    cx.client_at(0)?.delete_keys(&table, &[1, 2, 3]).await?;
+    cx.retry(PATIENCE, async || west.check_table(&table).await)
+        .await?;
+    west.node
+        .machine
+        .set_disk(Disk::Slow(Duration::from_millis(50)));
+    let target = cx.replaceable(&table)?;
+    cx.replace(
+        &target,
+        contents,
+        &["restore", "collection", &target.name, "--from", "first"],
+    )
+    .await?;
+    // It may be refused until the files have arrived, but never lacks the three rows.
+    let read = cx
+        .retry(PATIENCE, async || west.check_table(&table).await)
+        .await;
+    west.node.machine.set_disk(Disk::Healthy);
+    read
+}
+
+/// The last checks bootstrap that bucket.
+async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Done {
+    cx.sleep(1000..1100).await;
+    cx.run("branch").await?;
+    cx.sleep(1000..1100).await;
+    let (table, east) = (cx.table()?, cx.client_at(0)?);
+    cx.site(1).kill();
+    cx.admin(0, &["branch", &table.name(), "missed"])
+        .await?
+        .success()?;
+    east.add_field(&table).await?;
+    cx.site(1).start();
+    cx.wait_for_sites().await
 }

@@ -7,7 +7,10 @@ use holdfast_proto::{
     kv::pair,
     milvus::{
         common::{PlaceholderGroup, PlaceholderType, PlaceholderValue},
-        milvus::{QueryRequest, QueryResults, SearchResults, search_request::SearchInput},
+        milvus::{
+            DescribeCollectionResponse, QueryRequest, QueryResults, SearchResults,
+            search_request::SearchInput,
+        },
         schema::FieldData,
     },
 };
@@ -96,11 +99,16 @@ async fn read_in_parallel(cx: Context) -> Done {
 
 /// All pages must show the moment of the first, whatever is written or merged in between.
 async fn iterate(cx: Context) -> Done {
-    let mut read = Read::begin(&cx.client()?, &cx.table()?, Strong);
+    let (client, table) = (cx.client()?, cx.table()?);
+    // As pymilvus does, so that no page is from a collection that has got the name meanwhile.
+    let request = request!(DescribeCollectionRequest for table {});
+    let described: DescribeCollectionResponse = client.call("DescribeCollection", request).await?;
+    let id = pair("collection_id", described.collection_id.to_string());
+    let mut read = Read::begin(&client, &table, Strong);
     let (mut rows, mut first_view, mut after) = (Vec::new(), None, -1);
     loop {
         let mut request = read.request(&format!("id > {after}"), "*");
-        request.query_params = vec![pair("iterator", "True"), pair("limit", "16")];
+        request.query_params = vec![pair("iterator", "True"), pair("limit", "16"), id.clone()];
         let page: QueryResults = read.client.call("Query", request).await?;
         let view = first_view.get_or_insert_with(|| {
             read.timestamp = page.session_ts;
