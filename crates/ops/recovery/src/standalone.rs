@@ -117,11 +117,17 @@ async fn check_owner(config: &Config, data: &DataDir, problem: &str) -> anyhow::
 /// Records for [`check_owner`] which cluster the objects belong to.
 fn note_cluster(data: &DataDir, cluster: ClusterId) {
     let (path, id) = (data.cluster(), cluster.to_string());
-    if std::fs::read_to_string(&path).is_ok_and(|known| known.trim() == id) {
-        return;
-    }
+    let write = || -> std::io::Result<()> {
+        if !std::fs::read_to_string(&path).is_ok_and(|known| known.trim() == id) {
+            std::fs::write(&path, &id)?;
+        }
+        // Also if it was there: the process that wrote it may not have got this far.
+        File::open(&path)?.sync_all()?;
+        path.parent()
+            .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    };
     // The disk may be full. The id is only needed if the metadata are lost.
-    if let Err(error) = std::fs::write(&path, id) {
+    if let Err(error) = write() {
         tracing::warn!(%error, path = %path.display(), "the id of the cluster can't be written down: the next start tries again");
     }
 }

@@ -150,7 +150,7 @@ async fn run_step(cx: Context, step: Step) {
 
 /// Restarts servers as systemd would, and looks for panics and for background work in their logs.
 async fn monitor(cx: &Context) {
-    let mut read = BTreeMap::new();
+    let (mut read, mut last_exit) = (BTreeMap::new(), String::new());
     loop {
         sleep(Duration::from_millis(250)).await;
         check_panics(cx);
@@ -164,11 +164,15 @@ async fn monitor(cx: &Context) {
             coverage::count_background_work(&cx.history, &log[from.unwrap_or(0)..]);
             if node.supervise() {
                 cx.history.disturb();
-                cx.note(format_args!(
+                let exit = format!(
                     "{} has exited: {}",
                     node.name,
                     log.lines().last().unwrap_or_default()
-                ));
+                );
+                if exit != last_exit {
+                    cx.note(&exit);
+                    last_exit = exit;
+                }
             }
         }
     }

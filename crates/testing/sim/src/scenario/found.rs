@@ -1,6 +1,6 @@
 //! Faults within one site that were found once.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use crate::{
     Client, Context, Done, Layout, Scenario, Shape,
@@ -9,6 +9,9 @@ use crate::{
 };
 
 pub(super) const SCENARIOS: &[Scenario] = &[
+    scenario!(a_server_knows_its_bucket_after_a_power_loss, || Layout::of(
+        &[Shape::Bucket]
+    )),
     scenario!(a_lagging_proxy_keeps_a_new_field, || Layout::of(&[
         Shape::Combined
     ])),
@@ -16,6 +19,24 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         &[Shape::Separate]
     )),
 ];
+
+async fn a_server_knows_its_bucket_after_a_power_loss(cx: Context) -> Done {
+    let node = cx.client()?.node;
+    let restart_without = async |file: &str| -> Done {
+        node.kill();
+        fs::remove_file(node.data_dir().join(file))?;
+        node.start();
+        cx.retry(Duration::from_secs(5), async || node.ready().await)
+            .await
+    };
+    // A power loss may spare a file that was not synced.
+    for _ in 0..3 {
+        node.machine.lose_power();
+        restart_without("meta.redb").await?;
+        restart_without("cluster").await?;
+    }
+    Ok(())
+}
 
 async fn a_proxy_without_etcd_omits_no_new_partition(cx: Context) -> Done {
     let (site, table) = (cx.site(0), plain_table(&cx).await?);
