@@ -52,7 +52,7 @@ impl<'r> Target<'r> {
 
     /// Whether the caller has this privilege there. The answer does not depend on the existence of
     /// a collection that is hidden from the caller.
-    pub(super) fn allows(&self, proxy: &Proxy, caller: &Caller, privilege: Privilege) -> bool {
+    pub(crate) fn allows(&self, proxy: &Proxy, caller: &Caller, privilege: Privilege) -> bool {
         let principal = caller.principal();
         let Some(account) = principal.account() else {
             return true;

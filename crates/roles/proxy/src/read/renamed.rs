@@ -1,12 +1,12 @@
 //! Reads whose name goes to another collection while they run.
 
-use holdfast_types::{CollectionId, Failure};
+use holdfast_types::{Code, CollectionId, Failure};
 
-use crate::{Proxy, resolve, session::Caller};
+use crate::{Proxy, access::Needs, resolve, session::Caller};
 
 /// Runs a read. A standby site runs it once more if its name has moved meanwhile: a Strong read waits
 /// for the primary's definitions, which may bring a restore in place or a changed alias.
-pub(super) async fn read_again<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
+pub(super) async fn read_again<Q: Clone + Needs, A, F: Future<Output = Result<A, Failure>>>(
     proxy: &Proxy,
     caller: &Caller,
     mut request: Q,
@@ -23,6 +23,11 @@ pub(super) async fn read_again<Q: Clone, A, F: Future<Output = Result<A, Failure
         let now = id_of(proxy, caller, names(&again));
         if now.is_none() || now == before {
             return answer;
+        }
+        // The call was admitted for the collection that had the name then.
+        if Q::PRIVILEGE.is_some_and(|needed| !again.target().allows(proxy, caller, needed)) {
+            let problem = "the name went to another collection during the read: send it again";
+            return Err(Failure::new(Code::Unavailable, problem));
         }
         request = again;
     }
