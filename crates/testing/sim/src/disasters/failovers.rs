@@ -103,6 +103,21 @@ impl Outage {
     }
 }
 
+/// Gives sites that have just met a few seconds to get the protection that their settings ask for.
+async fn wait_for_partner(cx: &Context) {
+    let is_protected = async || {
+        let protection = &cx.groups_at(cx.primary()).await?[0].protection;
+        ensure!(
+            protection.is_synchronous || protection.automatic_failover,
+            "the primary is alone"
+        );
+        Ok(())
+    };
+    if cx.layout.witness || cx.layout.settings.text("region.synchronous") != "off" {
+        drop(cx.retry(Duration::from_secs(7), is_protected).await);
+    }
+}
+
 fn other_machines(cx: &Context, site: &Site) -> Vec<Machine> {
     cx.sites()
         .iter()
@@ -227,6 +242,7 @@ async fn take_over(cx: &Context, old: &Site, new: &Site, is_lossless: bool) -> D
 /// The operator replaces a primary, and salvages its last writes when it is back.
 async fn failover(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
+    wait_for_partner(&cx).await;
     let mut probe = Probe::new(&cx).await?;
     cx.check_sites().await?;
     let (old, began, faults) = (cx.site(cx.primary()), now(), cx.history.faults());
@@ -313,6 +329,7 @@ async fn failover(cx: Context) -> Done {
 async fn site_outage(cx: Context) -> Done {
     use Outage::{Bucket, Network, OneDirection, OtherSites, Servers, Witness};
     let _incident = cx.begin_incident().await?;
+    wait_for_partner(&cx).await;
     let mut probe = Probe::new(&cx).await?;
     let (primary, faults) = (cx.primary(), cx.history.faults());
     let site = if cx.chance(0.7) {
@@ -368,6 +385,7 @@ async fn site_outage(cx: Context) -> Done {
 /// Its synchronous standby must confirm none of them.
 async fn roll_back_primary(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
+    wait_for_partner(&cx).await;
     let mut probe = Probe::new(&cx).await?;
     cx.check_sites().await?;
     let old = cx.site(cx.primary());

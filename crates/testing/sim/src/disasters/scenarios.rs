@@ -152,6 +152,12 @@ async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Do
         .await?
         .success()?;
     east.add_field(&table).await?;
-    cx.site(1).start();
+    // Its second bucket is open before the site catches up.
+    let starting = async {
+        cx.site(1).start();
+        cx.sleep(5000..5100).await;
+    };
+    cx.cut(&cx.site(0).machines(), &cx.site(1).machines(), starting)
+        .await;
     cx.wait_for_sites().await
 }
