@@ -105,7 +105,13 @@ impl State {
         self.changed = newest;
         let ts = now.max(newest.next()).max(last_change.unwrap_or_default());
         let mut puts = Puts::default();
+        let mut missed = self.newly_recorded(&events);
         self.apply_at(&events, present.revision, ts, Some(newest), &mut puts);
+        if self.is_site() {
+            // A site that catches up has the inventory before the definitions, which make the gap.
+            missed.retain(|change| puts.history.is_empty() || change.ts <= newest);
+            self.add_followed(&missed, &mut puts);
+        }
         for (key, revision) in revisions {
             if let Some(known) = self.definitions.get_mut(&key) {
                 known.revision = revision;
@@ -131,10 +137,7 @@ impl State {
     /// Moves over one transaction.
     pub(super) fn apply(&mut self, changes: &Changes, observed: Observed, puts: &mut Puts) {
         let Changes { revision, events } = changes;
-        let new = events
-            .iter()
-            .filter(|event| !self.definitions.contains_key(&event.key));
-        let recorded: Vec<RecordedChange> = new.filter_map(recorded).collect();
+        let recorded = self.newly_recorded(events);
         let dated = events.iter().find(|event| event.key == keys::LAST_CHANGE);
         match dated.and_then(|event| decode_timestamp(event.value.as_ref())) {
             Some(ts) => self.apply_at(events, *revision, ts, None, puts),
@@ -157,6 +160,13 @@ impl State {
                 }
             }
         }
+    }
+
+    fn newly_recorded(&self, events: &[Event]) -> Vec<RecordedChange> {
+        let new = events
+            .iter()
+            .filter(|event| !self.definitions.contains_key(&event.key));
+        new.filter_map(recorded).collect()
     }
 
     fn is_site(&self) -> bool {

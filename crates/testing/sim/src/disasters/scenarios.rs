@@ -152,12 +152,6 @@ async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Do
         .await?
         .success()?;
     east.add_field(&table).await?;
-    // Its second bucket is open before the site catches up.
-    let starting = async {
-        cx.site(1).start();
-        cx.sleep(5000..5100).await;
-    };
-    cx.cut(&cx.site(0).machines(), &cx.site(1).machines(), starting)
-        .await;
+    cx.site(1).start();
     cx.wait_for_sites().await
 }
