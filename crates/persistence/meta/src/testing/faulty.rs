@@ -121,16 +121,18 @@ impl FaultyMetaStore {
 
     /// Loses the answers of so many manifest commits, and that of the next question about each.
     pub fn lose_commits(&self, mut count: u32) {
-        let mut is_in_doubt = false;
+        // The task that has committed. Others read the pointer too.
+        let mut in_doubt = None;
         self.fail(move |call| {
+            let task = tokio::task::try_id();
             let is_manifest = |key: &str| key.starts_with(keys::MANIFESTS);
             match call {
                 MetaCall::Txn(txn)
                     if count > 0 && txn.puts.iter().any(|(key, _)| is_manifest(key)) =>
                 {
-                    (count, is_in_doubt) = (count - 1, true);
+                    (count, in_doubt) = (count - 1, Some(task));
                 }
-                MetaCall::Get(key) if is_in_doubt && is_manifest(key) => is_in_doubt = false,
+                MetaCall::Get(key) if in_doubt == Some(task) && is_manifest(key) => in_doubt = None,
                 _ => return None,
             }
             Some(MetaFault::AnswerLost)
