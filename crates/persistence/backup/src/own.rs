@@ -196,6 +196,7 @@ impl OwnBackups {
     /// # Errors
     /// The store is unreachable.
     pub async fn withdraw_others(&self) -> Result<(), Failure> {
+        let _none_arrives = self.store.lock_backups().await;
         let mut making = self.making.lock().await;
         making.retain(|(_, alive)| alive.strong_count() > 0);
         let is_ours = |folder: &str| making.iter().any(|(ours, _)| ours == folder);

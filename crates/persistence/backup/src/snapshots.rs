@@ -34,13 +34,19 @@ pub fn salvaged_name(snapshot: &CollectionSnapshot) -> String {
 
 /// The backups of the snapshots in a server's own store.
 #[derive(Debug)]
-pub struct SnapshotBackups(Location);
+pub struct SnapshotBackups {
+    location: Location,
+    store: Arc<Store>,
+}
 
 impl SnapshotBackups {
     /// Those in this store.
     #[must_use]
     pub fn new(store: Arc<Store>) -> Self {
-        Self(Location::of_store(store))
+        Self {
+            location: Location::of_store(Arc::clone(&store)),
+            store,
+        }
     }
 
     /// The snapshots whose backups are complete.
@@ -57,11 +63,11 @@ impl SnapshotBackups {
     /// # Errors
     /// As [`Location::read`].
     pub async fn read(&self, id: i64) -> Result<(Backup, Vec<Bytes>), Failure> {
-        let backup = self.0.read(&backup_of(id)).await?;
+        let backup = self.location.read(&backup_of(id)).await?;
         let contents: Vec<_> = backup.manifests().collect();
         let mut manifests = Vec::new();
         for (content, _) in contents {
-            manifests.push(self.0.read_object(content).await?);
+            manifests.push(self.location.read_object(content).await?);
         }
         Ok((backup, manifests))
     }
@@ -69,9 +75,10 @@ impl SnapshotBackups {
     /// Stores what [`Self::read`] returned. The objects that the manifests name must be here.
     ///
     /// # Errors
-    /// `Conflict` if garbage collection has withdrawn the attempt; or the store is unreachable.
+    /// `Conflict` if another process has withdrawn the attempt; or the store is unreachable.
     pub async fn write(&self, backup: &Backup, manifests: Vec<Bytes>) -> Result<(), Failure> {
-        let location = self.0.clone().created().await?;
+        let location = self.location.clone().created().await?;
+        let _not_withdrawn = self.store.lock_backups().await;
         let begun = location.begin(&backup.name).await?;
         for bytes in manifests {
             location
@@ -103,8 +110,8 @@ impl SnapshotBackups {
     }
 
     async fn names(&self) -> Result<Vec<String>, Failure> {
-        Ok(match self.0.is_for_backups().await? {
-            true => self.0.names().await?.0,
+        Ok(match self.location.is_for_backups().await? {
+            true => self.location.names().await?.0,
             false => Vec::new(),
         })
     }

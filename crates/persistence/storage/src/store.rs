@@ -123,6 +123,7 @@ pub struct Store {
     /// Where [`Self::scratch`] has its files.
     scratch_folder: PathBuf,
     space: Space,
+    backups_lock: tokio::sync::Mutex<()>,
 }
 
 enum Backing {
@@ -179,6 +180,7 @@ impl Store {
             is_plain: false,
             scratch_folder: root.to_owned(),
             space: Space::default(),
+            backups_lock: tokio::sync::Mutex::default(),
         })
     }
 
@@ -195,6 +197,7 @@ impl Store {
             is_plain: false,
             scratch_folder,
             space: Space::default(),
+            backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {
                 cache: Some(opened),
                 conditional: AtomicBool::new(true),
@@ -210,6 +213,7 @@ impl Store {
             is_plain: false,
             scratch_folder: std::env::temp_dir(),
             space: Space::default(),
+            backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {
                 cache: None,
                 conditional: AtomicBool::new(true),

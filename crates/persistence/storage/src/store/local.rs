@@ -4,6 +4,12 @@ use super::{Backing, Store};
 use crate::{cache::Cache, space::Space};
 
 impl Store {
+    /// Held to add a backup from another site to this store, and to withdraw unfinished ones.
+    /// Otherwise one could be withdrawn just as it is completed.
+    pub async fn lock_backups(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.backups_lock.lock().await
+    }
+
     /// Whether objects are files on a local disk.
     #[must_use]
     pub fn is_local(&self) -> bool {

@@ -34,6 +34,7 @@ impl Store {
         Some(Self {
             is_plain: false,
             space: Space::default(),
+            backups_lock: tokio::sync::Mutex::default(),
             objects: Arc::clone(&self.objects),
             scratch_folder: self.scratch_folder.clone(),
             backing: Backing::Remote {
