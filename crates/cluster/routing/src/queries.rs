@@ -43,9 +43,10 @@ mod segment_lists;
 
 /// Pause between two polls of what nodes serve.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// A collection that was not read for this long is only in one of [`QUIET_POLLS`] polls.
+/// A collection that was not read for this long is only in one of [`QUIET_POLLS`] polls, which
+/// still renews the reports of all nodes before they expire.
 const QUIET_AFTER: Duration = Duration::from_secs(3);
-const QUIET_POLLS: u32 = 10;
+const QUIET_POLLS: u32 = 3;
 /// How long a node may take to say what it serves, or to acknowledge a load.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Once one node has said which versions it serves, how long to wait for the others.
@@ -226,9 +227,25 @@ impl RouterState {
         });
         if progress.loaded > 0 {
             let versions = service.versions(collection, &any).await?;
-            self.with_states(collection, |states, now| {
-                states.set_versions(&node.node, versions, now);
+            let read = self.with_states(collection, |states, now| {
+                states.set_versions(&node.node, versions.clone(), now);
+                let is_read = now - states.last_read < QUIET_AFTER;
+                states.choose_versions(&any, now).filter(|_| is_read)
             });
+            // Reads stay at the version of a node that is behind. One that is ahead keeps that version
+            // only while it is asked for it, and no read may go there for a long time.
+            for ((shard, read), served) in (0..).zip(read.unwrap_or_default()).zip(versions) {
+                if read < served {
+                    let request = ListSegmentsRequest {
+                        collection: collection.0,
+                        shard,
+                        version: read.0,
+                        limit: 0,
+                    };
+                    // If the node lacks it already, the next read there moves on to the newest.
+                    drop(service.list_segments(&request).await);
+                }
+            }
         }
         Ok(())
     }
