@@ -5,6 +5,7 @@
 //! | module              | responsibility                                                    |
 //! |---------------------|-------------------------------------------------------------------|
 //! | `cli`               | the command line                                                  |
+//! | `program`           | runs the command that it names                                    |
 //! | `ctl`               | commands for operators of a cluster                               |
 //! | `backups`           | backups and restores                                              |
 //! | `export`            | writes a collection to a file                                     |
@@ -38,6 +39,7 @@ mod export;
 mod host;
 mod jobs;
 mod login;
+mod program;
 mod region;
 mod roles;
 mod scrub;
@@ -49,172 +51,8 @@ mod supervision;
 mod trim;
 mod upgrade;
 
-use std::ffi::OsString;
-
-use anyhow::Context;
-use clap::Parser;
-use holdfast_runtime::escape;
-use holdfast_settings::{Config, Kind, Sources, machine};
-
 pub use host::{Host, System};
+pub use program::main;
 
 /// The version, followed by `+` and the commit if that is known.
 const VERSION: &str = env!("BUILD_VERSION");
-
-/// Runs a command line, which begins with the program's name, and returns its exit code.
-pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
-    let cli = match cli::Cli::try_parse_from(arguments) {
-        Ok(cli) => cli,
-        // Also `--help` and `--version`.
-        Err(usage) => {
-            drop(usage.print());
-            return u8::try_from(usage.exit_code()).unwrap_or(1);
-        }
-    };
-    let Err(mut error) = run(host, cli) else {
-        return 0;
-    };
-    if error.is::<holdfast_recovery::cluster::EtcdWentBack>()
-        || error.is::<holdfast_region::MustSeed>()
-    {
-        match host.restart(arguments) {
-            Ok(code) => return code,
-            // A supervisor can still restart it.
-            Err(failed) => error = error.context(failed),
-        }
-    }
-    // Continuation lines are indented, so that none can be mistaken for a log line.
-    let error = escape::lines(&format!("{error:#}"), "\n  ");
-    // Ignored: if standard error is closed, there is nowhere else to report to.
-    drop(std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("holdfast: {error}\n").as_bytes(),
-    ));
-    1
-}
-
-fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
-    match cli.command {
-        cli::Command::Standalone { flags, stop_at_eof } => {
-            let run = |config| standalone::run(host, config, stop_at_eof);
-            serve(host, &flags.sources(), Kind::Standalone, run)
-        }
-        cli::Command::Server(flags) => serve(host, &flags.sources(), Kind::Node, |config| {
-            server::run(host, config)
-        }),
-        cli::Command::Ctl {
-            cluster,
-            proxy,
-            command,
-        } => answer(ctl::run(&cluster, proxy, &command)),
-        cli::Command::Store {
-            command: cli::StoreCommand::Scrub(flags),
-        } => answer(scrub::run(&flags)),
-        cli::Command::Store {
-            command: cli::StoreCommand::Check(flags),
-        } => answer(store_check::run(&flags)),
-        cli::Command::Store {
-            command: cli::StoreCommand::Trim(flags),
-        } => print(&runtime(None)?.block_on(trim::trim(&flags))?),
-        cli::Command::Store {
-            command: cli::StoreCommand::Purge(flags),
-        } => print(&runtime(None)?.block_on(trim::purge(&flags))?),
-        cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
-        cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
-        cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
-        cli::Command::Export { server, export } => answer(export::run(&server, export)),
-        cli::Command::Copy { server, copy } => answer(copy::run(server, *copy)),
-        cli::Command::Changes { server, changes } => {
-            runtime(None)?.block_on(changes::run(&server, changes))
-        }
-        cli::Command::History { server, history } => answer(backups::history(&server, history)),
-        cli::Command::Jobs { server, command } => {
-            print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
-        }
-        cli::Command::Upgrade { server, command } => {
-            print(&runtime(None)?.block_on(upgrade::run(&server, command))?)
-        }
-        cli::Command::Region { server, command } => answer(region::run(&server, command)),
-        cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
-        cli::Command::Health { http_address } => print(&holdfast_admin::http::check(http_address)?),
-        cli::Command::Certs {
-            command: cli::CertsCommand::Dev(flags),
-        } => print(&certs::write_dev_set(&flags)?),
-        cli::Command::Config {
-            command: cli::ConfigCommand::Show(flags),
-        } => print(&flags.sources().load(None)?.to_toml()?),
-        cli::Command::Completions { shell } => print(&cli::completions(shell)?),
-        cli::Command::ManPages { dir } => cli::write_man_pages(&dir),
-        cli::Command::Config {
-            command: cli::ConfigCommand::Check(flags),
-        } => {
-            let config = flags.sources().load(None)?;
-            config.check_certificates().context("configuration")?;
-            let unlikely = machine::budget_warning(config.memory_budget);
-            let mut text = String::new();
-            for warning in flags.sources().warnings()?.into_iter().chain(unlikely) {
-                text += &format!("warning: {warning}\n");
-            }
-            print(&(text + "the configuration is valid\n"))
-        }
-    }
-}
-
-/// Loads the settings, starts logging, and runs a server.
-fn serve<F: Future<Output = anyhow::Result<()>>>(
-    host: &dyn Host,
-    sources: &Sources,
-    kind: Kind,
-    run: impl FnOnce(Config) -> F,
-) -> anyhow::Result<()> {
-    let config = sources.load(Some(kind))?;
-    let runtime = runtime(config.member_roles().is_empty().then(log_node_threads))?;
-    let inside = runtime.enter();
-    let _traces = host.start_logging(&config)?;
-    drop(inside);
-    for warning in sources.warnings()? {
-        tracing::warn!("{warning}");
-    }
-    runtime.block_on(run(config))
-}
-
-/// Runs a command, and prints its output even if the command then fails.
-fn answer(
-    command: impl Future<Output = anyhow::Result<(String, anyhow::Result<()>)>>,
-) -> anyhow::Result<()> {
-    let (output, complete) = runtime(None)?.block_on(command)?;
-    print(&output)?;
-    complete
-}
-
-/// Number of async threads of a process that is only a log-node. One task owns the node, and the
-/// journal has its own thread. With more threads an append moves from one to another, which costs a
-/// third of its time on two cores.
-fn log_node_threads() -> usize {
-    (machine::cores() / 4).max(1)
-}
-
-/// Builds the async runtime with this number of threads, or by default one per core.
-fn runtime(threads: Option<usize>) -> anyhow::Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Some(threads) = threads {
-        builder.worker_threads(threads);
-    }
-    builder
-        .enable_all()
-        .thread_name("holdfast-io")
-        .build()
-        .context("cannot start the async runtime")
-}
-
-/// Writes to standard output, without terminal control characters. A reader that has closed the
-/// pipe is not an error.
-fn print(text: &str) -> anyhow::Result<()> {
-    let text = escape::lines(text, "\n");
-    match std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(error).context("standard output")
-        }
-        _ => Ok(()),
-    }
-}

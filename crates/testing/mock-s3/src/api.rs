@@ -7,7 +7,9 @@ use http::Method;
 use quick_xml::escape::escape;
 
 use crate::{
-    MockS3, State, listing,
+    MockS3,
+    handle::State,
+    listing,
     objects::{Objects, etag},
     request::{Operation, Refusal, Request, Response, respond, xml},
 };

@@ -103,11 +103,14 @@ pub fn check_paths(source: Source<'_>) -> Vec<String> {
 /// Tests that may sleep, because they poll for a condition until a deadline, or set the pace of a
 /// load. What they wait for changes in other tasks, so there is nothing to await. Those of `jobs`
 /// have paused the clock, so their sleep takes no time.
-const MAY_SLEEP: [&str; 4] = [
+const MAY_SLEEP: &[&str] = &[
     "crates/cluster/jobs/src/tests.rs",
     "crates/roles/coordinator/src/tests/world.rs",
     "crates/testing/testkit/tests/roles/nodes.rs",
     "crates/testing/testkit/tests/roles/random.rs",
+    // On a simulated or a paused clock.
+    "crates/testing/sim-os/tests/os.rs",
+    "crates/testing/mock-s3/tests/bucket.rs",
 ];
 
 const SLEEPS: [&str; 3] = ["thread::sleep(", "time::sleep(", "sleep_until("];
