@@ -53,7 +53,7 @@ impl System {
 #[expect(clippy::disallowed_methods, reason = "this is the real host")]
 impl Host for System {
     fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>> {
-        config.trace.init(&config.log, config.name())
+        Ok(config.trace.init(&config.log, config.name())?.1)
     }
 
     fn install_recorder(&self, recorder: Box<dyn Recorder + Send + Sync>) -> anyhow::Result<()> {

@@ -10,6 +10,7 @@
 //! | [`memory`]        | one budget for all memory that grows with data, with back-pressure   |
 //! | [`shutdown`]      | one signal to stop, and the tasks that must end before the process   |
 //! | [`backoff`]       | the pauses between retries                                           |
+//! | [`reloadable`]    | settings that can change while the process runs                      |
 //! | [`secret`]        | texts of settings that must never be shown                            |
 //! | [`telemetry`]     | logs on standard error, as text or JSON                              |
 //! | [`escape`]        | text from outside, in a log line or on a terminal                    |
@@ -23,6 +24,7 @@ pub mod cpu_pool;
 pub mod escape;
 pub mod hlc;
 pub mod memory;
+pub mod reloadable;
 pub mod secret;
 pub mod shutdown;
 pub mod steady_clock;
@@ -35,6 +37,7 @@ pub use clock::{Clock, ManualClock, SystemClock};
 pub use cpu_pool::{Cancelled, CpuPool, PoolError};
 pub use hlc::Hlc;
 pub use memory::{MemoryBudget, MemoryKind, OverBudget, Reservation};
+pub use reloadable::Reloadable;
 pub use secret::Secret;
 pub use shutdown::Shutdown;
 pub use steady_clock::SteadyClock;

@@ -15,6 +15,7 @@ use tracing_subscriber::{
         format::{DefaultFields, Writer},
     },
     layer::SubscriberExt,
+    reload,
     util::{SubscriberInitExt, TryInitError},
 };
 
@@ -61,6 +62,32 @@ pub enum TelemetryError {
     /// A subscriber was set earlier.
     #[error("logging is already set up")]
     AlreadySetUp(#[source] TryInitError),
+    /// The filter of a running process can't be replaced.
+    #[error(transparent)]
+    Reload(#[from] reload::Error),
+}
+
+/// Changes which lines this process logs.
+pub struct LogFilter(Box<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>);
+
+impl LogFilter {
+    fn new<S: 'static>(handle: reload::Handle<EnvFilter, S>) -> Self {
+        Self(Box::new(move |filter| handle.reload(filter)))
+    }
+
+    /// Replaces the filter.
+    ///
+    /// # Errors
+    /// Those of [`check`].
+    pub fn set(&self, filter: &str) -> Result<(), TelemetryError> {
+        Ok((self.0)(parse(filter)?)?)
+    }
+}
+
+impl std::fmt::Debug for LogFilter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LogFilter")
+    }
 }
 
 /// Sends this process's logs to standard error. `filter` has the form of `RUST_LOG`, such as
@@ -68,14 +95,15 @@ pub enum TelemetryError {
 ///
 /// # Errors
 /// If the filter does not parse, or logging is already set up.
-pub fn init(format: LogFormat, filter: &str) -> Result<(), TelemetryError> {
-    let filter = parse(filter)?;
+pub fn init(format: LogFormat, filter: &str) -> Result<LogFilter, TelemetryError> {
+    let (filter, handle) = reload::Layer::new(parse(filter)?);
     tracing_subscriber::registry()
         .with(log_layer(format))
         // On top of everything, so that a line that is not logged costs nothing.
         .with(filter)
         .try_init()
-        .map_err(TelemetryError::AlreadySetUp)
+        .map_err(TelemetryError::AlreadySetUp)?;
+    Ok(LogFilter::new(handle))
 }
 
 /// Like [`init`], and also sends the spans of this project's crates to a collector, whatever the
@@ -90,8 +118,8 @@ pub fn init_with_traces(
     format: LogFormat,
     filter: &str,
     export: &Export<'_>,
-) -> Result<Traces, TelemetryError> {
-    let filter = parse(filter)?;
+) -> Result<(LogFilter, Traces), TelemetryError> {
+    let (filter, handle) = reload::Layer::new(parse(filter)?);
     let traces = Traces::start(export)?;
     let spans = tracing_opentelemetry::layer()
         .with_tracer(traces.tracer())
@@ -102,7 +130,7 @@ pub fn init_with_traces(
         .try_init()
         .map_err(TelemetryError::AlreadySetUp)?;
     trace_context::turn_on();
-    Ok(traces)
+    Ok((LogFilter::new(handle), traces))
 }
 
 /// Checks that [`init`] would accept this filter.

@@ -68,7 +68,7 @@ async fn a_collector_sees_the_spans_of_a_call_with_their_parents() {
         instance: "1",
     };
     // The filter applies to log lines only: spans are exported although it lets none through.
-    let traces = telemetry::init_with_traces(LogFormat::Text, "error", &export).unwrap();
+    let (_, traces) = telemetry::init_with_traces(LogFormat::Text, "error", &export).unwrap();
 
     // The client asks for this call to be traced, although the sampler starts no traces here.
     let mut headers = http::HeaderMap::new();

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use holdfast_runtime::{
-    telemetry,
+    telemetry::{self, LogFilter},
     traces::{Export, Traces},
 };
 use serde::{Deserialize, Serialize};
@@ -93,11 +93,11 @@ impl Trace {
     ///
     /// # Errors
     /// The filter or the endpoint is invalid.
-    pub fn init(&self, log: &Log, node: &str) -> anyhow::Result<Option<Traces>> {
+    pub fn init(&self, log: &Log, node: &str) -> anyhow::Result<(LogFilter, Option<Traces>)> {
         let (format, filter) = (log.format.into(), &log.filter);
         if self.endpoint.is_empty() {
-            telemetry::init(format, filter).context("log.filter")?;
-            return Ok(None);
+            let filter = telemetry::init(format, filter).context("log.filter")?;
+            return Ok((filter, None));
         }
         let export = Export {
             endpoint: &self.endpoint,
@@ -105,7 +105,8 @@ impl Trace {
             service: "holdfast",
             instance: node,
         };
-        let traces = telemetry::init_with_traces(format, filter, &export);
-        traces.context("log.filter, trace.endpoint").map(Some)
+        let started = telemetry::init_with_traces(format, filter, &export);
+        let (filter, traces) = started.context("log.filter, trace.endpoint")?;
+        Ok((filter, Some(traces)))
     }
 }
