@@ -442,7 +442,6 @@ SEARCHES = [
     ("params of ten thousand brackets", search(params='{"ef": ' + "[" * DEEP + "]" * DEEP + "}"), r"params|ef"),
     ("drop_ratio_search of two", search(placeholders([sparse_row((1, 1.0))], kind=104), anns_field="words", metric_type="IP", params='{"drop_ratio_search": 2}'), r"drop_ratio_search"),
     ("round_decimal under minus one", search(round_decimal=-2), r"round_decimal"),
-    ("a setting given twice", (lambda r: (r.search_params.extend(kv(topk=4)), r)[1])(search()), r"topk"),
     ("a type mismatch", search(dsl="n == 'a'"), r"\bn\b|type|compare|number|string"),
     ("two comparisons without an and", search(dsl="n == 1 n == 2"), r"expect|unexpected"),
     ("a closing bracket too many", search(dsl="n == 1)"), r"expect|unexpected"),

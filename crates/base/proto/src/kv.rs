@@ -1,9 +1,6 @@
 //! Key-value pairs: settings sent as text, and the JSON object that some of them contain.
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    str::FromStr,
-};
+use std::{collections::BTreeMap, str::FromStr};
 
 use holdfast_types::Failure;
 use serde::de::DeserializeOwned;
@@ -33,6 +30,22 @@ impl Params {
     /// [`holdfast_types::Code::InvalidArgument`]: a key occurs twice with different values, or the
     /// settings are too many or too long.
     pub fn new(path: &str, pairs: &[KeyValuePair]) -> Result<Self, Failure> {
+        let params = Self::first_wins(path, pairs)?;
+        for KeyValuePair { key, value } in pairs {
+            if let Some(first) = params.values.get(key).filter(|first| *first != value) {
+                let (first, second) = (quoted(first), quoted(value));
+                return Err(params.invalid(key, format!("given twice, as {first} and as {second}")));
+            }
+        }
+        Ok(params)
+    }
+
+    /// Collects the pairs of a read, where the first value of a key counts, as in Milvus. The Java
+    /// SDK sends its own defaults after the user's values.
+    ///
+    /// # Errors
+    /// [`holdfast_types::Code::InvalidArgument`]: the settings are too many or too long.
+    pub fn first_wins(path: &str, pairs: &[KeyValuePair]) -> Result<Self, Failure> {
         let bytes: usize = pairs.iter().map(|p| p.key.len() + p.value.len()).sum();
         if bytes > BYTES_MAX || pairs.len() > SETTINGS_MAX {
             return Err(Failure::invalid(format!(
@@ -42,19 +55,7 @@ impl Params {
         }
         let mut values = BTreeMap::new();
         for KeyValuePair { key, value } in pairs {
-            match values.entry(key.clone()) {
-                Entry::Vacant(slot) => {
-                    slot.insert(value.clone());
-                }
-                Entry::Occupied(slot) if slot.get() == value => {}
-                Entry::Occupied(slot) => {
-                    return Err(Failure::invalid(format!(
-                        "{path}.{key}: given twice, as {} and as {}",
-                        quoted(slot.get()),
-                        quoted(value)
-                    )));
-                }
-            }
+            values.entry(key.clone()).or_insert_with(|| value.clone());
         }
         Ok(Self {
             path: path.to_owned(),

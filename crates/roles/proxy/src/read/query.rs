@@ -102,7 +102,7 @@ async fn query_once(
     limits::admit_read(proxy, &meta, Limit::Query, 1)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     check_namespace(request.namespace.as_deref())?;
-    let params = Params::new("query_params", &request.query_params)?;
+    let params = Params::first_wins("query_params", &request.query_params)?;
     check_collection(&meta, &params)?;
     if params.text("group_by_field").is_some_and(|t| !t.is_empty()) {
         return Err(unsupported(

@@ -121,7 +121,7 @@ impl Functions {
 
 /// The parameters of a ranker, whose keys may have any letter case.
 pub(super) fn ranker_params(path: &str, pairs: &[KeyValuePair]) -> Result<Params, Failure> {
-    let params = Params::new(path, pairs)?.flatten("params")?;
+    let params = Params::first_wins(path, pairs)?.flatten("params")?;
     let lower = |(key, value): (&str, &str)| kv::pair(key.to_ascii_lowercase(), value);
     Params::new(path, &params.iter().map(lower).collect::<Vec<_>>())
 }

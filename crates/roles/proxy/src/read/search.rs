@@ -261,7 +261,7 @@ pub(super) fn plan(
     request: &mut milvus::SearchRequest,
     memory: &mut ReadMemory,
 ) -> Result<Planned, Failure> {
-    let params = Params::new("search_params", &request.search_params)?.flatten("params")?;
+    let params = Params::first_wins("search_params", &request.search_params)?.flatten("params")?;
     let plan = SearchPlan::of(meta, &params)?;
     let templates = std::mem::take(&mut request.expr_template_values);
     let zone = super::times::zone(meta, &params)?;

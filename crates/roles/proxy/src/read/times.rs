@@ -51,7 +51,7 @@ pub(crate) fn format_of_search(
     match fields.any(|field| field.data_type == DataType::Timestamptz) {
         true => format(
             meta,
-            &Params::new("search_params", params)?.flatten("params")?,
+            &Params::first_wins("search_params", params)?.flatten("params")?,
         ),
         false => Ok(TimeFormat::default()),
     }
