@@ -79,7 +79,8 @@ pub enum StorageError {
     /// was written.
     #[error(
         "the object store belongs to cluster {owner}, and this one is {cluster}: give every cluster its own bucket, prefix or \
-         folder, and restore metadata only together with the objects that belong to it"
+         folder, and restore metadata only together with the objects that belong to it. If that server has lost its \
+         disks, recover it onto empty ones with `holdfast bootstrap` (in the Helm chart, bootstrap.from)"
     )]
     WrongCluster {
         /// The cluster that owns the store.
