@@ -81,6 +81,8 @@ pub struct WriteQuorum {
     pub is_full: bool,
     /// Whether writes could be acknowledged at any time since this process started.
     pub was_available: bool,
+    /// The log-nodes that should take writes and can't, even if the others are enough.
+    pub failing: Vec<Arc<str>>,
 }
 
 impl WriteQuorum {
@@ -95,8 +97,14 @@ impl WriteQuorum {
             });
             zones.values().sum::<usize>() >= rule.quorum && zones.len() >= rule.zones
         };
+        let failing = states.iter().filter(|(node, state)| {
+            let writes = node.state == NodeState::ReadWrite && *state == Some(DiskState::Writable);
+            !writes && node.state != NodeState::Drain
+        });
+        let failing = failing.map(|(node, _)| Arc::clone(&node.node)).collect();
         if suffices(&|state| state == DiskState::Writable) {
             return Self {
+                failing,
                 was_available: true,
                 ..Self::default()
             };
@@ -128,6 +136,7 @@ impl WriteQuorum {
             )),
             is_full: suffices(&|state| matches!(state, DiskState::Writable | DiskState::Full)),
             was_available: false,
+            failing,
         }
     }
 }

@@ -190,6 +190,7 @@ mod tests {
             problem: Some("no write".to_owned()),
             is_full,
             was_available: true,
+            failing: Vec::new(),
         }
     }
 
