@@ -7,13 +7,13 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use futures::future::OptionFuture;
+use holdfast_admission::audit::AuditLog;
 use holdfast_process::{
     audit::Audit,
     http::{Endpoints, Readiness},
     process_metrics, public_routes, timekeeping,
     transport::Transport,
 };
-use holdfast_proxy::audit::AuditLog;
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_recovery::{
     bootstrap::warn_of_unknown_logins,

@@ -29,8 +29,8 @@ const VERIFIED_AT_ONCE: usize = 2;
 pub enum Principal {
     /// Nobody has to log in, and everybody may do everything.
     Anybody,
-    /// This user.
-    Account(Arc<Account>),
+    /// This user, with a password or with the API key that has this id.
+    Account(Arc<Account>, Option<String>),
 }
 
 impl Principal {
@@ -45,7 +45,16 @@ impl Principal {
     pub fn account(&self) -> Option<&Arc<Account>> {
         match self {
             Self::Anybody => None,
-            Self::Account(account) => Some(account),
+            Self::Account(account, _) => Some(account),
+        }
+    }
+
+    /// The id of the API key with which the user logged in.
+    #[must_use]
+    pub fn api_key(&self) -> Option<&str> {
+        match self {
+            Self::Anybody => None,
+            Self::Account(_, key) => key.as_deref(),
         }
     }
 
@@ -226,10 +235,10 @@ impl Gate {
             Some(None) => Err(Refused::WrongPassword),
             Some(Some(Credentials::Key(key))) => self.check_key(&key),
             Some(Some(Credentials::Password { user, password })) => {
-                self.check_password(&user, password, address).await
+                let account = self.check_password(&user, password, address).await;
+                account.map(|account| Principal::Account(account, None))
             }
         }
-        .map(Principal::Account)
         .inspect_err(|why| {
             let user = self.claimed_user(authorization);
             self.refusals
@@ -270,14 +279,17 @@ impl Gate {
         Some(operator::new_token(secret, self.clock.unix_ms()))
     }
 
-    fn check_key(&self, key: &Secret) -> Result<Arc<Account>, Refused> {
+    fn check_key(&self, key: &Secret) -> Result<Principal, Refused> {
         let hash = blake3::hash(key.reveal().as_bytes());
         let directory = self.access.directory();
         let found = directory.key(hash.as_bytes());
         let valid = found.filter(|(_, expires)| self.clock.earliest_ms() < *expires);
-        valid
-            .map(|(account, _)| Arc::clone(account))
-            .ok_or(Refused::WrongKey)
+        let (account, _) = valid.ok_or(Refused::WrongKey)?;
+        let used = account.user.keys.iter().find(|key| hash == key.hash);
+        Ok(Principal::Account(
+            Arc::clone(account),
+            used.map(|key| key.id.clone()),
+        ))
     }
 
     /// Whether this is the password of the user. Slow if it was not verified before.

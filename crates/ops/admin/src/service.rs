@@ -64,7 +64,10 @@ impl Cluster for AdminService {
             }
         };
         let call = "GetClusterStatus";
-        self.proxy.answer_admin(call, request, answer).await
+        self.proxy
+            .admission
+            .answer_admin(call, request, answer)
+            .await
     }
 
     async fn scrub_store(
@@ -82,7 +85,10 @@ impl Cluster for AdminService {
                 json: json.map_err(|error| Failure::internal(error.to_string()))?,
             })
         };
-        self.proxy.answer_admin(call, request, answer).await
+        self.proxy
+            .admission
+            .answer_admin(call, request, answer)
+            .await
     }
 
     async fn grow_channels(
@@ -93,6 +99,9 @@ impl Cluster for AdminService {
             self.add_channels(wanted.count).await.map(|()| wanted)
         };
         let call = "GrowChannels";
-        self.proxy.answer_admin(call, request, answer).await
+        self.proxy
+            .admission
+            .answer_admin(call, request, answer)
+            .await
     }
 }

@@ -123,7 +123,10 @@ type Answer = Result<Response<UpgradeStatus>, Status>;
 impl Upgrade for AdminService {
     async fn status(&self, request: Request<UpgradeRequest>) -> Answer {
         let (call, answer) = ("GetUpgradeStatus", |_| status(&*self.meta));
-        self.proxy.answer_admin(call, request, answer).await
+        self.proxy
+            .admission
+            .answer_admin(call, request, answer)
+            .await
     }
 
     async fn finish(&self, request: Request<UpgradeRequest>) -> Answer {
@@ -136,7 +139,10 @@ impl Upgrade for AdminService {
             Ok(status)
         };
         let call = "FinishUpgrade";
-        self.proxy.answer_admin(call, request, answer).await
+        self.proxy
+            .admission
+            .answer_admin(call, request, answer)
+            .await
     }
 }
 

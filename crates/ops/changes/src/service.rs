@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::try_join_all;
+use holdfast_admission::CollectionReader;
 use holdfast_meta::{CollectionMeta, FormatLevel};
 use holdfast_node_api::{coordinator::DefinitionsRequest, stream_node::ChannelPoint};
 use holdfast_proto::{
@@ -13,7 +14,6 @@ use holdfast_proto::{
     },
     status::tonic_status,
 };
-use holdfast_proxy::CollectionReader;
 use holdfast_region::Region;
 use holdfast_runtime::MemoryKind;
 use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
@@ -239,7 +239,7 @@ impl ChangeStream {
 #[tonic::async_trait]
 impl Changes for ChangeStream {
     async fn read(&self, request: Request<ReadChanges>) -> Result<Response<ChangeBatch>, Status> {
-        let admitted = (self.region.proxy).admit_reader("ReadChanges", request, names_in);
+        let admitted = (self.region.proxy.admission).admit_reader("ReadChanges", request, names_in);
         let (reader, request) = admitted.await?;
         let batch = self.answer(&reader, &request).await;
         let batch = batch.map_err(|Refusal(status)| status);

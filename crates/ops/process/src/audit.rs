@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use holdfast_proxy::audit::{
+use holdfast_admission::audit::{
     AuditLog, Sink,
     file::{AuditFile, Options},
 };

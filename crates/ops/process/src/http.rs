@@ -24,7 +24,7 @@ use holdfast_admin::{
     AdminService,
     report::{Report, Reporter},
 };
-use holdfast_proxy::audit::AuditLog;
+use holdfast_admission::audit::AuditLog;
 use holdfast_recovery::MetadataProblem;
 use holdfast_runtime::Shutdown;
 use holdfast_tls::Listener;

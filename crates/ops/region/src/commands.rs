@@ -221,7 +221,11 @@ impl Regions for Region {
                     Ok(RegionAnswer { json })
                 }
             };
-            region.proxy.answer_admin(call, request, execute).await
+            region
+                .proxy
+                .admission
+                .answer_admin(call, request, execute)
+                .await
         };
         if !command.is_some_and(|command| command.changes) {
             return running.await;

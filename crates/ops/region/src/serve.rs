@@ -151,14 +151,21 @@ impl Replication for Region {
     ) -> Result<Response<pb::JoinReply>, Status> {
         let peer = request.remote_addr();
         let answer = |request| self.add_site(request, peer);
-        self.proxy.answer_admin("JoinRegion", request, answer).await
+        self.proxy
+            .admission
+            .answer_admin("JoinRegion", request, answer)
+            .await
     }
 
     async fn follow(
         &self,
         request: Request<pb::FollowRequest>,
     ) -> Result<Response<Self::FollowStream>, Status> {
-        let request = self.proxy.admit_site("FollowRegion", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("FollowRegion", request)
+            .await?;
         Ok(self.until_shutdown(feed::start(self.clone(), request)))
     }
 
@@ -166,7 +173,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::PrimaryPointRequest>,
     ) -> Result<Response<pb::ReplicatedPoint>, Status> {
-        let request = self.proxy.admit_site("GetPrimaryPoint", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("GetPrimaryPoint", request)
+            .await?;
         let point = self.answer_point(request).await;
         point
             .map(Response::new)
@@ -177,7 +188,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::ReadObjectRequest>,
     ) -> Result<Response<Self::ReadObjectStream>, Status> {
-        let request = self.proxy.admit_site("ReadObject", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ReadObject", request)
+            .await?;
         let pb::ReadObjectRequest { path, offset, size } = request;
         self.topology().map_err(|failure| status_of(&failure))?;
         let path = ObjectPath::parse(&path);
@@ -205,7 +220,7 @@ impl Replication for Region {
         &self,
         request: Request<pb::PrefetchRequest>,
     ) -> Result<Response<pb::PrefetchReply>, Status> {
-        let request = self.proxy.admit_site("Prefetch", request).await?;
+        let request = self.proxy.admission.admit_site("Prefetch", request).await?;
         let reply = self.answer_prefetch(&request).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
@@ -214,7 +229,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::ListHistoryRequest>,
     ) -> Result<Response<pb::ListHistoryReply>, Status> {
-        let request = self.proxy.admit_site("ListHistory", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ListHistory", request)
+            .await?;
         let reply = self.answer_list_history(request).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
@@ -223,7 +242,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::ReadHistoryRequest>,
     ) -> Result<Response<pb::ReadHistoryReply>, Status> {
-        let request = self.proxy.admit_site("ReadHistory", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ReadHistory", request)
+            .await?;
         let reply = self.answer_read_history(request).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
@@ -232,7 +255,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::ReadArchiveRequest>,
     ) -> Result<Response<pb::ReplicatedRecords>, Status> {
-        let request = self.proxy.admit_site("ReadArchive", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ReadArchive", request)
+            .await?;
         let reply = self.answer_read_archive(request).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
@@ -241,7 +268,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::ReadSnapshotRequest>,
     ) -> Result<Response<pb::ReadSnapshotReply>, Status> {
-        let request = self.proxy.admit_site("ReadSnapshot", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ReadSnapshot", request)
+            .await?;
         let reply = self.answer_read_snapshot(request).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
@@ -250,7 +281,11 @@ impl Replication for Region {
         &self,
         request: Request<pb::ProtectRequest>,
     ) -> Result<Response<pb::ProtectReply>, Status> {
-        let request = self.proxy.admit_site("ProtectReads", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ProtectReads", request)
+            .await?;
         for pb::ProtectedRead { collection, ts } in request.reads {
             let collection = CollectionId(collection);
             if self.catalog.snapshot().collection(collection).is_some() {

@@ -153,7 +153,7 @@ pub struct Config {
     /// Logins.
     pub auth: holdfast_access::Options,
     /// The audit log.
-    pub audit: holdfast_proxy::audit::file::Options,
+    pub audit: holdfast_admission::audit::file::Options,
     /// Log lines.
     pub log: Log,
     /// Traces.
@@ -175,7 +175,7 @@ pub struct Config {
     /// The proxy role.
     pub proxy: holdfast_proxy::Options,
     /// The limits of databases, collections and partitions whose properties set none.
-    pub limits: holdfast_proxy::LimitOptions,
+    pub limits: holdfast_runtime::Reloadable<holdfast_admission::limits::LimitOptions>,
     /// Model servers.
     pub models: holdfast_models::Options,
     /// Bulk imports.
@@ -224,7 +224,7 @@ impl Default for Config {
             tls: holdfast_tls::Options::default(),
             peer_tls: holdfast_tls::PeerOptions::default(),
             auth: holdfast_access::Options::default(),
-            audit: holdfast_proxy::audit::file::Options::default(),
+            audit: holdfast_admission::audit::file::Options::default(),
             log: Log::default(),
             trace: Trace::default(),
             etcd: holdfast_meta_etcd::Options::default(),
@@ -235,7 +235,7 @@ impl Default for Config {
             log_maintenance: holdfast_log_maintenance::Options::default(),
             log_objects: holdfast_log_store::Options::default(),
             proxy: holdfast_proxy::Options::default(),
-            limits: holdfast_proxy::LimitOptions::default(),
+            limits: holdfast_runtime::Reloadable::default(),
             models: holdfast_models::Options::default(),
             import: holdfast_row_files::Options::default(),
             coordinator: holdfast_coordinator::Options::default(),

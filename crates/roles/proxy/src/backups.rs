@@ -1,5 +1,6 @@
 //! Administrators' backup calls. The coordinator executes them.
 
+use holdfast_admission::audit::{Class, Names, Pending};
 use holdfast_node_api::coordinator::{CollectionName, PurgeHistoryRequest, TrimHistoryRequest};
 use holdfast_proto::{
     admin::{
@@ -14,11 +15,7 @@ use holdfast_types::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::{
-    Proxy,
-    access::admit_admin,
-    audit::{Class, Names, Pending},
-};
+use crate::Proxy;
 
 /// Maximum size of a request. It is decoded before its sender is known, and tasks are small.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +39,7 @@ fn answer(proxy: &Proxy, job: Result<BackupJob, Failure>, event: Option<Pending>
         Ok(mut job) => {
             // Only a proxy knows whether its clients must log in.
             if let Some(BackupOutcome::Done(report)) = &mut job.outcome
-                && !proxy.entrance.gate.requires_login()
+                && !proxy.admission.gate.requires_login()
                 && let Some(warning) = report.source_logins.and_then(Logins::warning_if_open)
             {
                 report.notes.push(warning.to_owned());
@@ -84,11 +81,13 @@ fn names_of_task(task: &pb::Task) -> Names {
             database,
             collection,
             subject: "undo".to_owned(),
+            ..Names::default()
         },
         BackupTask::Branch(branch) => Names {
             subject: format!("branch of {}.{}", branch.database, branch.collection),
             database: branch.to_database,
             collection: branch.to_collection,
+            ..Names::default()
         },
         BackupTask::RestoreAt(restore) => Names {
             subject: format!("restore to {}", restore.at.to_utc()),
@@ -101,12 +100,14 @@ fn names_of_task(task: &pb::Task) -> Names {
             },
             database: restore.database,
             collection: restore.collection,
+            ..Names::default()
         },
         BackupTask::CreateSnapshot(new) => about(format!("create snapshot {}", new.name)),
         BackupTask::RestoreSnapshot(restore) => Names {
             subject: format!("restore snapshot {}", restore.name),
             database: restore.to_database,
             collection: restore.to_collection,
+            ..Names::default()
         },
         BackupTask::RestoreDropped {
             scope,
@@ -125,6 +126,7 @@ fn names_of_task(task: &pb::Task) -> Names {
             database,
             collection,
             subject: "history".to_owned(),
+            ..Names::default()
         },
     }
 }
@@ -146,7 +148,7 @@ fn destination(
     Names {
         database: to_database.or(database).unwrap_or_default(),
         collection: to_collection.or(collection).unwrap_or_default(),
-        subject: String::new(),
+        ..Names::default()
     }
 }
 
@@ -164,6 +166,7 @@ fn names_of_trim(trim: &pb::Trim) -> Names {
                 "purge"
             }
             .to_owned(),
+            ..Names::default()
         },
         Some(pb::trim::What::KeepMs(ms)) => Names {
             subject: format!("trim to {} s", ms / 1_000),
@@ -183,8 +186,7 @@ pub(crate) fn names_of_job(job: &pb::JobId) -> Names {
 #[tonic::async_trait]
 impl Backups for Proxy {
     async fn start(&self, request: Request<pb::Task>) -> Answer {
-        let admitted = admit_admin(
-            self,
+        let admitted = self.admission.admit_admin(
             "StartBackupTask",
             Class::Definition,
             request,
@@ -199,7 +201,9 @@ impl Backups for Proxy {
     }
 
     async fn get(&self, request: Request<pb::JobId>) -> Answer {
-        let admitted = admit_admin(self, "GetBackupTask", Class::Read, request, names_of_job);
+        let admitted =
+            self.admission
+                .admit_admin("GetBackupTask", Class::Read, request, names_of_job);
         let (pb::JobId { id }, event) = admitted.await?;
         let request = BackupJobRequest { id, cancel: false };
         answer(
@@ -213,13 +217,9 @@ impl Backups for Proxy {
         &self,
         request: Request<pb::Trim>,
     ) -> Result<Response<pb::Trimmed>, Status> {
-        let admitted = admit_admin(
-            self,
-            "TrimHistory",
-            Class::Definition,
-            request,
-            names_of_trim,
-        );
+        let admitted =
+            self.admission
+                .admit_admin("TrimHistory", Class::Definition, request, names_of_trim);
         let (pb::Trim { what, only_dropped }, event) = admitted.await?;
         let trimmed = match what {
             Some(pb::trim::What::KeepMs(keep_ms)) => {
@@ -256,8 +256,7 @@ impl Backups for Proxy {
     }
 
     async fn cancel(&self, request: Request<pb::JobId>) -> Answer {
-        let admitted = admit_admin(
-            self,
+        let admitted = self.admission.admit_admin(
             "CancelBackupTask",
             Class::Definition,
             request,

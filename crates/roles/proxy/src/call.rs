@@ -8,6 +8,10 @@ use std::{any::Any, panic::AssertUnwindSafe};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::Privilege;
+use holdfast_admission::{
+    Needs, Target,
+    audit::{self, Class},
+};
 use holdfast_proto::status;
 use holdfast_types::{Code, Failure};
 use prost::{DecodeError, Message};
@@ -15,9 +19,7 @@ use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
 
 use crate::{
     Proxy,
-    access::{self, Needs, Target},
     answer::CanFail,
-    audit::{self, Class},
     forward::{self, Answered},
     metered, metrics,
     reply::{self, AnyReply},
@@ -82,7 +84,7 @@ pub(crate) fn run<'p>(
     Box::pin(async move {
         let refused = metered::refused(&request);
         let origin = proxy.origin(request.metadata());
-        let admitted = access::admit(proxy, name, request, refused.is_some());
+        let admitted = admit(proxy, name, request, refused.is_some());
         let (caller, request, event) = admitted.await?;
         let names = request.subject().names(&caller);
         let _stopwatch = slow::Stopwatch::start(proxy, name, &caller, names);
@@ -97,6 +99,32 @@ pub(crate) fn run<'p>(
     })
 }
 
+/// Admits a call: its caller is known and has the privilege that the call needs. Returns the
+/// caller, the request, and the event for the audit log.
+///
+/// Nobody reads the message of a request that was `cut_off` for lack of memory, so only its sender
+/// is checked.
+pub(crate) async fn admit(
+    proxy: &Proxy,
+    call: &'static str,
+    request: Request<Box<dyn AnyRequest>>,
+    cut_off: bool,
+) -> Result<(Caller, Box<dyn AnyRequest>, Option<audit::Pending>), Status> {
+    let admission = &proxy.admission;
+    let caller = admission.caller(call, request.metadata(), request.extensions());
+    let (caller, request) = (caller.await?, request.into_inner());
+    let ((class, privilege), target) = (request.kind(), request.subject());
+    let event = admission.event(call, class, &caller, || target.names(&caller));
+    if !cut_off
+        && let Some(privilege) = privilege
+        && !admission.allows(&caller, privilege, &target)
+    {
+        return Err(admission.deny(call, event, target.denied(&caller, privilege)));
+    }
+    drop(target);
+    Ok((caller, request, event))
+}
+
 /// Admits a call that needs no privilege, and fails it.
 pub(crate) fn refuse<'p>(
     proxy: &'p Proxy,
@@ -105,7 +133,10 @@ pub(crate) fn refuse<'p>(
     failure: Failure,
 ) -> BoxFuture<'p, Outcome> {
     Box::pin(async move {
-        access::admit_any(proxy, name, request.metadata(), request.extensions()).await?;
+        proxy
+            .admission
+            .caller(name, request.metadata(), request.extensions())
+            .await?;
         Ok(record(proxy, name, None, std::future::ready(Err(failure))).await)
     })
 }

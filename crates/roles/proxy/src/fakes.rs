@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use holdfast_access::{Gate, Principal};
+use holdfast_admission::audit::AuditLog;
 use holdfast_meta::{Catalog, CollectionMeta, MemoryStore, NewCollection};
 use holdfast_node_api::{
     Topology,
@@ -25,7 +26,7 @@ use holdfast_types::{
 use parking_lot::Mutex;
 use tonic::Request;
 
-use crate::{Components, Options, Proxy, audit::AuditLog, session::Caller};
+use crate::{Components, Options, Proxy, session::Caller};
 
 /// The proxy's time.
 pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
@@ -117,7 +118,7 @@ pub(crate) fn caller(database: &str) -> Caller {
             .metadata_mut()
             .insert("dbname", database.parse().unwrap());
     }
-    Caller::of(request, Principal::Anybody).0
+    Caller::of(request.metadata(), request.extensions(), Principal::Anybody)
 }
 
 /// A field that is neither the key nor anything else special.

@@ -15,6 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_admission::limits;
 use holdfast_meta::topology::{Phase, Topology};
 use holdfast_runtime::{Backoff, MemoryKind, Reservation};
 use holdfast_types::{Code, Failure};
@@ -28,7 +29,6 @@ use tonic::{metadata::MetadataMap, transport::Channel};
 use crate::{
     Proxy,
     call::{AnyRequest, Replying},
-    limits,
     reply::{AnyReply, Reply},
     session::Caller,
 };
@@ -143,7 +143,10 @@ pub(crate) async fn run<'h>(
             },
         };
         if let denials @ [_, ..] = limits::denial_of(call) {
-            limits::admit_definition(proxy, caller, denials, &request.subject())?;
+            proxy
+                .admission
+                .limiter
+                .admit_definition(caller, denials, &request.subject())?;
         }
         let failure = match handler(request).await {
             Err(failure) => failure,
@@ -348,7 +351,7 @@ impl<'p> Attempts<'p> {
             // So that the caller's next call finds the change here.
             let catching_up = async {
                 sites.catch_up(group, term, revision).await?;
-                proxy.entrance.gate.access().refresh().await
+                proxy.admission.gate.access().refresh().await
             };
             match timeout(proxy.options.read_wait_max, catching_up).await {
                 Ok(Ok(())) => {}

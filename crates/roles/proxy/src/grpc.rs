@@ -4,6 +4,7 @@
 //! Calls that are not built report that in the same way.
 
 use futures::{future, stream};
+use holdfast_admission::rbac;
 use holdfast_proto::{
     milvus::{common, feder, milvus, milvus::milvus_service_server::MilvusService},
     status,
@@ -12,7 +13,7 @@ use holdfast_types::{Code, Failure};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    Proxy, access, call, ddl,
+    Proxy, call, ddl,
     ddl::{file_resource, groups},
     imports, info, jobs, read, replication,
     reply::Reply,
@@ -41,10 +42,10 @@ pub(crate) fn known_name(call: &str) -> &'static str {
 }
 
 /// The service from a table. Each row has the name of a call, its method, the types of its request
-/// and answer, and the function that answers it.
+/// and answer, the function that answers it, and the part of the proxy that it takes if not the whole.
 macro_rules! service {
     (
-        built { $($call:ident $method:ident($request:ty) -> $answer:ty = $function:path;)* }
+        built { $($call:ident $method:ident($request:ty) -> $answer:ty = $function:path $(, $part:ident)?;)* }
         unbuilt { $($not:ident $none:ident($asked:ty) -> $nothing:ty;)* }
     ) => {
         /// The calls that are built.
@@ -60,6 +61,7 @@ macro_rules! service {
         impl MilvusService for Proxy {
             $(async fn $method(&self, request: Request<$request>) -> Answer<$answer> {
                 let handler: call::Handler = |proxy, caller, request| {
+                    $(let proxy = &proxy.$part;)?
                     let request: $request = call::typed(request);
                     Box::pin(async move {
                         let reply: Reply<$answer> = $function(proxy, caller, request).await?.into();
@@ -94,7 +96,7 @@ macro_rules! service {
                 &self,
                 request: Request<milvus::GetReplicateInfoRequest>,
             ) -> Answer<milvus::GetReplicateInfoResponse> {
-                let admitted = access::admit(self, "GetReplicateInfo", call::erase(request), false);
+                let admitted = call::admit(self, "GetReplicateInfo", call::erase(request), false);
                 let (_, request, event) = admitted.await?;
                 jobs::answer(replication::info(self, &call::typed(request)).await, event)
             }
@@ -106,7 +108,7 @@ macro_rules! service {
                 &self,
                 request: Request<Streaming<milvus::ReplicateRequest>>,
             ) -> Answer<Self::CreateReplicateStreamStream> {
-                access::admit_any(self, "CreateReplicateStream", request.metadata(), request.extensions()).await?;
+                self.admission.caller("CreateReplicateStream", request.metadata(), request.extensions()).await?;
                 Err(status::tonic_status(&unbuilt("CreateReplicateStream")))
             }
         }
@@ -306,43 +308,43 @@ service! {
         UnpinSnapshotData unpin_snapshot_data(milvus::UnpinSnapshotDataRequest)
             -> common::Status = snapshots::unpin;
         CreateCredential create_credential(milvus::CreateCredentialRequest)
-            -> common::Status = access::users::create;
+            -> common::Status = rbac::users::create, admission;
         UpdateCredential update_credential(milvus::UpdateCredentialRequest)
-            -> common::Status = access::users::update;
+            -> common::Status = rbac::users::update, admission;
         DeleteCredential delete_credential(milvus::DeleteCredentialRequest)
-            -> common::Status = access::users::drop;
+            -> common::Status = rbac::users::drop, admission;
         ListCredUsers list_cred_users(milvus::ListCredUsersRequest)
-            -> milvus::ListCredUsersResponse = access::users::list;
+            -> milvus::ListCredUsersResponse = rbac::users::list, admission;
         CreateRole create_role(milvus::CreateRoleRequest)
-            -> common::Status = access::roles::create;
+            -> common::Status = rbac::roles::create, admission;
         AlterRole alter_role(milvus::AlterRoleRequest)
-            -> common::Status = access::roles::alter;
+            -> common::Status = rbac::roles::alter, admission;
         DropRole drop_role(milvus::DropRoleRequest)
-            -> common::Status = access::roles::drop;
+            -> common::Status = rbac::roles::drop, admission;
         OperateUserRole operate_user_role(milvus::OperateUserRoleRequest)
-            -> common::Status = access::roles::operate;
+            -> common::Status = rbac::roles::operate, admission;
         SelectRole select_role(milvus::SelectRoleRequest)
-            -> milvus::SelectRoleResponse = access::roles::select;
+            -> milvus::SelectRoleResponse = rbac::roles::select, admission;
         SelectUser select_user(milvus::SelectUserRequest)
-            -> milvus::SelectUserResponse = access::users::select;
+            -> milvus::SelectUserResponse = rbac::users::select, admission;
         OperatePrivilege operate_privilege(milvus::OperatePrivilegeRequest)
-            -> common::Status = access::grants::operate;
+            -> common::Status = rbac::grants::operate, admission;
         OperatePrivilegeV2 operate_privilege_v2(milvus::OperatePrivilegeV2Request)
-            -> common::Status = access::grants::operate_v2;
+            -> common::Status = rbac::grants::operate_v2, admission;
         SelectGrant select_grant(milvus::SelectGrantRequest)
-            -> milvus::SelectGrantResponse = access::grants::select;
+            -> milvus::SelectGrantResponse = rbac::grants::select, admission;
         BackupRBAC backup_rbac(milvus::BackupRbacMetaRequest)
-            -> milvus::BackupRbacMetaResponse = access::backup::back_up;
+            -> milvus::BackupRbacMetaResponse = rbac::backup::back_up, admission;
         RestoreRBAC restore_rbac(milvus::RestoreRbacMetaRequest)
-            -> common::Status = access::backup::restore;
+            -> common::Status = rbac::backup::restore, admission;
         CreatePrivilegeGroup create_privilege_group(milvus::CreatePrivilegeGroupRequest)
-            -> common::Status = access::groups::create;
+            -> common::Status = rbac::groups::create, admission;
         DropPrivilegeGroup drop_privilege_group(milvus::DropPrivilegeGroupRequest)
-            -> common::Status = access::groups::drop;
+            -> common::Status = rbac::groups::drop, admission;
         ListPrivilegeGroups list_privilege_groups(milvus::ListPrivilegeGroupsRequest)
-            -> milvus::ListPrivilegeGroupsResponse = access::groups::list;
+            -> milvus::ListPrivilegeGroupsResponse = rbac::groups::list, admission;
         OperatePrivilegeGroup operate_privilege_group(milvus::OperatePrivilegeGroupRequest)
-            -> common::Status = access::groups::operate;
+            -> common::Status = rbac::groups::operate, admission;
         UpdateReplicateConfiguration update_replicate_configuration(milvus::UpdateReplicateConfigurationRequest)
             -> common::Status = replication::update;
         GetReplicateConfiguration get_replicate_configuration(milvus::GetReplicateConfigurationRequest)
@@ -384,6 +386,10 @@ service! {
 }
 
 #[cfg(test)]
+mod access_tests;
+#[cfg(test)]
 mod compatibility;
+#[cfg(test)]
+mod limit_tests;
 #[cfg(test)]
 mod tests;

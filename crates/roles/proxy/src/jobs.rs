@@ -1,5 +1,6 @@
 //! Calls of administrators about jobs. They need only the metadata store.
 
+use holdfast_admission::audit::{Class, Names, Pending};
 use holdfast_meta::{Job, JobState, Work};
 use holdfast_proto::{
     admin::{
@@ -13,8 +14,6 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     Proxy,
-    access::admit_admin,
-    audit::{Class, Names, Pending},
     backups::{REQUEST_BYTES_MAX, names_of_job},
 };
 
@@ -29,7 +28,9 @@ impl Proxy {
 #[tonic::async_trait]
 impl Jobs for Proxy {
     async fn list(&self, request: Request<pb::ListJobs>) -> Result<Response<pb::JobList>, Status> {
-        let admitted = admit_admin(self, "ListJobs", Class::Read, request, |_| Names::default());
+        let admitted = self
+            .admission
+            .admit_admin("ListJobs", Class::Read, request, |_| Names::default());
         let (_, event) = admitted.await?;
         let list = self.catalog.jobs().await.map(|jobs| pb::JobList {
             jobs: jobs.iter().map(info).collect(),
@@ -38,13 +39,17 @@ impl Jobs for Proxy {
     }
 
     async fn get(&self, request: Request<pb::JobId>) -> Result<Response<pb::JobInfo>, Status> {
-        let admitted = admit_admin(self, "GetJob", Class::Read, request, names_of_job);
+        let admitted = self
+            .admission
+            .admit_admin("GetJob", Class::Read, request, names_of_job);
         let (pb::JobId { id }, event) = admitted.await?;
         answer(get(self, id).await, event)
     }
 
     async fn cancel(&self, request: Request<pb::JobId>) -> Result<Response<pb::JobInfo>, Status> {
-        let admitted = admit_admin(self, "CancelJob", Class::Definition, request, names_of_job);
+        let admitted =
+            self.admission
+                .admit_admin("CancelJob", Class::Definition, request, names_of_job);
         let (pb::JobId { id }, event) = admitted.await?;
         answer(cancel(self, id).await, event)
     }

@@ -16,10 +16,7 @@
 //! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
 //! | [`answer`]  | how each answer carries a failure                                              |
-//! | [`access`]  | who may do what; users, roles and privileges                                   |
-//! | [`limits`]  | rates, disk quotas and denials of databases and collections                    |
-//! | [`audit`]   | who did what                                                                   |
-//! | [`session`] | the caller, and the calls that open a connection                               |
+//! | [`session`] | the calls that open a connection                                               |
 //! | [`resolve`] | finds collections, partitions and fields by name; checks that calls share      |
 //! | [`past`]    | names of a collection as it was at a moment                                    |
 //! | [`timestamps`] | the timestamps that this cluster has issued                                 |
@@ -36,9 +33,7 @@
 //! | [`metrics`] | metrics                                                                        |
 //! | [`slow`]    | the latest requests that took long                                             |
 
-mod access;
 mod answer;
-pub mod audit;
 mod backups;
 mod call;
 mod ddl;
@@ -49,7 +44,6 @@ mod grpc;
 mod imports;
 mod info;
 mod jobs;
-mod limits;
 mod metered;
 mod metrics;
 mod model_waits;
@@ -68,11 +62,9 @@ mod snapshots;
 mod timestamps;
 mod write;
 
-pub use access::reader::CollectionReader;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
 pub use imports::ListWorkers;
-pub use limits::{DefaultLimits, LimitOptions};
 pub use metered::Metered;
 pub use options::Options;
 pub use service::{Components, Proxy, PublicServer};

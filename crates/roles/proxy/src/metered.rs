@@ -22,6 +22,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use holdfast_admission::Admission;
 use holdfast_runtime::{
     MemoryKind,
     blocking::{SHORT_MESSAGE_BYTES_MAX, run_in_place},
@@ -30,7 +31,7 @@ use holdfast_types::Failure;
 use http::header::AUTHORIZATION;
 use tonic::{body::Body, codegen::Service, server::NamedService};
 
-use crate::{access::Entrance, grpc, refusal, reply};
+use crate::{grpc, refusal, reply};
 
 pub(crate) use request::RequestReader;
 use request::{BufferedBody, ReadError};
@@ -56,15 +57,15 @@ pub struct Metered<S> {
     inner: S,
     reader: RequestReader,
     /// Authenticates callers before their requests are read.
-    entrance: Entrance,
+    admission: Admission,
 }
 
 impl<S> Metered<S> {
-    pub(crate) fn new(inner: S, reader: RequestReader, entrance: Entrance) -> Self {
+    pub(crate) fn new(inner: S, reader: RequestReader, admission: Admission) -> Self {
         Self {
             inner,
             reader,
-            entrance,
+            admission,
         }
     }
 }
@@ -113,13 +114,13 @@ where
         let Self {
             inner,
             reader,
-            entrance,
+            admission,
         } = self;
         let call = request.uri().path().rsplit('/').next().unwrap_or_default();
         let authorization = request.headers().get(AUTHORIZATION);
         let authorization = authorization.and_then(|value| value.to_str().ok());
         let signed_in =
-            entrance.sign_in(grpc::known_name(call), authorization, request.extensions());
+            admission.sign_in(grpc::known_name(call), authorization, request.extensions());
         if let Err(refused) = signed_in.await {
             return Ok(refused.into_http());
         }
@@ -191,7 +192,7 @@ mod tests {
             message_bytes_max: 1 << 20,
         };
         let (proxy, _) = crate::fakes::proxy().await;
-        let mut service = Metered::new(Never, reader, proxy.entrance);
+        let mut service = Metered::new(Never, reader, proxy.admission);
         let request = http::Request::builder().header("grpc-timeout", "50m");
         let answer = service
             .call(request.body(Body::new(BufferedBody::empty())).unwrap())

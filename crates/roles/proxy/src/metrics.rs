@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_admission::audit::ABANDONED;
 use holdfast_runtime::Clock;
 use holdfast_types::Failure;
 use metrics::{counter, gauge, histogram};
-
-/// Outcome of a call whose client disconnected.
-pub(crate) const ABANDONED: &str = "abandoned";
 
 /// Outcome of a call that the primary has answered. That site counts how it ended.
 pub(crate) const FORWARDED: &str = "forwarded";
@@ -44,11 +42,6 @@ impl Call {
             tracing::debug!(rpc = self.rpc, code = failure.code.name(), %failure, "a call failed");
         }
     }
-}
-
-/// Counts a call that was refused because of who made it.
-pub(crate) fn refused(rpc: &'static str, outcome: &'static str) {
-    counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => outcome).increment(1);
 }
 
 impl Drop for Call {

@@ -5,21 +5,12 @@
 
 use std::sync::Arc;
 
+pub(crate) use holdfast_admission::past::{refuse, split};
 use holdfast_meta::{CollectionMeta, FormatLevel};
 use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use crate::{Proxy, resolve, session::Caller};
-
-/// The collection in a name, and what should be a time. Only what begins like a date counts as one, so
-/// that any other name with an `@` is just invalid.
-pub(crate) fn split(name: &str) -> (&str, Option<&str>) {
-    let is_date = |time: &str| matches!(time.as_bytes().first_chunk::<5>(), Some([year @ .., b'-']) if year.iter().all(u8::is_ascii_digit));
-    match name.split_once('@') {
-        Some((collection, time)) if is_date(time) => (collection, Some(time)),
-        _ => (name, None),
-    }
-}
 
 /// The collection that answers a read, and the timestamp of the past at which it is read: that in the
 /// name, or else `travel_timestamp`, which is 0 for none.
@@ -113,34 +104,4 @@ fn closed(name: &str, at: Timestamp) -> Failure {
         at.to_utc()
     );
     Failure::new(Code::Unavailable, problem)
-}
-
-/// Refuses a name of the past in a call that is not a read.
-pub(crate) fn refuse(name: &str) -> Result<(), Failure> {
-    match split(name) {
-        (_, None) => Ok(()),
-        (_, Some(_)) => Err(Failure::invalid(
-            "collection_name: a collection of the past can only be searched, queried and described: leave out the @ and the time, or make a collection of it with `holdfast branch --at`",
-        )),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_date_after_the_name_is_a_time() {
-        assert_eq!(split("books@2027-01"), ("books", Some("2027-01")));
-        for name in [
-            "books",
-            "books@",
-            "a@b",
-            "a@2027",
-            "a@20x7-01",
-            "\u{e9}@\u{e9}\u{e9}-",
-        ] {
-            assert_eq!(split(name), (name, None));
-        }
-    }
 }

@@ -27,7 +27,7 @@ impl Proxy {
         let login = request.headers.get(AUTHORIZATION);
         let login = login.and_then(|value| value.to_str().ok());
         let call = "GetGlobalTopology";
-        self.entrance
+        self.admission
             .sign_in(call, login, &request.extensions)
             .await?;
         let snapshot = self.snapshot();

@@ -2,36 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_meta::{
-    CollectionMeta, NameOf, check_name, collection_name_not_found, database_not_found,
-};
+pub(crate) use holdfast_admission::resolve::{DEFAULT_PARTITION, target};
+use holdfast_meta::{CollectionMeta, NameOf, check_name, database_not_found};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
     Code, CollectionId, CollectionSchema, Failure, FieldSchema, PartitionId, Timestamp, TtlCutoff,
     limits::MAX_NAME_LENGTH,
 };
 
-use crate::{Proxy, past, session::Caller};
-
-/// Name of the partition for rows of requests that name none.
-pub(crate) const DEFAULT_PARTITION: &str = "_default";
-
-/// The full name of a collection in a request, whether the collection exists or not. Refuses names
-/// that no collection can have, so that later messages never echo a name of unlimited length.
-pub(crate) fn target(
-    caller: &Caller,
-    database: &str,
-    collection: &str,
-) -> Result<CollectionName, Failure> {
-    let database = caller.database(database);
-    check_name(NameOf::Database, database)?;
-    past::refuse(collection)?;
-    check_name(NameOf::Collection, collection)?;
-    Ok(CollectionName {
-        database: database.to_owned(),
-        collection: collection.to_owned(),
-    })
-}
+use crate::{Proxy, session::Caller};
 
 /// The collection of this name or alias. One that the caller may not know is not found.
 pub(crate) fn collection(
@@ -40,19 +19,7 @@ pub(crate) fn collection(
     database: &str,
     name: &str,
 ) -> Result<Arc<CollectionMeta>, Failure> {
-    let CollectionName {
-        database,
-        collection,
-    } = target(caller, database, name)?;
-    if !caller.sees_database(&database) {
-        return Err(database_not_found(&database));
-    }
-    let snapshot = proxy.snapshot();
-    let found = snapshot.resolve(&database, &collection)?;
-    match caller.sees(&database, found) {
-        true => Ok(Arc::clone(found)),
-        false => Err(collection_name_not_found(&database, &collection)),
-    }
+    holdfast_admission::resolve::collection(&proxy.snapshot(), caller, database, name)
 }
 
 /// The collection of this name or alias, or of this id when the request names none.

@@ -1,5 +1,6 @@
 //! Calls of administrators about schedules of backups. The coordinator finds them in the metadata store.
 
+use holdfast_admission::audit::{Class, Names};
 use holdfast_meta::{Schedule, StoredSchedule, Tiering};
 use holdfast_proto::{
     admin::{
@@ -11,13 +12,7 @@ use holdfast_proto::{
 use holdfast_types::{Failure, backup::BackupTask};
 use tonic::{Request, Response, Status};
 
-use crate::{
-    Proxy,
-    access::admit_admin,
-    audit::{Class, Names},
-    backups::REQUEST_BYTES_MAX,
-    jobs::answer,
-};
+use crate::{Proxy, backups::REQUEST_BYTES_MAX, jobs::answer};
 
 type Answer = Result<Response<pb::ScheduleList>, Status>;
 
@@ -36,7 +31,9 @@ impl Schedules for Proxy {
             let backup = schedule.create.as_ref().and_then(|it| it.backup.as_ref());
             about(backup.map_or("", |backup| &backup.name))
         };
-        let admitted = admit_admin(self, "AddSchedule", Class::Definition, request, names);
+        let admitted = self
+            .admission
+            .admit_admin("AddSchedule", Class::Definition, request, names);
         let (schedule, event) = admitted.await?;
         let added = async {
             let schedule = from_wire(schedule, self.clock.unix_ms())?;
@@ -47,16 +44,18 @@ impl Schedules for Proxy {
     }
 
     async fn list(&self, request: Request<pb::ListSchedules>) -> Answer {
-        let admitted = admit_admin(self, "ListSchedules", Class::Read, request, |_| {
-            Names::default()
-        });
+        let admitted = self
+            .admission
+            .admit_admin("ListSchedules", Class::Read, request, |_| Names::default());
         let (_, event) = admitted.await?;
         answer(list(self).await, event)
     }
 
     async fn remove(&self, request: Request<pb::ScheduleName>) -> Answer {
         let names = |schedule: &pb::ScheduleName| about(&schedule.name);
-        let admitted = admit_admin(self, "RemoveSchedule", Class::Definition, request, names);
+        let admitted =
+            self.admission
+                .admit_admin("RemoveSchedule", Class::Definition, request, names);
         let (pb::ScheduleName { name }, event) = admitted.await?;
         let removed = async {
             self.catalog.remove_schedule(&name).await?;

@@ -6,20 +6,23 @@ use std::sync::{
 };
 
 use holdfast_access::Gate;
+use holdfast_admission::{
+    Admission,
+    audit::AuditLog,
+    limits::{self, LimitOptions, Limiter},
+};
+use holdfast_members::Members;
 use holdfast_meta::{Catalog, CatalogSnapshot};
 use holdfast_models::ModelServers;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, replica::Replicas};
 use holdfast_proto::milvus::milvus::milvus_service_server::MilvusServiceServer;
 use holdfast_row_files::Files;
-use holdfast_runtime::{Clock, CpuPool, MemoryBudget};
+use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reloadable};
 use holdfast_types::{CollectionId, Timestamp};
 use tonic::codec::CompressionEncoding;
 
 use crate::{
-    access::Entrance,
-    audit::AuditLog,
     forward::{Running, Sites},
-    limits::Limiter,
     metered::{Metered, RequestReader},
     model_waits::ModelWaits,
     options::Options,
@@ -70,10 +73,10 @@ pub struct Proxy {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pool: Arc<CpuPool>,
     pub(crate) budget: Arc<MemoryBudget>,
-    pub(crate) entrance: Entrance,
+    /// What every call passes, also those of the other services of the public port.
+    pub admission: Admission,
     pub(crate) models: Arc<ModelServers>,
     pub(crate) model_waits: Arc<ModelWaits>,
-    pub(crate) limiter: Arc<Limiter>,
     pub(crate) files: Files,
     /// Absent if every call runs here.
     pub(crate) sites: Option<Arc<dyn Sites>>,
@@ -111,6 +114,13 @@ impl Proxy {
             models,
             files,
         } = parts;
+        let measured = limits::Components {
+            catalog: Arc::clone(&catalog),
+            coordinator: Arc::clone(&coordinator),
+            streams: Arc::clone(&streams),
+            clock: Arc::clone(&clock),
+        };
+        let limiter = Limiter::new(measured, Reloadable::default(), None);
         let first = i64::try_from(clock.unix_ms()).unwrap_or(1) << 18;
         Self {
             started: Timestamp::from_unix_ms(clock.unix_ms()),
@@ -123,13 +133,16 @@ impl Proxy {
             clock,
             pool,
             budget,
-            entrance: Entrance { gate, audit },
+            admission: Admission {
+                gate,
+                audit,
+                limiter,
+            },
             models,
             files,
             replicas: None,
             sites: None,
             running: Arc::default(),
-            limiter: Arc::default(),
             model_waits: Arc::default(),
             protected: Arc::default(),
             plans: Arc::default(),
@@ -138,6 +151,19 @@ impl Proxy {
             writer: uuid::Uuid::new_v4().as_u64_pair().0,
             next_write: Arc::new(AtomicU64::new(0)),
         }
+    }
+
+    /// Sets the default limits. The proxies among `members` share each rate.
+    #[must_use]
+    pub fn with_limits(mut self, options: Reloadable<LimitOptions>, members: Members) -> Self {
+        let measured = limits::Components {
+            catalog: Arc::clone(&self.catalog),
+            coordinator: Arc::clone(&self.coordinator),
+            streams: Arc::clone(&self.streams),
+            clock: Arc::clone(&self.clock),
+        };
+        self.admission.limiter = Limiter::new(measured, options, Some(members));
+        self
     }
 
     /// Sets how reads reach the replicas of a cluster.
@@ -166,13 +192,13 @@ impl Proxy {
             memory_wait_max: self.options.memory_wait_max,
             message_bytes_max: incoming,
         };
-        let entrance = self.entrance.clone();
+        let admission = self.admission.clone();
         let server = MilvusServiceServer::new(self)
             .max_decoding_message_size(incoming)
             .max_encoding_message_size(outgoing)
             .accept_compressed(CompressionEncoding::Gzip)
             .accept_compressed(CompressionEncoding::Zstd);
-        Metered::new(server, reader, entrance)
+        Metered::new(server, reader, admission)
     }
 
     /// The settings.

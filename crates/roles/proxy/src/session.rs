@@ -1,17 +1,16 @@
-//! The caller, and the calls that open a connection.
+//! The calls that open a connection.
 
-use std::{collections::HashMap, net::SocketAddr};
+use std::collections::HashMap;
 
-use holdfast_access::Principal;
-use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE, NameOf, check_name, database_not_found};
+pub(crate) use holdfast_admission::Caller;
+use holdfast_meta::{NameOf, check_name, database_not_found};
 use holdfast_proto::{
     milvus::{common, milvus},
     status,
 };
 use holdfast_types::{Failure, Pk, Timestamp};
-use tonic::Request;
 
-use crate::{Proxy, access::client_address};
+use crate::Proxy;
 
 /// The Milvus version that clients see. They choose features by it.
 ///
@@ -37,63 +36,6 @@ pub(crate) fn node_numbers<S: AsRef<str>>(names: &[S]) -> Vec<i64> {
     match names {
         [] => vec![NODE],
         names => names.iter().map(|n| node_number(n.as_ref())).collect(),
-    }
-}
-
-/// Who makes a call, and with which database.
-#[derive(Clone, Debug)]
-pub(crate) struct Caller {
-    principal: Principal,
-    /// Where the call comes from, if that is known.
-    pub(crate) peer: Option<SocketAddr>,
-    /// The database of the connection; empty if it names none.
-    database: String,
-}
-
-impl Caller {
-    /// Splits a call into its caller and its message. Invalid metadata never fails a call.
-    pub(crate) fn of<T>(request: Request<T>, principal: Principal) -> (Self, T) {
-        let database = request
-            .metadata()
-            .get("dbname")
-            .and_then(|v| v.to_str().ok())
-            .unwrap_or_default();
-        let caller = Self {
-            principal,
-            peer: client_address(request.extensions()),
-            database: database.to_owned(),
-        };
-        (caller, request.into_inner())
-    }
-
-    /// The user who makes the call.
-    pub(crate) fn principal(&self) -> &Principal {
-        &self.principal
-    }
-
-    /// Whether the caller may do everything.
-    pub(crate) fn is_admin(&self) -> bool {
-        let account = self.principal.account();
-        account.is_none_or(|account| account.is_admin())
-    }
-
-    /// Whether the caller may know that this database exists. Everybody knows the default one.
-    pub(crate) fn sees_database(&self, database: &str) -> bool {
-        database == DEFAULT_DATABASE || self.principal.sees_database(database)
-    }
-
-    /// Whether the caller may know that this collection exists.
-    pub(crate) fn sees(&self, database: &str, collection: &CollectionMeta) -> bool {
-        self.principal.sees_collection(database, &collection.name)
-    }
-
-    /// The database that a request means: the one it names, otherwise the connection's, otherwise
-    /// the default.
-    pub(crate) fn database<'a>(&'a self, of_request: &'a str) -> &'a str {
-        [of_request, &self.database]
-            .into_iter()
-            .find(|name| !name.is_empty())
-            .unwrap_or(DEFAULT_DATABASE)
     }
 }
 

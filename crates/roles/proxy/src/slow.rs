@@ -8,7 +8,9 @@ use std::{
 
 use serde::Serialize;
 
-use crate::{Proxy, audit::Names, session::Caller};
+use holdfast_admission::audit::Names;
+
+use crate::{Proxy, session::Caller};
 
 /// A request is slow if it takes this long.
 const SLOW: Duration = Duration::from_millis(500);

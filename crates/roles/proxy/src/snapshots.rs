@@ -3,6 +3,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_access::Privilege;
+use holdfast_admission::Target;
 use holdfast_meta::{
     CollectionSnapshot, Job, JobState, NameOf, SnapshotPin, Work, check_name, snapshot_not_found,
 };
@@ -15,7 +17,7 @@ use holdfast_types::{
     backup::{BackupTask, NewSnapshot, RestoreSnapshot},
 };
 
-use crate::{Proxy, access, resolve, session::Caller};
+use crate::{Proxy, resolve, session::Caller};
 
 /// Maximum length of a description.
 const DESCRIPTION_BYTES_MAX: usize = 4 << 10;
@@ -230,8 +232,10 @@ pub(crate) async fn restore_state(
         .job(id)
         .await?
         .and_then(|job| info(proxy, job));
-    let info =
-        info.filter(|it| access::may_restore(proxy, caller, &it.db_name, &it.collection_name));
+    let info = info.filter(|it| {
+        let target = Target::collection(&it.db_name, &it.collection_name);
+        (proxy.admission).allows(caller, Privilege::RestoreSnapshot, &target)
+    });
     let info =
         info.ok_or_else(|| Failure::invalid(format!("restore job not found: jobID={id}")))?;
     Ok(milvus::GetRestoreSnapshotStateResponse {

@@ -74,6 +74,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("members", "types proto runtime meta node-api"),
     // Who may log in, and who may do what. The proxy and the HTTP endpoints of every process ask it.
     ("access", "types runtime proto meta"),
+    // What every service of the public port asks before it answers. `node-api` to measure disk usage.
+    ("admission", "types runtime proto meta node-api members access"),
     // The same traits over all members of a cluster: they select the node to ask, fall back to
     // others, and merge answers.
     ("routing", "types segment runtime meta members node-api"),
@@ -101,7 +103,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
     ("proxy", "members types text expr index segment runtime proto meta access jobs node-api models \
-        row-files"),
+        row-files admission"),
     // REST over the public gRPC service. It knows neither the proxy nor any data.
     ("rest", "types runtime proto"),
     ("testkit", "types expr index segment runtime proto meta wal storage node-api members \

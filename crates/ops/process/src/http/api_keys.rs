@@ -8,7 +8,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
 };
 use holdfast_access::{Access, Account, Directory, Principal, credentials::Credentials};
-use holdfast_proxy::audit::Class;
+use holdfast_admission::audit::Class;
 use holdfast_types::{Code, Failure};
 use serde::{Deserialize, Serialize};
 
@@ -159,7 +159,7 @@ fn opened(guard: &Guard) -> Result<&Opened, Refusal> {
 
 fn user(visitor: &Visitor) -> Result<&Account, Refusal> {
     match visitor {
-        Visitor::User(Principal::Account(account)) => Ok(account),
+        Visitor::User(Principal::Account(account, _)) => Ok(account),
         Visitor::User(Principal::Anybody) => {
             let why = "nobody has to log in here: set auth.enabled = true first\n";
             Err((StatusCode::CONFLICT, why.to_owned()))

@@ -1,7 +1,7 @@
 //! `/channels`: adds channels.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
-use holdfast_proxy::audit::Class;
+use holdfast_admission::audit::Class;
 use holdfast_types::Code;
 use serde::{Deserialize, Serialize};
 

@@ -29,6 +29,7 @@ pub(crate) async fn check(State(admin): State<AdminService>, parts: Parts) -> Re
     let checking = admin.check();
     let answering = admin
         .proxy
+        .admission
         .answer_admin("CheckTier", request, |()| checking);
     match answering.await {
         Ok(answer) => Json(answer.into_inner()).into_response(),

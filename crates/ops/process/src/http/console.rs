@@ -14,7 +14,8 @@ use axum::{
     routing::{get, post},
 };
 use holdfast_access::Principal;
-use holdfast_proxy::{SlowRequest, audit::Class};
+use holdfast_admission::audit::Class;
+use holdfast_proxy::SlowRequest;
 use holdfast_settings::Config;
 use serde_json::{Value, json};
 use tonic::{codegen::Service, transport::server::TcpConnectInfo};
@@ -193,7 +194,7 @@ pub(super) async fn session(
 ) -> Result<Json<Value>, Refusal> {
     drop(public_api(&endpoints, peer, is_localhost(&uri, &headers))?);
     let user = match &visitor {
-        Visitor::User(Principal::Account(account)) => Some(&account.user.name),
+        Visitor::User(Principal::Account(account, _)) => Some(&account.user.name),
         _ => None,
     };
     let opened = endpoints.guard.opened();

@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use holdfast_access::{Gate, Options, Place, Principal, Privilege};
-use holdfast_proxy::audit::{AuditLog, Class, Event};
+use holdfast_admission::audit::{AuditLog, Class, Event};
 use tonic::transport::server::TcpConnectInfo;
 
 /// The result in the audit log of a request that its sender is not allowed to make.
@@ -38,7 +38,7 @@ impl Visitor {
     /// Whether this visitor has the role `admin`, or needs none.
     pub(super) fn is_admin(&self) -> bool {
         match self {
-            Self::User(Principal::Account(account)) => account.is_admin(),
+            Self::User(Principal::Account(account, _)) => account.is_admin(),
             Self::User(Principal::Anybody) => true,
             Self::Stranger | Self::Operator => false,
         }
@@ -88,19 +88,19 @@ impl Opened {
         result: &'static str,
     ) {
         let user = match visitor {
-            Visitor::User(Principal::Account(account)) => account.user.name.clone(),
-            Visitor::User(Principal::Anybody) | Visitor::Stranger | Visitor::Operator => {
-                String::new()
-            }
+            Visitor::User(user) => Some(user),
+            Visitor::Stranger | Visitor::Operator => None,
         };
         self.audit.record(&Event {
             call,
             class,
-            user,
+            user: user.map_or("", Principal::name).to_owned(),
+            api_key: user.and_then(Principal::api_key).map(str::to_owned),
             peer,
             database: String::new(),
             collection: String::new(),
             subject: subject.to_owned(),
+            details: Vec::new(),
             result,
         });
     }
@@ -193,10 +193,12 @@ fn failed_login(claimed_user: String, peer: Option<SocketAddr>) -> Event {
         call: "Login",
         class: Class::Access,
         user: String::new(),
+        api_key: None,
         peer,
         database: String::new(),
         collection: String::new(),
         subject: claimed_user,
+        details: Vec::new(),
         result: "unauthenticated",
     }
 }

@@ -129,7 +129,7 @@ fn check_follows(topology: &Topology, request: &ConfirmRequest) -> Result<(), Fa
 impl Terms for Region {
     async fn exchange(&self, request: Request<ExchangeRequest>) -> Answer<ExchangeReply> {
         let theirs = request.get_ref().topology.clone();
-        let answered = match self.proxy.admit_site("Exchange", request).await {
+        let answered = match self.proxy.admission.admit_site("Exchange", request).await {
             Ok(request) => answer(self.answer_exchange(request).await),
             Err(refusal) => Err(refusal),
         };
@@ -144,13 +144,17 @@ impl Terms for Region {
     }
 
     async fn confirm(&self, request: Request<ConfirmRequest>) -> Answer<ConfirmReply> {
-        let request = self.proxy.admit_site("Confirm", request).await?;
+        let request = self.proxy.admission.admit_site("Confirm", request).await?;
         answer(self.answer_confirm(&request).await)
     }
 
     async fn hand_over(&self, request: Request<HandOverRequest>) -> Answer<HandOverReply> {
         let run = |request| Box::pin(self.answer_hand_over(request));
-        let handed = self.proxy.run_audited("HandOver", request, run).await?;
+        let handed = self
+            .proxy
+            .admission
+            .run_audited("HandOver", request, run)
+            .await?;
         answer(handed.map(|topology| HandOverReply { topology }))
     }
 
@@ -158,13 +162,20 @@ impl Terms for Region {
         &self,
         request: Request<ListSalvagesRequest>,
     ) -> Answer<ListSalvagesReply> {
-        self.proxy.admit_site("ListSalvages", request).await?;
+        self.proxy
+            .admission
+            .admit_site("ListSalvages", request)
+            .await?;
         let listed = self.own_summaries().await;
         answer(listed.map(|summaries| ListSalvagesReply { summaries }))
     }
 
     async fn read_salvage(&self, request: Request<ReadSalvageRequest>) -> Answer<ReadSalvageReply> {
-        let request = self.proxy.admit_site("ReadSalvage", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ReadSalvage", request)
+            .await?;
         let read = self.own_file(&request.id, request.file).await;
         answer(read.map(|bytes| ReadSalvageReply { bytes }))
     }
@@ -177,6 +188,7 @@ impl Terms for Region {
             |request: DiscardSalvageRequest| async move { self.discard_own(&request.id).await };
         let discarded = self
             .proxy
+            .admission
             .run_audited("DiscardSalvage", request, run)
             .await?;
         answer(discarded.map(|()| DiscardSalvageReply {}))
@@ -189,12 +201,20 @@ impl Terms for Region {
         let run = |request: ApplySalvageRequest| async move {
             Box::pin(self.apply_here(&request.id, request.overwrite)).await
         };
-        let applied = self.proxy.run_audited("ApplySalvage", request, run).await?;
+        let applied = self
+            .proxy
+            .admission
+            .run_audited("ApplySalvage", request, run)
+            .await?;
         answer(applied.map(|collections| ApplySalvageReply { collections }))
     }
 
     async fn read_records(&self, request: Request<ReadRecordsRequest>) -> Answer<ReadRecordsReply> {
-        let request = self.proxy.admit_site("ReadRecords", request).await?;
+        let request = self
+            .proxy
+            .admission
+            .admit_site("ReadRecords", request)
+            .await?;
         let (first, last) = (Lsn(request.first), Lsn(request.last));
         let read = self
             .own_records(ChannelId(request.channel), first, last)

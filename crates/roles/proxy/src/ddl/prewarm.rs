@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use holdfast_access::Privilege;
+use holdfast_admission::Target;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::query_node::LoadProgress;
 use holdfast_proto::{
@@ -13,7 +15,7 @@ use holdfast_proto::{
 };
 use holdfast_types::{Code, CollectionId, Failure, FieldId, Timestamp};
 
-use crate::{Proxy, access, resolve, session::Caller};
+use crate::{Proxy, resolve, session::Caller};
 
 /// How long data is kept if the client does not say.
 const TTL_SECONDS_DEFAULT: u64 = 3_600;
@@ -123,7 +125,10 @@ pub(crate) async fn describe(
         let snapshot = proxy.snapshot();
         let may_load = |meta: &CollectionMeta| {
             let database = snapshot.database_by_id(meta.database);
-            database.is_some_and(|d| access::may_load(proxy, caller, &d.name, &meta.name))
+            database.is_some_and(|d| {
+                let target = Target::collection(&d.name, &meta.name);
+                proxy.admission.allows(caller, Privilege::Load, &target)
+            })
         };
         snapshot.collection(task.collection).is_some_and(|meta| {
             task.until_ms <= latest_ms

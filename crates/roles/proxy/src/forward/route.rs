@@ -1,8 +1,9 @@
 //! Which calls need the primary, and that of which group.
 
+use holdfast_admission::{Target, audit::Class};
 use holdfast_meta::{CatalogSnapshot, DEFAULT_DATABASE};
 
-use crate::{access::Target, audit::Class, past, session::Caller};
+use crate::{past, session::Caller};
 
 /// Calls that are no reads for the audit log, and still run at any site. Every other such call
 /// needs the primary.

@@ -11,7 +11,7 @@ use holdfast_types::{Code, Failure, Timestamp};
 
 use super::{import_of, open, options::Options};
 use crate::{
-    Proxy, limits, read::plan::unsupported, resolve, session::Caller, write::row_router::RowRouter,
+    Proxy, read::plan::unsupported, resolve, session::Caller, write::row_router::RowRouter,
 };
 
 /// Starts an import. Its first file is looked up immediately, so that a wrong location fails this
@@ -24,7 +24,11 @@ pub(crate) async fn start(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     RowRouter::of(&meta, &request.partition_name)?;
     // The job waits for its rate.
-    limits::admit_import(proxy, &meta, &request.partition_name, 0.0).await?;
+    proxy
+        .admission
+        .limiter
+        .admit_import(&meta, &request.partition_name, 0.0)
+        .await?;
     if !request.clustering_info.is_empty() {
         return Err(unsupported("clustering_info"));
     }

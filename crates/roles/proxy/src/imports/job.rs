@@ -20,7 +20,7 @@ use super::{
     asks_model, chunk, open, pieces::changed, plan::Sizes, rows::collection, tasks::lost,
     workers::Workers,
 };
-use crate::{Proxy, limits};
+use crate::Proxy;
 
 /// The progress, in percent, once all files are checked.
 const CHECK_PERCENT: u64 = 40;
@@ -340,7 +340,12 @@ impl<'j> Importing<'j> {
         while left > 0 {
             self.check_deadline()?;
             let meta = collection(proxy, import.collection.0)?;
-            match limits::admit_import(proxy, &meta, &import.partition, bytes / steps).await? {
+            match proxy
+                .admission
+                .limiter
+                .admit_import(&meta, &import.partition, bytes / steps)
+                .await?
+            {
                 true => left -= 1,
                 false => tokio::time::sleep(LOOK_PERIOD).await,
             }

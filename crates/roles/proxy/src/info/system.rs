@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_access::{Place, Privilege};
+use holdfast_admission::Needs;
 use holdfast_node_api::query_node::node_names;
 use holdfast_proto::{
     milvus::{
@@ -16,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    Proxy, access, read,
+    Proxy, read,
     session::{Caller, NODE, SERVER_VERSION, node_number},
 };
 
@@ -282,7 +283,10 @@ pub(crate) async fn dummy(
         use_default_consistency: true,
         ..Default::default()
     };
-    access::require_query(proxy, caller, &query)?;
+    if !(proxy.admission).allows(caller, Privilege::Query, &query.target()) {
+        let denied = query.target().denied(caller, Privilege::Query);
+        return Err(Failure::invalid(denied.message()));
+    }
     read::query::query(proxy, caller, query).await?;
     Ok(milvus::DummyResponse {
         response: json!({ "status": "success" }).to_string(),

@@ -13,7 +13,7 @@ use holdfast_segment::Hit;
 use holdfast_types::{CollectionSchema, Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
-    Proxy, limits, past,
+    Proxy, past,
     read::{
         groups::{self, Grouping},
         guarantee::{ConsistencyRequest, guarantee},
@@ -87,7 +87,10 @@ async fn hybrid_search_once(
     let mut parsed = ReadMemory::new(&proxy.budget);
     let mut searches = parse(proxy, &meta, request.requests, offset as u64, &mut parsed)?;
     let queries = searches.iter().map(Search::queries).sum();
-    limits::admit_read(proxy, &meta, Limit::Search, queries)?;
+    proxy
+        .admission
+        .limiter
+        .admit_read(&meta, Limit::Search, queries)?;
     if params.boolean("ignore_growing")? == Some(true) {
         for search in &mut searches {
             search.plan.ignore_growing = true;

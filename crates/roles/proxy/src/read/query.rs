@@ -17,7 +17,7 @@ use holdfast_segment::{QuerySpec, SortKey};
 use holdfast_types::{DataType, Failure, FieldId, FieldSchema};
 
 use crate::{
-    Proxy, limits, past,
+    Proxy, past,
     read::{
         aggregates::{Aggregation, is_count},
         columns::AnswerColumns,
@@ -99,7 +99,7 @@ async fn query_once(
     let (database, name) = (&request.db_name, &request.collection_name);
     let (meta, travel_timestamp) =
         past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
-    limits::admit_read(proxy, &meta, Limit::Query, 1)?;
+    proxy.admission.limiter.admit_read(&meta, Limit::Query, 1)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     check_namespace(request.namespace.as_deref())?;
     let params = Params::first_wins("query_params", &request.query_params)?;

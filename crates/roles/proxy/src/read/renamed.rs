@@ -1,8 +1,9 @@
 //! Reads whose name goes to another collection while they run.
 
+use holdfast_admission::Needs;
 use holdfast_types::{Code, CollectionId, Failure};
 
-use crate::{Proxy, access::Needs, resolve, session::Caller};
+use crate::{Proxy, resolve, session::Caller};
 
 /// Runs a read. A standby site runs it once more if its name has moved meanwhile: a Strong read waits
 /// for the primary's definitions, which may bring a restore in place or a changed alias.

@@ -21,7 +21,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    Proxy, limits, past,
+    Proxy, past,
     read::{
         boost::Boosts,
         buckets::SearchAggregation,
@@ -143,7 +143,10 @@ async fn search_once(
     };
     let mut memory = ReadMemory::new(&proxy.budget);
     let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
-    limits::admit_read(proxy, &meta, Limit::Search, search.queries())?;
+    proxy
+        .admission
+        .limiter
+        .admit_read(&meta, Limit::Search, search.queries())?;
     vector_arrays::check(&search, &meta.schema)?;
     let requested = ConsistencyRequest {
         is_iterator: search.plan.is_iterator,

@@ -20,7 +20,7 @@ use holdfast_segment::QuerySpec;
 use holdfast_types::{Code, Coded, Failure, PartitionId, Pk, PkList, Timestamp};
 
 use crate::{
-    Proxy, limits,
+    Proxy,
     read::{
         filter,
         memory::ReadMemory,
@@ -48,14 +48,11 @@ pub(crate) async fn delete(
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_namespace(request.namespace.as_deref())?;
-    limits::admit_write(
-        proxy,
-        &meta,
-        Limit::Delete,
-        &request.partition_name,
-        &request,
-    )
-    .await?;
+    proxy
+        .admission
+        .limiter
+        .admit_write(&meta, Limit::Delete, &request.partition_name, &request)
+        .await?;
     let names = Some(request.partition_name).filter(|name| !name.is_empty());
     let partitions = resolve::partitions(&meta, names.as_slice())?;
     // If the collection has only the named partition, its name excludes nothing, and keys can be

@@ -15,7 +15,7 @@ use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, PkList, Timestamp};
 
 use crate::{
-    Proxy, limits, resolve,
+    Proxy, resolve,
     session::Caller,
     write::{
         embedding::{self, Extent, Paid},
@@ -40,14 +40,11 @@ pub(crate) async fn insert(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
-    limits::admit_write(
-        proxy,
-        &meta,
-        Limit::Insert,
-        &request.partition_name,
-        &request,
-    )
-    .await?;
+    proxy
+        .admission
+        .limiter
+        .admit_write(&meta, Limit::Insert, &request.partition_name, &request)
+        .await?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let rows = request.num_rows;
     let new = NewRows {

@@ -17,7 +17,7 @@ use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, FieldId, PkList};
 
 use crate::{
-    Proxy, limits,
+    Proxy,
     read::plan::unsupported,
     resolve,
     session::Caller,
@@ -46,14 +46,11 @@ pub(crate) async fn upsert(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
-    limits::admit_write(
-        proxy,
-        &meta,
-        Limit::Upsert,
-        &request.partition_name,
-        &request,
-    )
-    .await?;
+    proxy
+        .admission
+        .limiter
+        .admit_write(&meta, Limit::Upsert, &request.partition_name, &request)
+        .await?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let array_ops = array_ops(&meta, &request.field_ops, &request.fields_data)?;
     let is_partial = request.partial_update || !array_ops.is_empty();

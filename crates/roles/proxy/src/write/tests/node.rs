@@ -331,7 +331,7 @@ pub(super) async fn world(setup: Setup) -> World {
         pool: CpuPool::new(1).unwrap(),
         budget: MemoryBudget::new(1 << 30),
         gate: fakes::gate(&holdfast_access::Options::default()).await,
-        audit: crate::audit::AuditLog::default(),
+        audit: holdfast_admission::audit::AuditLog::default(),
         models: Arc::default(),
         files: holdfast_row_files::Files::default(),
     };

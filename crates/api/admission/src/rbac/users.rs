@@ -15,15 +15,15 @@ use holdfast_runtime::Secret;
 use holdfast_types::Failure;
 
 use super::roles::entity;
-use crate::{Proxy, session::Caller};
+use crate::{Admission, Caller};
 
 /// Creates a user.
-pub(crate) async fn create(
-    proxy: &Proxy,
+pub async fn create(
+    admission: &Admission,
     _: &Caller,
     request: milvus::CreateCredentialRequest,
 ) -> Result<Status, Failure> {
-    let gate = &proxy.entrance.gate;
+    let gate = &admission.gate;
     // Names are checked before the password is hashed, because that takes longer.
     check_user_name(&request.username)?;
     let password = decode("password", &request.password)?;
@@ -39,12 +39,12 @@ pub(crate) async fn create(
 
 /// Changes a password, a description, or both. The old password is needed, except that an admin who
 /// has logged in may change the password of another user without it.
-pub(crate) async fn update(
-    proxy: &Proxy,
+pub async fn update(
+    admission: &Admission,
     caller: &Caller,
     request: milvus::UpdateCredentialRequest,
 ) -> Result<Status, Failure> {
-    let gate = &proxy.entrance.gate;
+    let gate = &admission.gate;
     let name = &request.username;
     check_user_name(name)?;
     let (old, new) = (
@@ -92,23 +92,23 @@ pub(crate) async fn update(
 }
 
 /// Drops a user.
-pub(crate) async fn drop(
-    proxy: &Proxy,
+pub async fn drop(
+    admission: &Admission,
     _: &Caller,
     request: milvus::DeleteCredentialRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     access.drop_user(&request.username).await?;
     Ok(status::ok())
 }
 
 /// The names of all users.
-pub(crate) async fn list(
-    proxy: &Proxy,
+pub async fn list(
+    admission: &Admission,
     _: &Caller,
     _: milvus::ListCredUsersRequest,
 ) -> Result<milvus::ListCredUsersResponse, Failure> {
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let accounts = directory.accounts();
     Ok(milvus::ListCredUsersResponse {
         status: Some(status::ok()),
@@ -117,12 +117,12 @@ pub(crate) async fn list(
 }
 
 /// One user or all, with their roles if requested. No result if the user does not exist.
-pub(crate) async fn select(
-    proxy: &Proxy,
+pub async fn select(
+    admission: &Admission,
     _: &Caller,
     request: milvus::SelectUserRequest,
 ) -> Result<milvus::SelectUserResponse, Failure> {
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let with_roles = request.include_role_info;
     let results = match &request.user {
         Some(user) => {

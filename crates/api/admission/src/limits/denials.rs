@@ -3,11 +3,12 @@
 use holdfast_meta::{DatabaseMeta, limits::Denial};
 use holdfast_types::{Code, Failure};
 
-use crate::{Proxy, access::Target, session::Caller};
+use super::Limiter;
+use crate::{Caller, Target};
 
 /// What denies the call of this name, if it changes definitions. Databases, aliases and access are
 /// never denied, so a denial can always be lifted.
-pub(crate) fn denial_of(call: &str) -> &'static [Denial] {
+pub fn denial_of(call: &str) -> &'static [Denial] {
     match call {
         "CreateCollection"
         | "DropCollection"
@@ -34,36 +35,45 @@ pub(crate) fn denial_of(call: &str) -> &'static [Denial] {
     }
 }
 
-/// Refuses a call that one of the databases which it names denies.
-pub(crate) fn admit_definition(
-    proxy: &Proxy,
-    caller: &Caller,
-    denials: &[Denial],
-    target: &Target<'_>,
-) -> Result<(), Failure> {
-    let name = match target {
-        Target::Database(database) | Target::Collection { database, .. } => {
-            caller.database(database)
+impl Limiter {
+    /// Refuses a call that one of the databases which it names denies.
+    ///
+    /// # Errors
+    /// It is denied.
+    pub fn admit_definition(
+        &self,
+        caller: &Caller,
+        denials: &[Denial],
+        target: &Target<'_>,
+    ) -> Result<(), Failure> {
+        let name = match target {
+            Target::Database(database) | Target::Collection { database, .. } => {
+                caller.database(database)
+            }
+            Target::Each(targets) => {
+                let mut targets = targets.iter();
+                return targets.try_for_each(|one| self.admit_definition(caller, denials, one));
+            }
+            Target::Nothing
+            | Target::Cluster
+            | Target::User(_)
+            | Target::Role(_)
+            | Target::Named(_) => return Ok(()),
+        };
+        let snapshot = self.snapshot();
+        match snapshot.database(name) {
+            Ok(database) => denials.iter().try_for_each(|d| check(self, database, *d)),
+            // The call says so in its own words.
+            Err(_) => Ok(()),
         }
-        Target::Each(targets) => {
-            let mut targets = targets.iter();
-            return targets.try_for_each(|one| admit_definition(proxy, caller, denials, one));
-        }
-        Target::Nothing
-        | Target::Cluster
-        | Target::User(_)
-        | Target::Role(_)
-        | Target::Named(_) => return Ok(()),
-    };
-    let snapshot = proxy.snapshot();
-    match snapshot.database(name) {
-        Ok(database) => denials.iter().try_for_each(|d| check(proxy, database, *d)),
-        // The call says so in its own words.
-        Err(_) => Ok(()),
     }
 }
 
-pub(super) fn check(proxy: &Proxy, database: &DatabaseMeta, denial: Denial) -> Result<(), Failure> {
+pub(super) fn check(
+    limiter: &Limiter,
+    database: &DatabaseMeta,
+    denial: Denial,
+) -> Result<(), Failure> {
     let Some(property) = database.denied_by(denial) else {
         return Ok(());
     };
@@ -77,6 +87,5 @@ pub(super) fn check(proxy: &Proxy, database: &DatabaseMeta, denial: Denial) -> R
          database properties]: database {} has {property}; an administrator can drop that property",
         database.name
     );
-    let limiter = &proxy.limiter;
     Err(limiter.refuse(database, denial.key(), Code::QuotaExceeded, message))
 }

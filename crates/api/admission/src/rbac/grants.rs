@@ -20,11 +20,11 @@ use holdfast_proto::{
 };
 use holdfast_types::Failure;
 
-use crate::{Proxy, session::Caller};
+use crate::{Admission, Caller};
 
 /// Grants or revokes a privilege on a kind of object.
-pub(crate) async fn operate(
-    proxy: &Proxy,
+pub async fn operate(
+    admission: &Admission,
     caller: &Caller,
     request: milvus::OperatePrivilegeRequest,
 ) -> Result<Status, Failure> {
@@ -35,40 +35,40 @@ pub(crate) async fn operate(
     let grant = match &*request.version {
         "v2" => {
             let privilege = privilege(entity.grantor.as_ref());
-            let directory = proxy.entrance.gate.access().directory();
+            let directory = admission.gate.access().directory();
             scoped(&directory, privilege, &entity.db_name, &entity.object_name)?
         }
         _ => on_object(&entity)?,
     };
-    apply(proxy, caller, &role, grant, request.r#type).await
+    apply(admission, caller, &role, grant, request.r#type).await
 }
 
 /// Grants or revokes a privilege in a database or a collection.
-pub(crate) async fn operate_v2(
-    proxy: &Proxy,
+pub async fn operate_v2(
+    admission: &Admission,
     caller: &Caller,
     request: milvus::OperatePrivilegeV2Request,
 ) -> Result<Status, Failure> {
     let role = request.role.unwrap_or_default().name;
     let privilege = privilege(request.grantor.as_ref());
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let (database, collection) = (&request.db_name, &request.collection_name);
     let grant = scoped(&directory, privilege, database, collection)?;
-    apply(proxy, caller, &role, grant, request.r#type).await
+    apply(admission, caller, &role, grant, request.r#type).await
 }
 
 async fn apply(
-    proxy: &Proxy,
+    admission: &Admission,
     caller: &Caller,
     role: &str,
     mut grant: Grant,
     operation: i32,
 ) -> Result<Status, Failure> {
     caller.principal().name().clone_into(&mut grant.grantor);
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     match OperatePrivilegeType::try_from(operation) {
         Ok(OperatePrivilegeType::Grant) => {
-            refuse_alias(proxy, role, &grant)?;
+            refuse_alias(admission, role, &grant)?;
             access.grant(role, &grant).await?;
         }
         Ok(OperatePrivilegeType::Revoke) => access.revoke(role, &grant).await?,
@@ -83,8 +83,8 @@ async fn apply(
 
 /// Refuses a grant on an alias, which would allow nothing. It is harmless, and accepted, if the role
 /// has the same grant on the collection.
-fn refuse_alias(proxy: &Proxy, role: &str, grant: &Grant) -> Result<(), Failure> {
-    let (snapshot, alias) = (proxy.snapshot(), &grant.object_name);
+fn refuse_alias(admission: &Admission, role: &str, grant: &Grant) -> Result<(), Failure> {
+    let (snapshot, alias) = (admission.snapshot(), &grant.object_name);
     let collection = match snapshot.resolve(&grant.database, alias) {
         Ok(found) if found.name != *alias && grant.object_type != ObjectType::User => &found.name,
         _ => return Ok(()),
@@ -93,7 +93,7 @@ fn refuse_alias(proxy: &Proxy, role: &str, grant: &Grant) -> Result<(), Failure>
         object_name: collection.clone(),
         ..grant.clone()
     };
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let mut granted = directory.role(role).into_iter().flat_map(|r| &r.grants);
     match granted.any(|has| has.is_same(&meant)) {
         true => Ok(()),
@@ -228,8 +228,8 @@ fn check_scope(what: &str, name: &str) -> Result<(), Failure> {
 }
 
 /// What a role allows: everything, or in one database, or for one object.
-pub(crate) async fn select(
-    proxy: &Proxy,
+pub async fn select(
+    admission: &Admission,
     _: &Caller,
     request: milvus::SelectGrantRequest,
 ) -> Result<milvus::SelectGrantResponse, Failure> {
@@ -237,7 +237,7 @@ pub(crate) async fn select(
         .entity
         .ok_or_else(|| Failure::invalid("the grant entity in the request is nil"))?;
     let name = entity.role.unwrap_or_default().name;
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     check_name("role name", &name)?;
     let role = directory.role(&name).ok_or_else(|| {
         Failure::invalid(format!(

@@ -1,7 +1,7 @@
 //! Limits for tenants: rates, disk quotas, and calls that a database denies.
 //!
 //! A call is checked at the site that runs it, before it does anything. If no limit is set, the
-//! checks only look at properties: they take no lock, allocate nothing and measure no request.
+//! checks only look at properties: they allocate nothing and measure no request.
 //!
 //! | module    | what it knows                                    |
 //! |-----------|--------------------------------------------------|
@@ -14,33 +14,44 @@ mod denials;
 mod disk;
 mod options;
 mod rates;
-#[cfg(test)]
-mod tests;
 
 use std::{collections::HashSet, sync::Arc};
 
 use holdfast_members::{MemberRole, Members};
 use holdfast_meta::{
-    CollectionMeta, DatabaseMeta,
+    Catalog, CatalogSnapshot, CollectionMeta, DatabaseMeta,
     limits::{Denial, Limit},
 };
+use holdfast_node_api::{Coordinator, StreamNode};
+use holdfast_runtime::{Clock, Reloadable};
 use holdfast_types::{Code, CollectionId, DatabaseId, Failure};
 use metrics::counter;
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::Proxy;
-pub(crate) use denials::{admit_definition, denial_of};
+pub use denials::denial_of;
 pub use options::{DefaultLimits, LimitOptions};
 
 const MIB: f64 = (1 << 20) as f64;
 /// Databases that the metric of refusals names. Further ones share one label.
 const LABELS_MAX: usize = 100;
 
-/// What a proxy needs to enforce limits.
-#[derive(Default)]
-pub(crate) struct Limiter {
-    options: LimitOptions,
+/// What a limiter is built on.
+pub struct Components {
+    /// The properties of databases and collections.
+    pub catalog: Arc<Catalog>,
+    /// Knows the sizes of flushed segments.
+    pub coordinator: Arc<dyn Coordinator>,
+    /// Knows those of the others.
+    pub streams: Arc<dyn StreamNode>,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Enforces limits in one process.
+pub struct Limiter {
+    parts: Components,
+    options: Reloadable<LimitOptions>,
     /// Absent if this is the only proxy.
     members: Option<Members>,
     buckets: rates::Buckets,
@@ -66,98 +77,120 @@ struct Rule {
 
 /// A collection and its database, with their current properties.
 struct Tenant<'p> {
-    proxy: &'p Proxy,
+    limiter: &'p Arc<Limiter>,
     database: Arc<DatabaseMeta>,
     collection: &'p CollectionMeta,
 }
 
-impl Proxy {
-    /// The same proxy with default limits. It gets an equal share of each rate with the other proxies
-    /// among `members`.
+impl Limiter {
+    /// A limiter with default limits. It gets an equal share of each rate with the other proxies among
+    /// `members`.
     #[must_use]
-    pub fn with_limits(mut self, options: LimitOptions, members: Members) -> Self {
-        self.limiter = Arc::new(Limiter {
+    pub fn new(
+        parts: Components,
+        options: Reloadable<LimitOptions>,
+        members: Option<Members>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            parts,
             options,
-            members: Some(members),
-            ..Limiter::default()
-        });
-        self
+            members,
+            buckets: rates::Buckets::default(),
+            usage: disk::Usage::default(),
+            labels: Mutex::default(),
+        })
     }
-}
 
-/// Admits an insert or an upsert into the partition of this name, or a delete.
-pub(crate) async fn admit_write(
-    proxy: &Proxy,
-    collection: &CollectionMeta,
-    limit: Limit,
-    partition: &str,
-    request: &impl Message,
-) -> Result<(), Failure> {
-    let Some(tenant) = Tenant::of(proxy, collection) else {
-        return Ok(());
-    };
-    denials::check(proxy, &tenant.database, Denial::Writing)?;
-    if limit != Limit::Delete {
+    pub(crate) fn snapshot(&self) -> Arc<CatalogSnapshot> {
+        self.parts.catalog.snapshot()
+    }
+
+    /// Admits an insert or an upsert into the partition of this name, or a delete.
+    ///
+    /// # Errors
+    /// A denial, a quota or a rate refuses it.
+    pub async fn admit_write(
+        self: &Arc<Self>,
+        collection: &CollectionMeta,
+        limit: Limit,
+        partition: &str,
+        request: &impl Message,
+    ) -> Result<(), Failure> {
+        let Some(tenant) = Tenant::of(self, collection) else {
+            return Ok(());
+        };
+        denials::check(self, &tenant.database, Denial::Writing)?;
+        if limit != Limit::Delete {
+            tenant.check_disk(partition).await?;
+        }
+        // In Milvus an upsert is an insert.
+        let limits: &[Limit] = match limit {
+            Limit::Upsert => &[Limit::Insert, Limit::Upsert],
+            _ => &[limit],
+        };
+        tenant.charge(limits, || request.encoded_len() as f64 / MIB)
+    }
+
+    /// Admits a query, or a search with this many query vectors.
+    ///
+    /// # Errors
+    /// A denial or a rate refuses it.
+    pub fn admit_read(
+        self: &Arc<Self>,
+        collection: &CollectionMeta,
+        limit: Limit,
+        count: usize,
+    ) -> Result<(), Failure> {
+        // The past of a collection has the limits of its present.
+        let present = (collection.moment)
+            .and_then(|moment| self.snapshot().collection(moment.collection).cloned());
+        let Some(tenant) = Tenant::of(self, present.as_deref().unwrap_or(collection)) else {
+            return Ok(());
+        };
+        denials::check(self, &tenant.database, Denial::Reading)?;
+        tenant.charge(&[limit], || count as f64)
+    }
+
+    /// Admits a read of rows that no rate limits.
+    ///
+    /// # Errors
+    /// The database denies reading.
+    pub fn check_reading(self: &Arc<Self>, collection: &CollectionMeta) -> Result<(), Failure> {
+        let tenant = Tenant::of(self, collection);
+        tenant.map_or(Ok(()), |t| {
+            denials::check(self, &t.database, Denial::Reading)
+        })
+    }
+
+    /// Admits the next `bytes` of the files of an import. `false` if it has to wait for its rate.
+    ///
+    /// # Errors
+    /// A denial, a quota or a rate of zero refuses it.
+    pub async fn admit_import(
+        self: &Arc<Self>,
+        collection: &CollectionMeta,
+        partition: &str,
+        bytes: f64,
+    ) -> Result<bool, Failure> {
+        let Some(tenant) = Tenant::of(self, collection) else {
+            return Ok(true);
+        };
+        denials::check(self, &tenant.database, Denial::Writing)?;
         tenant.check_disk(partition).await?;
+        let rules: Vec<Rule> = tenant.rules(Limit::BulkLoad).collect();
+        tenant.check_not_zero(&rules)?;
+        // One process admits the rows of all imports, so it has the whole rate.
+        let (buckets, now) = (&self.buckets, self.parts.clock.monotonic());
+        Ok(rules.is_empty() || buckets.take(&rules, 1.0, bytes / MIB, now).is_ok())
     }
-    // In Milvus an upsert is an insert.
-    let limits: &[Limit] = match limit {
-        Limit::Upsert => &[Limit::Insert, Limit::Upsert],
-        _ => &[limit],
-    };
-    tenant.charge(limits, || request.encoded_len() as f64 / MIB)
-}
-
-/// Admits a query, or a search with this many query vectors.
-pub(crate) fn admit_read(
-    proxy: &Proxy,
-    collection: &CollectionMeta,
-    limit: Limit,
-    count: usize,
-) -> Result<(), Failure> {
-    // The past of a collection has the limits of its present.
-    let present = (collection.moment)
-        .and_then(|moment| proxy.snapshot().collection(moment.collection).cloned());
-    let Some(tenant) = Tenant::of(proxy, present.as_deref().unwrap_or(collection)) else {
-        return Ok(());
-    };
-    denials::check(proxy, &tenant.database, Denial::Reading)?;
-    tenant.charge(&[limit], || count as f64)
-}
-
-/// Admits a read of rows that no rate limits.
-pub(crate) fn check_reading(proxy: &Proxy, collection: &CollectionMeta) -> Result<(), Failure> {
-    let tenant = Tenant::of(proxy, collection);
-    tenant.map_or(Ok(()), |t| {
-        denials::check(proxy, &t.database, Denial::Reading)
-    })
-}
-
-/// Admits the next `bytes` of the files of an import. `false` if it has to wait for its rate.
-pub(crate) async fn admit_import(
-    proxy: &Proxy,
-    collection: &CollectionMeta,
-    partition: &str,
-    bytes: f64,
-) -> Result<bool, Failure> {
-    let Some(tenant) = Tenant::of(proxy, collection) else {
-        return Ok(true);
-    };
-    denials::check(proxy, &tenant.database, Denial::Writing)?;
-    tenant.check_disk(partition).await?;
-    let rules: Vec<Rule> = tenant.rules(Limit::BulkLoad).collect();
-    tenant.check_not_zero(&rules)?;
-    // One process admits the rows of all imports, so it has the whole rate.
-    let (buckets, now) = (&proxy.limiter.buckets, proxy.clock.monotonic());
-    Ok(rules.is_empty() || buckets.take(&rules, 1.0, bytes / MIB, now).is_ok())
 }
 
 impl<'p> Tenant<'p> {
     /// `None` if the database has just been dropped.
-    fn of(proxy: &'p Proxy, collection: &'p CollectionMeta) -> Option<Self> {
-        let snapshot = proxy.snapshot();
+    fn of(limiter: &'p Arc<Limiter>, collection: &'p CollectionMeta) -> Option<Self> {
+        let snapshot = limiter.snapshot();
         Some(Self {
-            proxy,
+            limiter,
             database: Arc::clone(snapshot.database_by_id(collection.database)?),
             collection,
         })
@@ -166,7 +199,7 @@ impl<'p> Tenant<'p> {
     /// The limits of this kind that the database and the collection have.
     fn rules(&self, limit: Limit) -> impl Iterator<Item = Rule> + use<> {
         let (database, collection) = (&self.database, self.collection);
-        let defaults = &self.proxy.limiter.options;
+        let defaults = self.limiter.options.get();
         let rule = |scope, own: Option<f64>, defaults: &DefaultLimits| {
             Some(Rule {
                 scope,
@@ -194,7 +227,7 @@ impl<'p> Tenant<'p> {
             return Ok(());
         }
         self.check_not_zero(&rules)?;
-        let (limiter, now) = (&self.proxy.limiter, self.proxy.clock.monotonic());
+        let (limiter, now) = (self.limiter, self.limiter.parts.clock.monotonic());
         let share = 1.0 / limiter.proxies() as f64;
         let taken = limiter.buckets.take(&rules, share, amount(), now);
         taken.map_err(|rule| {
@@ -228,7 +261,7 @@ impl<'p> Tenant<'p> {
             "quota exceeded[reason=rate type: {rate_type}]: {}; raise it or drop the property",
             self.describe(rule)
         );
-        let limiter = &self.proxy.limiter;
+        let limiter = self.limiter;
         Err(limiter.refuse(&self.database, rule.key(), Code::QuotaExceeded, message))
     }
 

@@ -1,4 +1,4 @@
-//! Admits callers who read the rows of a collection through a service outside this crate.
+//! Admits callers who read the rows of a collection as a stream of changes.
 
 use std::sync::Arc;
 
@@ -7,23 +7,22 @@ use holdfast_meta::CollectionMeta;
 use holdfast_proto::status::tonic_status;
 use tonic::{Request, Status};
 
-use super::{PERMISSION_DENIED, sign_in, target::Target};
 use crate::{
-    Proxy,
+    Admission, Caller, Target,
+    admit::{PERMISSION_DENIED, record_refusal},
     audit::{Class, Pending},
-    limits, metrics, resolve,
-    session::Caller,
+    resolve,
 };
 
 /// A caller who is known. The audit log records the call when this is dropped.
 pub struct CollectionReader {
-    proxy: Proxy,
+    admission: Admission,
     caller: Caller,
     call: &'static str,
     event: Option<Pending>,
 }
 
-impl Proxy {
+impl Admission {
     /// Authenticates a call about the database and the collection that `names` finds in its request.
     ///
     /// # Errors
@@ -34,14 +33,13 @@ impl Proxy {
         request: Request<T>,
         names: fn(&T) -> (&str, &str),
     ) -> Result<(CollectionReader, T), Status> {
-        let principal = sign_in(self, call, request.metadata(), request.extensions()).await?;
-        let (caller, request) = Caller::of(request, principal);
+        let caller = self.caller(call, request.metadata(), request.extensions());
+        let (caller, request) = (caller.await?, request.into_inner());
         let (database, collection) = names(&request);
-        let (user, peer) = (caller.principal().name(), caller.peer);
         let names = || Target::collection(database, collection).names(&caller);
-        let event = Pending::of(&self.entrance.audit, call, Class::Read, user, peer, names);
+        let event = self.event(call, Class::Read, &caller, names);
         let reader = CollectionReader {
-            proxy: self.clone(),
+            admission: self.clone(),
             caller,
             call,
             event,
@@ -57,12 +55,12 @@ impl CollectionReader {
     /// The caller lacks the privilege, there is no such collection, or its database denies reading.
     pub fn resolve(&self, database: &str, name: &str) -> Result<Arc<CollectionMeta>, Status> {
         let target = Target::collection(database, name);
-        if !target.allows(&self.proxy, &self.caller, Privilege::Query) {
+        if !target.allows(&self.admission, &self.caller, Privilege::Query) {
             return Err(target.denied(&self.caller, Privilege::Query));
         }
-        let found = resolve::collection(&self.proxy, &self.caller, database, name);
+        let found = resolve::collection(&self.admission.snapshot(), &self.caller, database, name);
         let readable =
-            |meta: Arc<CollectionMeta>| limits::check_reading(&self.proxy, &meta).map(|()| meta);
+            |meta: Arc<CollectionMeta>| self.admission.limiter.check_reading(&meta).map(|()| meta);
         found
             .and_then(readable)
             .map_err(|failure| tonic_status(&failure))
@@ -75,15 +73,19 @@ impl CollectionReader {
     /// # Errors
     /// The caller may not, or the database denies reading.
     pub fn check(&self, meta: &CollectionMeta) -> Result<(), Status> {
-        let snapshot = self.proxy.snapshot();
+        let snapshot = self.admission.snapshot();
         let is_allowed = snapshot.database_by_id(meta.database).is_some_and(|found| {
             let named = snapshot.resolve(&found.name, &meta.name).ok();
             let target = Target::collection(&found.name, &meta.name);
             named.is_none_or(|named| named.id == meta.id)
-                && target.allows(&self.proxy, &self.caller, Privilege::Query)
+                && target.allows(&self.admission, &self.caller, Privilege::Query)
         });
         if is_allowed || self.caller.is_admin() {
-            return limits::check_reading(&self.proxy, meta).map_err(|f| tonic_status(&f));
+            return self
+                .admission
+                .limiter
+                .check_reading(meta)
+                .map_err(|f| tonic_status(&f));
         }
         let user = self.caller.principal().name();
         Err(Status::permission_denied(format!(
@@ -96,8 +98,7 @@ impl CollectionReader {
         let result = match outcome.as_ref().map_err(Status::code) {
             Ok(_) => "ok",
             Err(tonic::Code::PermissionDenied) => {
-                metrics::refused(self.call, PERMISSION_DENIED);
-                PERMISSION_DENIED
+                return record_refusal(self.call, self.event, PERMISSION_DENIED);
             }
             Err(_) => "failed",
         };

@@ -13,6 +13,7 @@ use holdfast_access::{
     Options,
     model::{Grant, ObjectType},
 };
+use holdfast_admission::audit::{AuditLog, Class, Event, Sink};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_proto::admin::{self, backups_server::Backups};
 use http_body::Body as _;
@@ -21,11 +22,7 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 use tonic::{Code, Request, Status, body::Body, codegen::Service};
 
-use crate::{
-    BUILT, Proxy, UNBUILT,
-    audit::{AuditLog, Class, Event, Sink},
-    fakes,
-};
+use crate::{BUILT, Proxy, UNBUILT, fakes};
 
 /// Calls that every user may make. They are about nothing, or show only what the user may know.
 const OPEN: &[&str] = &[
@@ -88,8 +85,8 @@ async fn world() -> (Proxy, BTreeMap<&'static str, String>) {
         enabled: true,
         ..Options::default()
     };
-    proxy.entrance.gate = fakes::gate(&options).await;
-    let access = Arc::clone(proxy.entrance.gate.access());
+    proxy.admission.gate = fakes::gate(&options).await;
+    let access = Arc::clone(proxy.admission.gate.access());
     let grants = [
         ("reader", "CollectionReadOnly", DEFAULT_DATABASE, BOOKS),
         ("stranger", "All", "other", "*"),
@@ -292,7 +289,7 @@ impl Sink for Recorded {
 async fn calls_are_recorded_with_who_made_them_and_what_came_of_it() {
     let (mut proxy, keys) = world().await;
     let recorded = Arc::new(Recorded::default());
-    proxy.entrance.audit = AuditLog::to(Arc::clone(&recorded) as Arc<dyn Sink>);
+    proxy.admission.audit = AuditLog::to(Arc::clone(&recorded) as Arc<dyn Sink>);
     for (who, name) in [
         (Some(&*keys["root"]), "DropCollection"),
         (Some(&*keys["reader"]), "DropCollection"),

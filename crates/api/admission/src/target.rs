@@ -5,11 +5,11 @@ use holdfast_meta::CatalogSnapshot;
 use holdfast_types::CollectionId;
 use tonic::Status;
 
-use crate::{Proxy, audit::Names, past, session::Caller};
+use crate::{Admission, Caller, audit::Names, past};
 
 /// What a request is about, as it names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Target<'r> {
+pub enum Target<'r> {
     /// Nothing for which a privilege is needed.
     Nothing,
     /// The whole server.
@@ -18,8 +18,11 @@ pub(crate) enum Target<'r> {
     Database(&'r str),
     /// A collection by name, alias or, if the name is empty, id.
     Collection {
+        /// That of the connection if it is empty.
         database: &'r str,
+        /// It may end with a time.
         name: &'r str,
+        /// 0 if the request has none.
         id: i64,
     },
     /// A user. Users may always do this with themselves.
@@ -34,7 +37,7 @@ pub(crate) enum Target<'r> {
 
 impl<'r> Target<'r> {
     /// A collection by name or alias.
-    pub(super) fn collection(database: &'r str, name: &'r str) -> Self {
+    pub fn collection(database: &'r str, name: &'r str) -> Self {
         Self::Collection {
             database,
             name,
@@ -43,16 +46,20 @@ impl<'r> Target<'r> {
     }
 
     /// A collection, or its whole database if the request names none.
-    pub(super) fn collection_or_database(database: &'r str, name: &'r str) -> Self {
+    pub fn collection_or_database(database: &'r str, name: &'r str) -> Self {
         match name {
             "" => Self::Database(database),
             name => Self::collection(database, name),
         }
     }
 
-    /// Whether the caller has this privilege there. The answer does not depend on the existence of
-    /// a collection that is hidden from the caller.
-    pub(crate) fn allows(&self, proxy: &Proxy, caller: &Caller, privilege: Privilege) -> bool {
+    /// Whether the caller has this privilege there.
+    pub(crate) fn allows(
+        &self,
+        admission: &Admission,
+        caller: &Caller,
+        privilege: Privilege,
+    ) -> bool {
         let principal = caller.principal();
         let Some(account) = principal.account() else {
             return true;
@@ -69,7 +76,7 @@ impl<'r> Target<'r> {
             }
             Self::Collection { database, name, id } => {
                 let database = caller.database(database);
-                let snapshot = proxy.snapshot();
+                let snapshot = admission.snapshot();
                 let collection = own_name(&snapshot, database, past::split(name).0, *id);
                 let place = Place::Collection {
                     database,
@@ -85,7 +92,7 @@ impl<'r> Target<'r> {
                     )
             }
             Self::Role(name) => {
-                let directory = proxy.entrance.gate.access().directory();
+                let directory = admission.gate.access().directory();
                 let mut own = directory.roles_of(&account.user);
                 *name == PUBLIC
                     || own.any(|role| role.name == *name)
@@ -93,13 +100,13 @@ impl<'r> Target<'r> {
             }
             Self::Each(targets) => {
                 let mut targets = targets.iter();
-                targets.all(|target| target.allows(proxy, caller, privilege))
+                targets.all(|target| target.allows(admission, caller, privilege))
             }
         }
     }
 
     /// The refusal of a call, with Milvus's message. It echoes no collection name.
-    pub(super) fn denied(&self, caller: &Caller, privilege: Privilege) -> Status {
+    pub fn denied(&self, caller: &Caller, privilege: Privilege) -> Status {
         let database = match (privilege.level(), self) {
             (Level::Cluster, _) => "*",
             (_, Self::Database(name) | Self::Collection { database: name, .. }) => {
@@ -119,7 +126,7 @@ impl<'r> Target<'r> {
     }
 
     /// The names for the audit log.
-    pub(crate) fn names(&self, caller: &Caller) -> Names {
+    pub fn names(&self, caller: &Caller) -> Names {
         let short = |name: &str| holdfast_access::names::shorten(name).to_owned();
         let mut names = Names::default();
         match self {

@@ -1,16 +1,22 @@
 //! Rates and quotas under a clock that the tests move.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use holdfast_members::Member;
+use holdfast_admission::limits::{LimitOptions, denial_of};
+use holdfast_members::{Member, MemberRole, Members};
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::coordinator::StoredSegment;
 use holdfast_proto::milvus::milvus::DeleteRequest;
 use holdfast_runtime::ManualClock;
+use holdfast_types::{Code, Failure};
 use tokio::sync::watch;
 
-use super::*;
-use crate::fakes::{self, FakeComponents};
+use crate::{
+    Proxy,
+    fakes::{self, FakeComponents},
+};
 
+const MIB: f64 = (1 << 20) as f64;
 const SECOND: Duration = Duration::from_secs(1);
 
 struct World {
@@ -35,7 +41,7 @@ async fn world(change: impl FnOnce(&mut LimitOptions)) -> World {
     // A write then waits for its measurement however slow the machine is.
     tokio::time::pause();
     World {
-        proxy: proxy.with_limits(options, Members::from_watch(list)),
+        proxy: proxy.with_limits(options.into(), Members::from_watch(list)),
         parts,
         clock,
         members,
@@ -47,7 +53,13 @@ async fn world(change: impl FnOnce(&mut LimitOptions)) -> World {
 impl World {
     /// How many of a thousand queries at once are admitted.
     fn queries(&self, collection: &CollectionMeta) -> usize {
-        let admitted = |_: &u32| admit_read(&self.proxy, collection, Limit::Query, 1).is_ok();
+        let admitted = |_: &u32| {
+            self.proxy
+                .admission
+                .limiter
+                .admit_read(collection, Limit::Query, 1)
+                .is_ok()
+        };
         (0..1_000).filter(admitted).count()
     }
 
@@ -57,7 +69,12 @@ impl World {
             expr: " ".repeat(1 << 20),
             ..DeleteRequest::default()
         };
-        let admitted = admit_write(&self.proxy, collection, limit, "", &request).await;
+        let admitted = self
+            .proxy
+            .admission
+            .limiter
+            .admit_write(collection, limit, "", &request)
+            .await;
         admitted.map_err(|failure| failure.code)
     }
 
@@ -147,7 +164,14 @@ async fn a_large_write_passes_and_later_ones_pay_for_it() {
 #[tokio::test]
 async fn an_import_waits_for_its_rate() {
     let world = world(|options| options.database.bulk_load_mb = 1.0).await;
-    let piece = async || admit_import(&world.proxy, &world.a, "", 3.0 * MIB).await;
+    let piece = async || {
+        world
+            .proxy
+            .admission
+            .limiter
+            .admit_import(&world.a, "", 3.0 * MIB)
+            .await
+    };
     assert_eq!((piece().await, piece().await), (Ok(true), Ok(false)));
     world.clock.advance(2 * SECOND);
     assert_eq!(piece().await, Ok(true));

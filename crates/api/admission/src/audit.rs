@@ -4,7 +4,10 @@ pub mod file;
 
 use std::{fmt, net::SocketAddr, sync::Arc};
 
-use crate::metrics::ABANDONED;
+use holdfast_access::Principal;
+
+/// Outcome of a call whose client disconnected.
+pub const ABANDONED: &str = "abandoned";
 
 /// What a call does, which decides whether it is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -41,6 +44,8 @@ pub struct Event {
     pub class: Class,
     /// The user; empty if nobody has to log in, or nobody did.
     pub user: String,
+    /// The id of the API key with which the user logged in.
+    pub api_key: Option<String>,
     /// Where the call came from, if that is known.
     pub peer: Option<SocketAddr>,
     /// The database; empty if the call is about none.
@@ -49,6 +54,8 @@ pub struct Event {
     pub collection: String,
     /// The user, role, group or backup that the call is about; empty if it is about none.
     pub subject: String,
+    /// What else tells this call from others, such as the privilege that is granted.
+    pub details: Details,
     /// `ok`, or the kind of failure, as in the metric of calls.
     pub result: &'static str,
 }
@@ -100,17 +107,34 @@ impl fmt::Debug for AuditLog {
 /// A call in progress. It is recorded when this is dropped: when the call is done, or when its
 /// client has disconnected.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub struct Pending {
     log: AuditLog,
     event: Event,
 }
 
 /// The names that an event has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names {
-    pub(crate) database: String,
-    pub(crate) collection: String,
-    pub(crate) subject: String,
+pub struct Names {
+    /// See [`Event::database`].
+    pub database: String,
+    /// See [`Event::collection`].
+    pub collection: String,
+    /// See [`Event::subject`].
+    pub subject: String,
+    /// See [`Event::details`].
+    pub details: Details,
+}
+
+/// Keys and their values. They never have a secret, or a value of a row.
+pub type Details = Vec<(&'static str, String)>;
+
+impl Names {
+    /// Adds a detail.
+    #[must_use]
+    pub fn with(mut self, key: &'static str, value: impl Into<String>) -> Self {
+        self.details.push((key, value.into()));
+        self
+    }
 }
 
 impl Pending {
@@ -119,7 +143,7 @@ impl Pending {
         log: &AuditLog,
         call: &'static str,
         class: Class,
-        user: &str,
+        user: Option<&Principal>,
         peer: Option<SocketAddr>,
         names: impl FnOnce() -> Names,
     ) -> Option<Self> {
@@ -130,15 +154,18 @@ impl Pending {
             database,
             collection,
             subject,
+            details,
         } = names();
         let event = Event {
             call,
             class,
-            user: user.to_owned(),
+            user: user.map_or("", Principal::name).to_owned(),
+            api_key: user.and_then(Principal::api_key).map(str::to_owned),
             peer,
             database,
             collection,
             subject,
+            details,
             result: ABANDONED,
         };
         Some(Self {
@@ -148,7 +175,7 @@ impl Pending {
     }
 
     /// Sets the result, and records the call.
-    pub(crate) fn done(mut self, result: &'static str) {
+    pub fn done(mut self, result: &'static str) {
         self.event.result = result;
     }
 }

@@ -10,27 +10,27 @@ use holdfast_proto::{
 };
 use holdfast_types::Failure;
 
-use crate::{Proxy, session::Caller};
+use crate::{Admission, Caller};
 
 /// Creates a role.
-pub(crate) async fn create(
-    proxy: &Proxy,
+pub async fn create(
+    admission: &Admission,
     _: &Caller,
     request: milvus::CreateRoleRequest,
 ) -> Result<Status, Failure> {
     let role = request.entity.unwrap_or_default();
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     access.create_role(&role.name, &role.description).await?;
     Ok(status::ok())
 }
 
 /// Changes a role's description.
-pub(crate) async fn alter(
-    proxy: &Proxy,
+pub async fn alter(
+    admission: &Admission,
     _: &Caller,
     request: milvus::AlterRoleRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     access
         .alter_role(&request.role_name, &request.description)
         .await?;
@@ -38,12 +38,12 @@ pub(crate) async fn alter(
 }
 
 /// Drops a role.
-pub(crate) async fn drop(
-    proxy: &Proxy,
+pub async fn drop(
+    admission: &Admission,
     _: &Caller,
     request: milvus::DropRoleRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     access
         .drop_role(&request.role_name, request.force_drop)
         .await?;
@@ -51,12 +51,12 @@ pub(crate) async fn drop(
 }
 
 /// Grants a role to a user, or revokes it.
-pub(crate) async fn operate(
-    proxy: &Proxy,
+pub async fn operate(
+    admission: &Admission,
     _: &Caller,
     request: milvus::OperateUserRoleRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     let (user, role) = (&request.username, &request.role_name);
     match OperateUserRoleType::try_from(request.r#type) {
         Ok(OperateUserRoleType::AddUserToRole) => access.add_role(user, role).await?,
@@ -72,12 +72,12 @@ pub(crate) async fn operate(
 }
 
 /// One role or all, with their users if requested. No result if the role does not exist.
-pub(crate) async fn select(
-    proxy: &Proxy,
+pub async fn select(
+    admission: &Admission,
     _: &Caller,
     request: milvus::SelectRoleRequest,
 ) -> Result<milvus::SelectRoleResponse, Failure> {
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let with_users = request.include_user_info;
     let results = match &request.role {
         Some(role) => {

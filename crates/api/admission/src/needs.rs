@@ -7,11 +7,10 @@
 use holdfast_access::Privilege;
 use holdfast_proto::milvus::milvus;
 
-use super::target::Target;
-use crate::audit::Class;
+use crate::{Target, audit::Class};
 
 /// A request that says what its sender must be allowed to do.
-pub(crate) trait Needs {
+pub trait Needs {
     /// The privilege; `None` if every user may send it.
     const PRIVILEGE: Option<Privilege>;
     /// What the call does, for the audit log.

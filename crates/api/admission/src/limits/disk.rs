@@ -15,8 +15,8 @@ use holdfast_types::{Code, CollectionId, Failure, PartitionId};
 use metrics::counter;
 use parking_lot::Mutex;
 
-use super::{MIB, Rule, Scope, Tenant};
-use crate::{Proxy, resolve::DEFAULT_PARTITION};
+use super::{Limiter, MIB, Rule, Scope, Tenant};
+use crate::resolve::DEFAULT_PARTITION;
 
 /// The time between two measurements is this many times what the first took, within these bounds.
 const PAUSE_FACTOR: u32 = 10;
@@ -44,17 +44,20 @@ impl Tenant<'_> {
     /// Refuses rows for the partition of this name if it, its collection or its database is full.
     pub(super) async fn check_disk(&self, partition: &str) -> Result<(), Failure> {
         let rules: Vec<Rule> = self.rules(Limit::Disk).collect();
-        let limiter = &self.proxy.limiter;
+        let limiter = self.limiter;
         let of_partition = self.collection.limit(PARTITION_QUOTA);
-        let of_partition = of_partition.or(limiter.options.partition_quota());
+        let of_partition = of_partition.or(limiter.options.get().partition_quota());
         let scope = match (rules.first(), of_partition) {
             (Some(widest), _) => widest.scope,
             (None, Some(_)) => Scope::Collection(self.collection.id),
             (None, None) => return Ok(()),
         };
-        if limiter.usage.begin(scope, self.proxy.clock.monotonic()) {
-            let (proxy, database) = (self.proxy.clone(), self.database.name.clone());
-            let measuring = tokio::spawn(measure(proxy, database, scope));
+        if limiter
+            .usage
+            .begin(scope, self.limiter.parts.clock.monotonic())
+        {
+            let (shared, database) = (Arc::clone(limiter), self.database.name.clone());
+            let measuring = tokio::spawn(measure(shared, database, scope));
             drop(tokio::time::timeout(WAIT_MAX, measuring).await);
         }
         let Some((key, what, bytes)) = self.find_full(scope, &rules, of_partition, partition)
@@ -78,7 +81,7 @@ impl Tenant<'_> {
         of_partition: Option<f64>,
         partition: &str,
     ) -> Option<(&'static str, String, u64)> {
-        let usage = self.proxy.limiter.usage.0.lock();
+        let usage = self.limiter.usage.0.lock();
         let measured = usage.get(&scope)?;
         let own = measured.collections.get(&self.collection.id);
         for rule in rules {
@@ -128,23 +131,26 @@ impl Usage {
 }
 
 /// A collection that can't be measured keeps its last result.
-async fn measure(proxy: Proxy, database: String, scope: Scope) {
-    let began = proxy.clock.monotonic();
+async fn measure(limiter: Arc<Limiter>, database: String, scope: Scope) {
+    let began = limiter.parts.clock.monotonic();
     let collections = match scope {
-        Scope::Database(_) => proxy.snapshot().collections_of(&database).ok(),
-        Scope::Collection(id) => proxy.snapshot().collection(id).map(|c| vec![Arc::clone(c)]),
+        Scope::Database(_) => limiter.snapshot().collections_of(&database).ok(),
+        Scope::Collection(id) => limiter
+            .snapshot()
+            .collection(id)
+            .map(|c| vec![Arc::clone(c)]),
     };
     let mut results = Vec::new();
     for collection in collections.unwrap_or_default() {
-        let result = partitions_of(&proxy, &database, &collection).await;
+        let result = partitions_of(&limiter, &database, &collection).await;
         if let Err(failure) = &result {
             counter!("holdfast_proxy_disk_usage_failures_total").increment(1);
             tracing::debug!(collection = collection.id.0, %failure, "disk usage is unknown");
         }
         results.push((collection.id, result.ok()));
     }
-    let now = proxy.clock.monotonic();
-    let mut usage = proxy.limiter.usage.0.lock();
+    let now = limiter.parts.clock.monotonic();
+    let mut usage = limiter.usage.0.lock();
     let measured = usage.entry(scope).or_default();
     let mut last = std::mem::take(&mut measured.collections);
     let known = |(id, result): (CollectionId, Option<Partitions>)| {
@@ -156,7 +162,7 @@ async fn measure(proxy: Proxy, database: String, scope: Scope) {
 }
 
 async fn partitions_of(
-    proxy: &Proxy,
+    limiter: &Limiter,
     database: &str,
     collection: &CollectionMeta,
 ) -> Result<Partitions, Failure> {
@@ -164,8 +170,12 @@ async fn partitions_of(
         database: database.to_owned(),
         collection: collection.name.clone(),
     };
-    let fresh = proxy.streams.fresh_segments(collection.id.into()).await?;
-    let stored = proxy.coordinator.stored_segments(&name).await?;
+    let fresh = limiter
+        .parts
+        .streams
+        .fresh_segments(collection.id.into())
+        .await?;
+    let stored = limiter.parts.coordinator.stored_segments(&name).await?;
     // A segment that is flushed between the two calls is in both.
     let fresh = fresh
         .iter()

@@ -10,37 +10,37 @@ use holdfast_proto::{
 };
 use holdfast_types::Failure;
 
-use crate::{Proxy, session::Caller};
+use crate::{Admission, Caller};
 
 /// Creates an empty group.
-pub(crate) async fn create(
-    proxy: &Proxy,
+pub async fn create(
+    admission: &Admission,
     _: &Caller,
     request: milvus::CreatePrivilegeGroupRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     access.create_group(&request.group_name).await?;
     Ok(status::ok())
 }
 
 /// Drops a group that no role has.
-pub(crate) async fn drop(
-    proxy: &Proxy,
+pub async fn drop(
+    admission: &Admission,
     _: &Caller,
     request: milvus::DropPrivilegeGroupRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     access.drop_group(&request.group_name).await?;
     Ok(status::ok())
 }
 
 /// Adds privileges to a group, or removes them.
-pub(crate) async fn operate(
-    proxy: &Proxy,
+pub async fn operate(
+    admission: &Admission,
     _: &Caller,
     request: milvus::OperatePrivilegeGroupRequest,
 ) -> Result<Status, Failure> {
-    let access = proxy.entrance.gate.access();
+    let access = admission.gate.access();
     let name = &request.group_name;
     let privileges = request.privileges.into_iter().map(|p| p.name);
     let privileges: Vec<String> = privileges.collect();
@@ -62,12 +62,12 @@ pub(crate) async fn operate(
 }
 
 /// All groups with their privileges, the built-in ones first.
-pub(crate) async fn list(
-    proxy: &Proxy,
+pub async fn list(
+    admission: &Admission,
     _: &Caller,
     _: milvus::ListPrivilegeGroupsRequest,
 ) -> Result<milvus::ListPrivilegeGroupsResponse, Failure> {
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let built_in = BUILT_IN_GROUPS.iter().map(|(name, ..)| {
         let privileges = built_in_group(name).unwrap_or_default();
         info(name, privileges.iter().map(|p| p.name()))

@@ -22,15 +22,15 @@ use super::{
     groups::info,
     roles::entity,
 };
-use crate::{Proxy, session::Caller};
+use crate::{Admission, Caller};
 
 /// Returns everything that was defined.
-pub(crate) async fn back_up(
-    proxy: &Proxy,
+pub async fn back_up(
+    admission: &Admission,
     _: &Caller,
     _: milvus::BackupRbacMetaRequest,
 ) -> Result<milvus::BackupRbacMetaResponse, Failure> {
-    let directory = proxy.entrance.gate.access().directory();
+    let directory = admission.gate.access().directory();
     let roles: Vec<_> = directory
         .roles()
         .filter(|role| ![ADMIN, PUBLIC].contains(&&*role.name))
@@ -63,8 +63,8 @@ pub(crate) async fn back_up(
 }
 
 /// Creates everything that a backup has, or nothing if any of it exists.
-pub(crate) async fn restore(
-    proxy: &Proxy,
+pub async fn restore(
+    admission: &Admission,
     _: &Caller,
     request: milvus::RestoreRbacMetaRequest,
 ) -> Result<Status, Failure> {
@@ -118,6 +118,6 @@ pub(crate) async fn restore(
         roles: roles.into_values().collect(),
         groups: privilege_groups.into_iter().map(group).collect(),
     };
-    proxy.entrance.gate.access().restore(backup).await?;
+    admission.gate.access().restore(backup).await?;
     Ok(status::ok())
 }

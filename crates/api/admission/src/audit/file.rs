@@ -33,6 +33,8 @@ const QUEUE: usize = 1 << 16;
 /// Maximum length of a name in a line, in characters. Longer ones are invalid, but requests may
 /// contain them.
 const NAME_MAX: usize = 256;
+/// Maximum length of a detail, which may be a list of names, in bytes.
+const DETAIL_MAX: usize = 4 << 10;
 /// Time limit for writing the last lines when the process stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -161,13 +163,15 @@ impl AuditFile {
             call,
             class,
             user,
+            api_key,
             peer,
             database,
             collection,
             subject,
+            details,
             result,
         } = event;
-        let line = json!({
+        let mut line = json!({
             "time": Timestamp::from_unix_ms(self.shared.clock.unix_ms()).to_utc(),
             "node": &*self.node,
             "call": call,
@@ -179,6 +183,12 @@ impl AuditFile {
             "subject": shortened(subject),
             "result": result,
         });
+        if let Some(id) = api_key {
+            line["api_key"] = id.as_str().into();
+        }
+        for (key, value) in details.iter().filter(|(_, value)| !value.is_empty()) {
+            line["details"][*key] = value[..value.floor_char_boundary(DETAIL_MAX)].into();
+        }
         format!("{}\n", escape::one_line(&line.to_string()))
     }
 }
@@ -220,10 +230,12 @@ mod tests {
             call: "DropCollection",
             class,
             user: "alice".into(),
+            api_key: None,
             peer: Some(([10, 0, 0, 1], 5000).into()),
             database: "default".into(),
             collection: collection.into(),
             subject: String::new(),
+            details: Vec::new(),
             result: "ok",
         }
     }

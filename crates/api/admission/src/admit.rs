@@ -1,0 +1,121 @@
+//! Signs callers in, and checks their privileges.
+
+use std::sync::Arc;
+
+use holdfast_access::{Gate, Principal, Privilege, Refused};
+use holdfast_meta::CatalogSnapshot;
+use http::Extensions;
+use metrics::counter;
+use tonic::{Code, Status, metadata::MetadataMap};
+
+use crate::{
+    Caller, Target,
+    audit::{AuditLog, Class, Names, Pending},
+    caller::client_address,
+    limits::Limiter,
+};
+
+/// Outcome of a call whose caller is not known.
+const UNAUTHENTICATED: &str = "unauthenticated";
+/// Outcome of a call that its caller may not make.
+pub(crate) const PERMISSION_DENIED: &str = "permission_denied";
+
+/// What every call passes before it does anything.
+#[derive(Clone)]
+pub struct Admission {
+    /// Users, roles, and whether clients must log in.
+    pub gate: Arc<Gate>,
+    /// Where calls are recorded.
+    pub audit: AuditLog,
+    /// Rates, quotas and denials.
+    pub limiter: Arc<Limiter>,
+}
+
+impl Admission {
+    /// Authenticates a call. This needs only its headers, so it is done before the request is read,
+    /// and again for requests that come another way. The second time costs microseconds.
+    ///
+    /// # Errors
+    /// The caller is not known.
+    pub async fn sign_in(
+        &self,
+        call: &'static str,
+        authorization: Option<&str>,
+        extensions: &Extensions,
+    ) -> Result<Principal, Status> {
+        let peer = client_address(extensions);
+        let signed_in = self
+            .gate
+            .sign_in(authorization, peer.map(|peer| peer.ip()))
+            .await;
+        signed_in.map_err(|refused| {
+            // Recorded like a change of access, because somebody tried to get in.
+            let names = || Names {
+                subject: self.gate.claimed_user(authorization),
+                ..Names::default()
+            };
+            let pending = Pending::of(&self.audit, call, Class::Access, None, peer, names);
+            record_refusal(call, pending, UNAUTHENTICATED);
+            let code = match refused {
+                Refused::NoCredentials
+                | Refused::WrongPassword
+                | Refused::WrongKey
+                | Refused::TooManyAttempts => Code::Unauthenticated,
+                Refused::Stopping => Code::Unavailable,
+            };
+            Status::new(code, refused.to_string())
+        })
+    }
+
+    /// Authenticates a call whose request was read.
+    ///
+    /// # Errors
+    /// The caller is not known.
+    pub async fn caller(
+        &self,
+        call: &'static str,
+        metadata: &MetadataMap,
+        extensions: &Extensions,
+    ) -> Result<Caller, Status> {
+        let authorization = metadata.get("authorization");
+        let authorization = authorization.and_then(|value| value.to_str().ok());
+        let principal = self.sign_in(call, authorization, extensions).await?;
+        Ok(Caller::of(metadata, extensions, principal))
+    }
+
+    /// The event for the audit log of a call that begins. `None` if its class is not recorded.
+    pub fn event(
+        &self,
+        call: &'static str,
+        class: Class,
+        caller: &Caller,
+        names: impl FnOnce() -> Names,
+    ) -> Option<Pending> {
+        let user = Some(caller.principal());
+        Pending::of(&self.audit, call, class, user, caller.peer, names)
+    }
+
+    /// Whether the caller has a privilege for a target. The answer does not depend on the existence of
+    /// a collection that is hidden from the caller.
+    pub fn allows(&self, caller: &Caller, privilege: Privilege, target: &Target<'_>) -> bool {
+        target.allows(self, caller, privilege)
+    }
+
+    /// Counts and records a call that its caller may not make, and returns its `refusal`.
+    pub fn deny(&self, call: &'static str, event: Option<Pending>, refusal: Status) -> Status {
+        record_refusal(call, event, PERMISSION_DENIED);
+        refusal
+    }
+
+    pub(crate) fn snapshot(&self) -> Arc<CatalogSnapshot> {
+        self.limiter.snapshot()
+    }
+}
+
+/// Counts and records a call that was refused because of who made it.
+pub(crate) fn record_refusal(rpc: &'static str, event: Option<Pending>, outcome: &'static str) {
+    counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => outcome).increment(1);
+    if let Some(event) = event {
+        event.done(outcome);
+    }
+}

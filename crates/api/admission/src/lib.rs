@@ -1,0 +1,33 @@
+//! Admits calls: every service of the public port asks this crate before it answers.
+//!
+//! | module      | what it knows                                                |
+//! |-------------|--------------------------------------------------------------|
+//! | `admit`     | signs callers in, and checks their privileges                |
+//! | `caller`    | who makes a call, and with which database                    |
+//! | `needs`     | the privilege that each call of Milvus needs, and for what   |
+//! | `target`    | what a request is about, and whether its caller may do that  |
+//! | [`resolve`] | finds a collection by name, unless it is hidden              |
+//! | [`past`]    | names with a time                                            |
+//! | `admin`     | calls of administrators and of other sites                   |
+//! | `reader`    | callers who read the change stream of a collection           |
+//! | [`limits`]  | rates, disk quotas and denials of databases and collections  |
+//! | [`audit`]   | who did what                                                 |
+//! | [`rbac`]    | Milvus's calls about users, roles and privileges             |
+
+mod admin;
+mod admit;
+pub mod audit;
+mod caller;
+pub mod limits;
+mod needs;
+pub mod past;
+pub mod rbac;
+mod reader;
+pub mod resolve;
+mod target;
+
+pub use admit::Admission;
+pub use caller::Caller;
+pub use needs::Needs;
+pub use reader::CollectionReader;
+pub use target::Target;
