@@ -149,7 +149,7 @@ impl Manifests {
     /// The pointer or the manifest is missing, damaged or unreachable.
     pub async fn current(&self, shard: ShardId) -> Result<Option<Arc<Manifest>>, LoadError> {
         match self.pointer(shard).await? {
-            Some(read) => self.manifest(&read.pointer.manifest).await.map(Some),
+            Some(read) => self.committed(&read.pointer.manifest).await.map(Some),
             None => Ok(None),
         }
     }
@@ -180,7 +180,7 @@ impl Manifests {
         let mut manifest = self.current(shard).await?.ok_or_else(missing)?;
         while manifest.version > version {
             let previous = manifest.previous.as_ref().ok_or_else(missing)?;
-            manifest = match self.manifest(&previous.object).await {
+            manifest = match self.committed(&previous.object).await {
                 // Versions are deleted oldest first, so no earlier one is left either.
                 Err(LoadError::Storage(StorageError::NotFound { .. })) => return Err(missing()),
                 other => other?,
@@ -370,7 +370,10 @@ impl Manifests {
             Err(refused) => return Err(LoadError::from(refused).into()),
         }
         let manifest = Arc::new(manifest);
-        self.recent.lock().insert(path, cost, Arc::clone(&manifest));
+        let mut recent = self.recent.lock();
+        recent.insert(path.clone(), cost, Arc::clone(&manifest));
+        recent.mark_committed(&path);
+        drop(recent);
         tracing::debug!(
             %shard, version = %manifest.version, covers_lsn = %manifest.covers_lsn,
             segments = manifest.segments.len(), "manifest committed"
@@ -536,6 +539,13 @@ impl Manifests {
         };
         let (_, pointer) = parse(&key.key, &key.value)?;
         Ok(Some(StoredPointer { pointer, key }))
+    }
+
+    /// A manifest that its shard's pointer leads to. Only those are found by their versions.
+    async fn committed(&self, object: &ObjectInfo) -> Result<Arc<Manifest>, LoadError> {
+        let manifest = self.manifest(object).await?;
+        self.recent.lock().mark_committed(&object.path);
+        Ok(manifest)
     }
 
     /// The manifest in an object. Reads the object only if it is not in memory.

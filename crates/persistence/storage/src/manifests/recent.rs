@@ -40,8 +40,7 @@ impl RecentManifests {
         Some(Arc::clone(&entry.manifest))
     }
 
-    /// A version, if it is in memory. Only manifests that a pointer or a later manifest named are
-    /// inserted, so there is only one per version.
+    /// A version, if it is in memory and [marked](Self::mark_committed).
     pub(super) fn version(
         &mut self,
         shard: ShardId,
@@ -51,12 +50,21 @@ impl RecentManifests {
         self.get(&path)
     }
 
+    /// Notes that the shard's pointer leads to this manifest. Others may have the same version: the
+    /// history can name one that a failover has left behind.
+    pub(super) fn mark_committed(&mut self, path: &ObjectPath) {
+        if let Some(Entry { manifest, .. }) = self.entries.get(path) {
+            self.committed
+                .insert((manifest.shard, manifest.version), path.clone());
+        }
+    }
+
     pub(super) fn insert(&mut self, path: ObjectPath, bytes: u64, manifest: Arc<Manifest>) {
-        self.remove(&path);
+        if self.get(&path).is_some() {
+            return;
+        }
         self.uses += 1;
         self.bytes += bytes;
-        self.committed
-            .insert((manifest.shard, manifest.version), path.clone());
         self.by_use.insert(self.uses, path.clone());
         self.entries.insert(
             path,
@@ -93,7 +101,10 @@ impl RecentManifests {
         {
             self.bytes -= bytes;
             self.by_use.remove(&last_use);
-            self.committed.remove(&(manifest.shard, manifest.version));
+            let version = (manifest.shard, manifest.version);
+            if self.committed.get(&version) == Some(path) {
+                self.committed.remove(&version);
+            }
         }
     }
 }

@@ -533,3 +533,16 @@ async fn moves_are_reported_whatever_a_pointer_holds_and_after_a_gap_all_shards_
     manifests.commit(other, None, empty).await.unwrap();
     assert_eq!(moves.next().await.unwrap().unwrap(), other);
 }
+
+#[tokio::test]
+async fn a_manifest_that_the_pointer_does_not_lead_to_never_stands_in_for_its_version() {
+    let world = world();
+    let committed = add(&world.manifests, 1).await.unwrap().unwrap();
+    let left_behind = successor(SHARD, None, None, adding(2, None)).unwrap();
+    let object = world.manifests.put(&left_behind).await.unwrap();
+    for manifests in [&*world.manifests, &world.another_process()] {
+        assert_eq!(*manifests.manifest(&object).await.unwrap(), left_behind);
+        let loaded = manifests.load(SHARD, left_behind.version).await.unwrap();
+        assert_eq!(loaded, committed);
+    }
+}
