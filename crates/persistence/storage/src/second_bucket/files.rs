@@ -213,8 +213,12 @@ impl Files {
         self.report_absent(session).await;
         for manifest in owed {
             // Usually it was copied above. Without it, a few moments are refused by name.
-            if let Err(error) = session.copy_manifest(&manifest, None).await {
-                tracing::warn!(%error, "the first state of a restored collection can't be copied to the second bucket");
+            match session.copy_manifest(&manifest, None).await {
+                // If its collection is dropped already, it needs the proof.
+                Ok(_) => self.note(&manifest.path),
+                Err(error) => {
+                    tracing::warn!(%error, "the first state of a restored collection can't be copied to the second bucket");
+                }
             }
         }
         self.prove_drops(session).await?;

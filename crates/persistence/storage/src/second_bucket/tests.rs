@@ -422,3 +422,26 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
     world.check_problem("is not marked as a second bucket");
     assert!(!world.has(&file).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_collection_that_is_dropped_before_its_turn_gets_the_proof() {
+    let mut world = World::new("ours", bucket()).await;
+    let brief = world.create("brief").await;
+    world.write(false).await;
+    let file = world.flush(brief).await;
+    // As in a restore, the definition appears after the pointer.
+    let (meta, key) = (
+        Arc::clone(&world.parts.meta),
+        keys::collection(brief.collection),
+    );
+    let definition = meta.get(&key).await.unwrap().unwrap().value;
+    let hide = || Txn::new().delete(key.clone());
+    meta.txn(hide()).await.map(drop).unwrap();
+    world.restart().await;
+    for txn in [Txn::new().put(key.clone(), definition), hide()] {
+        meta.txn(txn).await.map(drop).unwrap();
+    }
+    sleep(A_WHILE).await;
+    assert!(world.has(&file).await);
+    assert!(world.has(&paths::dropped(brief.collection)).await);
+}
