@@ -7,8 +7,9 @@ import json
 import shutil
 import signal
 import threading
+import time
 import urllib.request
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 from link import Link
@@ -131,6 +132,15 @@ def test_a_switchover_loses_nothing_and_no_call_fails(regions):
     assert rows(primary) == rows(standby) == dict.fromkeys(acknowledged, "writer")
     assert primary.region("switchover")["term"] == term
     assert standby.region("salvage", "list") == {"salvages": [], "unreachable": []}
+
+
+def test_quick_switchovers_date_no_write_more_than_two_seconds_ahead(regions):
+    primary, standby = regions.by_role()
+    for site in (standby, primary) * 3:
+        site.region("switchover")
+        with closing(site.client()) as client:
+            written = client._get_connection().delete("books", "id in [-1]").timestamp
+        assert (written >> 18) / 1000 < time.time() + 2.1
 
 
 def test_what_a_failover_leaves_behind_is_salvaged_and_the_old_primary_comes_back(regions):

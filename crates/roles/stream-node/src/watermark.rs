@@ -6,18 +6,18 @@
 //! read's timestamp is stored. It is stored some way ahead, so that this is rarely necessary. An
 //! owner that starts gives only timestamps above the ceiling, whatever its clock says.
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_meta::keys;
 use holdfast_types::{Failure, Timestamp};
 
 use crate::claim::{self, Claim};
 
-/// How far above a read the ceiling is stored.
-const AHEAD: Duration = Duration::from_secs(2);
+/// How far ahead of the clock the ceiling is stored. Counted from a read that is ahead itself, it would
+/// date writes later with every take-over.
+const AHEAD_MS: u64 = 2_000;
+/// How far above any read it is stored, so that not each one of a clock that is ahead costs a write.
+const ABOVE_READ_MS: u64 = 20;
 
 /// The ceiling of one channel.
 pub(crate) struct Watermark {
@@ -49,7 +49,7 @@ impl Watermark {
     /// # Errors
     /// The metadata store refuses the ceiling, or the channel has another owner. The read must not
     /// be answered then.
-    pub(crate) async fn cover(&self, ts: Timestamp) -> Result<(), Failure> {
+    pub(crate) async fn cover(&self, ts: Timestamp, now_ms: u64) -> Result<(), Failure> {
         if ts <= self.ceiling() {
             return Ok(());
         }
@@ -57,8 +57,8 @@ impl Watermark {
         if ts <= self.ceiling() {
             return Ok(());
         }
-        let ahead = u64::try_from(AHEAD.as_millis()).expect("two seconds");
-        let ceiling = Timestamp::from_unix_ms(ts.unix_ms().saturating_add(ahead));
+        let ahead = ts.unix_ms().min(now_ms) + AHEAD_MS;
+        let ceiling = Timestamp::from_unix_ms(ahead.max(ts.unix_ms() + ABOVE_READ_MS));
         let key = keys::channel_ceiling(self.claim.channel());
         self.claim.put(key, &ceiling.0.to_le_bytes()).await?;
         self.stored.store(ceiling.0, Ordering::SeqCst);
@@ -88,15 +88,29 @@ mod tests {
         let first = claimed(&meta).await.unwrap();
         assert_eq!(first.ceiling(), Timestamp::ZERO);
         let read = Timestamp::from_unix_ms(1_000).next();
-        first.cover(read).await.unwrap();
-        first.cover(Timestamp::from_unix_ms(900)).await.unwrap();
+        first.cover(read, 1_000).await.unwrap();
+        first
+            .cover(Timestamp::from_unix_ms(900), 1_000)
+            .await
+            .unwrap();
         let second = claimed(&meta).await.unwrap();
         assert!(second.ceiling() >= read);
         let late = Timestamp::from_unix_ms(60_000);
-        let fenced = first.cover(late).await.unwrap_err();
+        let fenced = first.cover(late, 1_000).await.unwrap_err();
         assert_eq!(fenced.code, Code::NotOwner);
-        second.cover(late).await.unwrap();
+        second.cover(late, 1_000).await.unwrap();
         assert!(claimed(&meta).await.unwrap().ceiling() >= late);
+    }
+
+    #[tokio::test]
+    async fn the_leads_of_quick_take_overs_do_not_add_up() {
+        let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
+        for now_ms in [1_000, 1_100, 1_200] {
+            let owner = claimed(&meta).await.unwrap();
+            let read = owner.ceiling().next().max(Timestamp::from_unix_ms(now_ms));
+            owner.cover(read, now_ms).await.unwrap();
+            assert_eq!(owner.ceiling().unix_ms(), now_ms + AHEAD_MS);
+        }
     }
 
     #[tokio::test]

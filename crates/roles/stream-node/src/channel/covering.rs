@@ -23,7 +23,8 @@ impl Channel {
     /// # Errors
     /// The channel has another owner, or neither the metadata store nor the log takes a write.
     pub(super) async fn cover(self: &Arc<Self>, ts: Timestamp) -> Result<(), Failure> {
-        let mut storing = pin!(self.watermark.cover(ts));
+        let now_ms = self.node.components.clock.unix_ms();
+        let mut storing = pin!(self.watermark.cover(ts, now_ms));
         match timeout(WATERMARK_WAIT, &mut storing).await {
             Ok(Err(failure)) if failure.code != Code::NotOwner => {
                 let logged = self.log_timestamp_above(ts).await;

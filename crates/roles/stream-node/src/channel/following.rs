@@ -305,7 +305,8 @@ impl Channel {
             }
         }
         if let Guarantee::Exactly(ts) = guarantee {
-            self.watermark.cover(ts).await?;
+            let now_ms = self.node.components.clock.unix_ms();
+            self.watermark.cover(ts, now_ms).await?;
         }
         Ok(self.applied())
     }
