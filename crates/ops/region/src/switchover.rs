@@ -156,6 +156,7 @@ impl Region {
     /// Keeps `group` as it was last stored.
     async fn hand_to(&self, peer: &Peer, group: &mut Group) -> Result<(), Failure> {
         *group = store(&self.catalog, group, in_phase(group, Phase::Draining)).await?;
+        Box::pin(peer.compare_history_anew(group, DRAIN_MAX)).await?;
         let mut wanted = self.everything(group).await?;
         wanted.with_manifests = true;
         peer.confirm(group, &wanted, DRAIN_MAX).await?;

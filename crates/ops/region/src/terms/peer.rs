@@ -19,7 +19,7 @@ use crate::Fence;
 const ANSWER_BYTES_MAX: usize = 2 * MAX_RECORD_BYTES;
 
 /// By site and group: set once that site has told this process that it has nothing which this one
-/// lacks. A site goes back in time only while its processes are down, so once is enough.
+/// lacks. Its disks go back in time only while its processes are down, so once is enough for writes.
 pub(crate) type Compared = Mutex<BTreeMap<(SiteId, String), Arc<OnceCell<()>>>>;
 
 /// Another site.
@@ -159,18 +159,25 @@ impl Peer {
     ) -> Result<(), Failure> {
         let key = (self.site.id, group.name.clone());
         let compared = Arc::clone(self.compared.lock().entry(key).or_default());
-        let comparing = || async move {
-            let request = ConfirmRequest {
-                compares_history: true,
-                ..confirm_request(group, wait)
-            };
-            let mut client = self.client();
-            // Both sites may have to read their archives.
-            let limit = wait.max(HOLD_MAX);
-            self.answer(limit, client.confirm(request)).await.map(drop)
-        };
+        let comparing = || self.compare_history_anew(group, wait);
         compared.get_or_try_init(comparing).await?;
         Ok(())
+    }
+
+    /// The same even if it is known: a virtual machine can go back in time together with its memory.
+    pub(crate) async fn compare_history_anew(
+        &self,
+        group: &Group,
+        wait: Duration,
+    ) -> Result<(), Failure> {
+        let request = ConfirmRequest {
+            compares_history: true,
+            ..confirm_request(group, wait)
+        };
+        let mut client = self.client();
+        // Both sites may have to read their archives.
+        let limit = wait.max(HOLD_MAX);
+        self.answer(limit, client.confirm(request)).await.map(drop)
     }
 
     /// Waits at most `wait` until it has stored these things of the term of `group`. The first call
