@@ -54,7 +54,7 @@ def test_a_cluster_without_etcd_sends_its_records_and_all_its_nodes_are_fenced(s
         put(east, range(20), "without etcd")
         expected = dict.fromkeys(range(20), "without etcd")
         assert rows(west) == expected
-        assert "unhealthy" in problem(east)
+        wait_until("it says so", lambda: "unhealthy" in problem(east), TIMEOUT)
         # A stream that breaks resumes without etcd too.
         west.kill9()
         put(east, range(20), "after a break")

@@ -91,8 +91,9 @@ def test_without_its_primary_a_standby_answers_all_but_strong_reads_and_resumes(
     before = keys(reader)
     east.kill9()
     wait_until("it notices", lambda: "answers with old rows" in west.get("/readyz")[1], TIMEOUT)
+    stale = west.metric("holdfast_region_stale_reads_total")
     assert keys(reader, "Bounded") == keys(reader, "Eventually") == before
-    assert west.metric("holdfast_region_stale_reads_total") == 1
+    assert west.metric("holdfast_region_stale_reads_total") == stale + 1
     with pytest.raises(MilvusException, match="needs writes of the primary"):
         keys(reader)
 

@@ -166,3 +166,34 @@ pub(crate) async fn wait_for_definitions(
     let last = last.map_or(0, |last| last.mod_revision);
     catalog.wait_for_revision(last).await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_field_keeps_its_bytes() {
+        let followed = Followed {
+            term: 1,
+            revision: 2,
+            pending_manifests: 3,
+            pending_bytes: 4,
+            closed: Timestamp(5),
+            has_caught_up: true,
+            problem: "p".to_owned(),
+            is_connected: true,
+            watermark: (9, 10),
+            missed_history: Timestamp(11),
+            lacks_window: true,
+            lacks_snapshots: true,
+        };
+        let golden = envelope::seal(
+            "coordinator/followed/default",
+            b"\x08\x01\x10\x02\x18\x03\x20\x04\x29\x05\0\0\0\0\0\0\0\x30\x01\x3a\x01p\x40\x01\
+              \x48\x09\x50\x0a\x59\x0b\0\0\0\0\0\0\0\x60\x01\x68\x01",
+        );
+        let key = Followed::key("default");
+        assert_eq!(followed.encode(&key), golden);
+        assert_eq!(Followed::decode(&key, &golden).unwrap(), followed);
+    }
+}
