@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import random
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 import pytest
+from backups import moment
 from regions import TIMEOUT, run_regions
 from server import wait_until
 from test_failover import Refused, call, create, put, rows
@@ -50,6 +52,11 @@ def wait_until_copying(site) -> None:
 
 def query(site, name: str):
     return call(site, "entities/query", collectionName=name, filter="id >= 0", limit=1, outputFields=["id"])
+
+
+def rows_at(site, name: str, time: str) -> dict[int, str]:
+    site.operate("restore", "collection", name, "--at", time, "--as", f"{name}_at_{site.name}")
+    return rows(site, f"{name}_at_{site.name}")
 
 
 @pytest.fixture
@@ -115,7 +122,7 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         assert "it lacks the files of default.copy" in east.ask("/check")[1]
         west.kill9()
         east.operate("branch", "books", "unknown")
-        before = datetime.now(UTC).isoformat(timespec="milliseconds")
+        before = moment()
         assert rows(east) == first
         put(east, [5], "mistake")
         call(east, "entities/delete", collectionName="books", filter="id in [6]")
@@ -136,7 +143,12 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         call(west, "collections/flush", collectionName="copy")
         west.region("accept-loss", "given_up")
         assert rows(west, "given_up") == {0: "both", 200: "both"}
-        short = datetime.now(UTC).isoformat(timespec="milliseconds")
+        short = moment()
+        west.operate("store", "scrub", "--local")
+        # The first manifest arrives late, with the version that the flush has used again. A scrub reads it.
+        copy = call(west, "collections/describe", collectionName="copy")["collectionID"]
+        shutil.copytree(*(site.data_dir / f"objects/man/{copy}" for site in (east, west)), dirs_exist_ok=True)
+        west.operate("store", "scrub", "--local")
 
         east.start(TIMEOUT).wait_for("standby")
         for site in regions.sites:
@@ -157,6 +169,13 @@ def test_restored_rows_that_a_failover_leaves_behind_are_never_read_short_and_ar
         west.operate("region", "verify")
         with pytest.raises(RuntimeError, match="incomplete until"):
             east.operate("branch", "copy", "earlier", "--at", short)
+        salvaged = moment(east.client())
+        for name in ("copy", "given_up"):
+            call(east, "collections/drop", collectionName=name)
+        for site in regions.sites:
+            site.region("switchover")
+            assert rows_at(site, "copy", salvaged) == expected
+            assert rows_at(site, "given_up", salvaged) == first_and_both
 
 
 def test_a_site_that_is_being_seeded_again_takes_over_with_what_it_had(start_regions):

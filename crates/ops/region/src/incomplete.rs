@@ -3,7 +3,8 @@
 
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::admin::ConfirmRequest;
-use holdfast_types::{Failure, Timestamp};
+use holdfast_storage::history::Base;
+use holdfast_types::{CollectionId, Failure, Timestamp};
 
 use crate::{Followed, Region, terms::no_other_site};
 
@@ -98,6 +99,8 @@ impl Region {
 
     /// Lets a collection be read from now on, if it was incomplete. This site must be its primary.
     pub(crate) async fn mark_complete(&self, meta: &CollectionMeta) -> Result<(), Failure> {
+        // First, so that it has no row from after `until`.
+        let base = self.history().present_base(Some(meta.id)).await?;
         let now = Timestamp::from_unix_ms(self.clock.unix_ms());
         let mut until = now;
         for channel in &meta.shards {
@@ -107,6 +110,7 @@ impl Region {
         for channel in &meta.shards {
             self.streams.point_of_channel(*channel, until).await?;
         }
+        Box::pin(self.begin_window(meta.id, until, &base)).await?;
         let marking = self.catalog.update_topology(|topology| {
             let mut topology = topology.ok_or_else(no_other_site)?.clone();
             topology.check_writable(topology.group_of_id(meta.id.0))?;
@@ -117,5 +121,20 @@ impl Region {
             Ok(topology)
         });
         Box::pin(marking).await.map(drop)
+    }
+
+    /// Stores the base from which a collection is replayed after it was lost. That of its restore names
+    /// the files that never arrived.
+    pub(crate) async fn begin_window(
+        &self,
+        id: CollectionId,
+        at: Timestamp,
+        base: &Base,
+    ) -> Result<(), Failure> {
+        let history = self.history();
+        if history.list().await?.oldest_base().is_some() {
+            history.write_base(at, Some(id), base).await?;
+        }
+        Ok(())
     }
 }

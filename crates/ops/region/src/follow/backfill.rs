@@ -20,7 +20,7 @@ use holdfast_storage::{
     Manifest, ObjectInfo,
     archive::{Archive, ArchivedRecord},
     decode_manifest,
-    history::{Entry, Listing, Subject},
+    history::{Entry, Kind, Listing, Subject},
     imported,
 };
 use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp};
@@ -164,6 +164,12 @@ impl Follower {
         // The newest first: recent moments are the most likely to be wanted.
         for entry in bases.iter().rev() {
             if copied.bases.contains(entry) {
+                continue;
+            }
+            // Its versions were used again, so a bootstrap might take the wrong manifest.
+            if let Kind::Base(Some(id)) = entry.kind
+                && entry.ts < self.region.topology()?.lost_until(id)
+            {
                 continue;
             }
             let base = unless_lost(history.base(*entry).await.map_err(Failure::from))?;

@@ -115,6 +115,10 @@ impl Follower {
             };
             streams.append_followed(&completed).await?;
         }
+        if let Some(salvaged) = salvaged.filter(|_| meta.is_some()) {
+            let base = self.region.history().present_base(Some(id)).await?;
+            Box::pin(self.region.begin_window(id, salvaged, &base)).await?;
+        }
         let opening = self.update(|topology| {
             if !topology.is_lost(id) {
                 topology.incomplete.retain(|other| *other != id);

@@ -35,6 +35,16 @@ impl Topology {
             && (self.is_home(self.group_of_id(id.0)) || self.lost.get(&id) == Some(&Timestamp::MAX))
     }
 
+    /// Until when a failover has left a collection incomplete: zero if none has, and the greatest
+    /// timestamp while it is. Its earlier bases may name manifests that were left behind.
+    #[must_use]
+    pub fn lost_until(&self, id: CollectionId) -> Timestamp {
+        match self.is_lost(id) {
+            true => Timestamp::MAX,
+            false => self.lost.get(&id).copied().unwrap_or_default(),
+        }
+    }
+
     /// The incomplete collections of a group.
     #[must_use]
     pub fn incomplete_in(&self, group: &str) -> Vec<CollectionId> {

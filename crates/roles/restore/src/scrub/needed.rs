@@ -218,14 +218,17 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// What was deleted before this, while the collection had a shorter window, is not damage.
+    /// What was deleted before this, while the collection had a shorter window, is not damage. Nor is
+    /// what a failover has left behind.
     async fn kept_since(
         &self,
         listing: &Listing,
         id: CollectionId,
         window: std::time::Duration,
     ) -> Result<Timestamp, Failure> {
-        let (subject, mut since) = (Subject::Collection(id), Timestamp::ZERO);
+        let snapshot = self.service.parts.catalog.snapshot();
+        let lost = snapshot.topology().map(|it| it.lost_until(id));
+        let (subject, mut since) = (Subject::Collection(id), lost.unwrap_or_default());
         for ts in Vec::from_iter(listing.changes(subject, Timestamp::ZERO)) {
             let before = unless_damaged(self.first.history.definition_before(subject, ts).await)?;
             if let Some(Some(Definition::Collection(meta))) = before

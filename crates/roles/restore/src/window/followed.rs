@@ -66,6 +66,10 @@ impl RestoreService {
         // Of two with the same timestamp, that of the collection comes first.
         later.dedup_by_key(|base| base.ts);
         later.retain(|base| base.ts > first.ts && base.kind == Kind::Base(None));
+        // A collection that was opened after a failover has no more manifests to wait for.
+        if let Some(opened) = snapshot.topology().and_then(|it| it.lost.get(&id)) {
+            later.retain(|base| base.ts < *opened);
+        }
         if later.is_empty() {
             return Ok(false);
         }
