@@ -38,21 +38,44 @@ pub(crate) fn scores(provider: Provider, answer: &[u8], count: usize) -> Result<
     }
     #[derive(Deserialize)]
     struct Relevance {
-        index: usize,
+        index: Option<usize>,
         #[serde(alias = "relevance_score")]
-        score: f32,
+        score: Option<f32>,
     }
     let found = match provider {
         Provider::Vllm => read::<Results>(answer)?.results,
         Provider::Tei => read(answer)?,
     };
-    let mut scores: Vec<Option<f32>> = vec![None; count];
-    for Relevance { index, score } in found {
-        let place = scores.get_mut(index);
-        *place.ok_or(TOO_MANY)? = Some(score);
+    // An omitted score is 0, but an answer without any has them under another name.
+    if !found.is_empty() && found.iter().all(|it| it.score.is_none()) {
+        return Err("unexpected answer: missing field `score`".to_owned());
     }
-    let complete: Option<Vec<f32>> = scores.into_iter().collect();
-    complete.ok_or_else(|| TOO_FEW.to_owned())
+    // Results are sorted by score, so their position says nothing about their text.
+    let scores = found
+        .iter()
+        .map(|it| (it.index.unwrap_or(0), it.score.unwrap_or(0.0)));
+    in_order(scores, count)
+}
+
+/// Puts the answers for `count` texts at their indexes. Each text must have exactly one.
+fn in_order<T: Clone>(
+    answers: impl Iterator<Item = (usize, T)>,
+    count: usize,
+) -> Result<Vec<T>, String> {
+    let mut places = vec![None; count];
+    let mut is_repeated = false;
+    for (index, answer) in answers {
+        is_repeated |= places
+            .get_mut(index)
+            .ok_or(TOO_MANY)?
+            .replace(answer)
+            .is_some();
+    }
+    match Option::from_iter(places) {
+        None => Err(TOO_FEW.to_owned()),
+        Some(_) if is_repeated => Err(TOO_MANY.to_owned()),
+        Some(all) => Ok(all),
+    }
 }
 
 const TOO_MANY: &str = "it answers for more texts than it was sent";
@@ -123,17 +146,20 @@ pub(crate) fn vectors(
     }
     #[derive(Deserialize)]
     struct Embedding {
-        index: usize,
+        index: Option<usize>,
         embedding: Vec<f32>,
     }
     let vectors = match model.protocol {
         Protocol::Tei { .. } => read::<Vec<Vec<f32>>>(answer)?,
         Protocol::OpenAi { .. } => {
-            let mut vectors = vec![Vec::new(); count];
-            for Embedding { index, embedding } in read::<Results>(answer)?.data {
-                *vectors.get_mut(index).ok_or(TOO_MANY)? = embedding;
-            }
-            vectors
+            let data = read::<Results>(answer)?.data;
+            // Servers built on protobuf omit an index of 0, and some omit all.
+            let has_indexes = data.iter().any(|it| it.index.is_some());
+            let vectors = data.into_iter().enumerate().map(|(position, it)| {
+                let omitted = if has_indexes { 0 } else { position };
+                (it.index.unwrap_or(omitted), it.embedding)
+            });
+            in_order(vectors, count)?
         }
     };
     if vectors.len() > count {
