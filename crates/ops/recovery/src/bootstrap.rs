@@ -26,7 +26,7 @@ mod ties;
 mod uploads;
 mod waiting;
 
-use std::path::Path;
+use std::{fs::Permissions, os::unix::fs::PermissionsExt, path::Path};
 
 use anyhow::{Context, ensure};
 use futures::StreamExt;
@@ -79,6 +79,21 @@ fn store_at(from: &str, config: &StoreConfig) -> anyhow::Result<StoreConfig> {
     };
     store.validate().with_context(|| format!("--from {from}"))?;
     Ok(store)
+}
+
+/// A temporary folder for copies of objects. It is in `volume` if the system's folder can't be
+/// written, as in a container with a read-only root.
+fn cache_folder(volume: &Path) -> anyhow::Result<tempfile::TempDir> {
+    let mut folder = tempfile::Builder::new();
+    // Other users must not read the objects.
+    folder
+        .prefix("holdfast-bootstrap-")
+        .permissions(Permissions::from_mode(0o700));
+    let created = folder.tempdir().or_else(|_| {
+        std::fs::create_dir_all(volume)?;
+        folder.tempdir_in(volume)
+    });
+    created.context("cannot create a temporary folder: set TMPDIR to a folder that can be written")
 }
 
 /// Whether both settings mean the same place.

@@ -7,8 +7,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs::Permissions,
-    os::unix::fs::PermissionsExt,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -36,7 +34,7 @@ use holdfast_types::Timestamp;
 use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
 
 use super::{
-    DiskReport, Intent, Summary, Ties, check_configured,
+    DiskReport, Intent, Summary, Ties, cache_folder, check_configured,
     disks::{Attendance, KnownDisks},
     logs::{Logs, Uploaded},
     store_at,
@@ -86,14 +84,7 @@ pub async fn in_etcd(
     if intent.is_isolated {
         check_is_copy(&place, config).await?;
     }
-    // Other users must not read the cached objects.
-    let mut cache = tempfile::Builder::new();
-    let cache = cache
-        .prefix("holdfast-bootstrap-")
-        .permissions(Permissions::from_mode(0o700));
-    let cache = cache
-        .tempdir()
-        .context("cannot create a temporary folder")?;
+    let cache = cache_folder(&config.data_dir)?;
     let store = place.connect(&config.store.path, cache.path().into()).await;
     let store: Arc<Store> = Arc::new(store.context("store")?);
     let mirror = Mirror::new(Arc::clone(&store)).verifying(config.scrub.at_bootstrap);

@@ -14,7 +14,7 @@ use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFile
 use super::{
     Intent, Summary, Ties,
     backup::{check_target, publish},
-    check_configured,
+    cache_folder, check_configured,
     ties::check_is_copy,
 };
 use crate::standalone;
@@ -41,7 +41,7 @@ pub async fn from_store(
             check_is_copy(from, config).await?;
         }
     }
-    refuse_unknown_level(from).await?;
+    refuse_unknown_level(from, new.parent().unwrap_or(&new)).await?;
     let filled = fill(from, config, &unfinished, has_own_objects, intent).await;
     let summary =
         filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
@@ -50,8 +50,8 @@ pub async fn from_store(
 }
 
 /// Refuses the objects of a later release, before any is copied.
-async fn refuse_unknown_level(from: &StoreConfig) -> anyhow::Result<()> {
-    let cache = tempfile::tempdir().context("cannot create a temporary folder")?;
+async fn refuse_unknown_level(from: &StoreConfig, volume: &Path) -> anyhow::Result<()> {
+    let cache = cache_folder(volume)?;
     let store = from.connect(&from.path, cache.path().into()).await;
     let mirror = Mirror::new(Arc::new(store.context("--from")?));
     // A server that still runs may delete an object meanwhile. The copy is checked again.
