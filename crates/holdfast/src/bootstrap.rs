@@ -35,6 +35,18 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         ));
     }
     let config = sources.load(Some(Kind::Standalone))?;
+    if flags.if_empty
+        && config
+            .data_dir
+            .read_dir()
+            .is_ok_and(|mut it| it.next().is_some())
+    {
+        let shown = config.data_dir.display();
+        return Ok((
+            format!("{shown} is not empty: nothing is bootstrapped\n"),
+            Ok(()),
+        ));
+    }
     match bootstrap::find_store(from, &config.store).await? {
         Some(_) if flags.no_users => bail!(
             "--no-users: {from} is an object store, whose users always come back, and no backup"

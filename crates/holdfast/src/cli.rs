@@ -129,8 +129,16 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: StoreCommand,
     },
+    /// Steps that the Helm chart runs in its Jobs and init containers.
+    Kubernetes {
+        #[command(subcommand)]
+        command: crate::kubernetes::Command,
+    },
     /// Ask a process on this machine whether it is ready; fails if it is not.
     Health {
+        /// Also fail unless a rolling restart may go on with the next process.
+        #[arg(long)]
+        restart: bool,
         /// The `http_address` of that process.
         #[arg(
             long,

@@ -1,10 +1,15 @@
 //! What exists only once in a process. The simulator runs many servers in one, and gives each its own.
 
-use std::{env, ffi::OsString, io, os::unix::process::CommandExt, process::Command};
+use std::{
+    env, ffi::OsString, io, os::unix::process::CommandExt, process::Command, sync::OnceLock,
+};
 
-use anyhow::anyhow;
-use futures::future::BoxFuture;
-use holdfast_runtime::{telemetry, traces::Traces};
+use anyhow::{Context, anyhow};
+use futures::{future::BoxFuture, stream::BoxStream};
+use holdfast_runtime::{
+    telemetry::{self, LogFilter},
+    traces::Traces,
+};
 use holdfast_settings::Config;
 use metrics::Recorder;
 
@@ -17,6 +22,18 @@ pub trait Host {
     /// # Errors
     /// Their settings are invalid.
     fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>>;
+
+    /// Changes which lines are logged.
+    ///
+    /// # Errors
+    /// The filter is invalid.
+    fn set_log_filter(&self, filter: &str) -> anyhow::Result<()>;
+
+    /// Yields at each signal that asks this process to read its settings again.
+    ///
+    /// # Errors
+    /// The signal handler can't be installed.
+    fn reload_signals(&self) -> anyhow::Result<BoxStream<'static, ()>>;
 
     /// Sends the metrics of this process to `recorder`.
     ///
@@ -39,21 +56,36 @@ pub trait Host {
 
 /// A process of the operating system.
 #[derive(Debug)]
-pub struct System(());
+pub struct System {
+    log_filter: OnceLock<LogFilter>,
+}
 
 impl System {
     /// Sets up the allocator and the report of panics. Must be called before there are other threads.
     pub fn init() -> Self {
         allocator::configure();
         telemetry::escape_panics();
-        Self(())
+        Self {
+            log_filter: OnceLock::new(),
+        }
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is the real host")]
 impl Host for System {
     fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>> {
-        Ok(config.trace.init(&config.log, config.name())?.1)
+        let (filter, traces) = config.trace.init(&config.log, config.name())?;
+        self.log_filter.get_or_init(|| filter);
+        Ok(traces)
+    }
+
+    fn set_log_filter(&self, filter: &str) -> anyhow::Result<()> {
+        let started = self.log_filter.get().context("logging has not started")?;
+        started.set(filter).context("log.filter")
+    }
+
+    fn reload_signals(&self) -> anyhow::Result<BoxStream<'static, ()>> {
+        Ok(Box::pin(supervision::reload_signals()?))
     }
 
     fn install_recorder(&self, recorder: Box<dyn Recorder + Send + Sync>) -> anyhow::Result<()> {

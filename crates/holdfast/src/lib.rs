@@ -18,11 +18,13 @@
 //! | `store_check`       | what a bucket supports                                            |
 //! | `trim`              | gives up history                                                  |
 //! | `certs`             | certificates for trying out TLS                                   |
+//! | `kubernetes`        | the steps of the Helm chart                                       |
 //! | `standalone`        | a process with all roles, over embedded stores                    |
 //! | `server`            | a process with one or more roles of a cluster, over etcd          |
 //! | `roles`             | starts the roles of either                                        |
 //! | `site`              | other regions, and seeding before the roles start                 |
 //! | `login`             | whether clients must log in                                       |
+//! | `reload`            | reads the settings again at SIGHUP                                |
 //! | `host`              | what exists once in a process: signals, logs, metrics             |
 //! | `allocator`         | returns freed memory to the system                                |
 //! | `supervision`       | the program that started this process: ready, stop                |
@@ -38,9 +40,11 @@ mod ctl;
 mod export;
 mod host;
 mod jobs;
+mod kubernetes;
 mod login;
 mod program;
 mod region;
+mod reload;
 mod roles;
 mod scrub;
 mod server;

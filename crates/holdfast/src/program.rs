@@ -4,12 +4,13 @@ use std::ffi::OsString;
 
 use anyhow::Context;
 use clap::Parser;
+use futures::future;
 use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
 
 use crate::{
-    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, jobs, region, scrub, server,
-    standalone, store_check, trim, upgrade,
+    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, jobs, kubernetes, region,
+    reload, scrub, server, standalone, store_check, trim, upgrade,
 };
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.
@@ -87,7 +88,13 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         }
         cli::Command::Region { server, command } => answer(region::run(&server, command)),
         cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
-        cli::Command::Health { http_address } => print(&holdfast_admin::http::check(http_address)?),
+        cli::Command::Kubernetes { command } => {
+            runtime(Some(1))?.block_on(kubernetes::run(command))
+        }
+        cli::Command::Health {
+            http_address,
+            restart,
+        } => print(&holdfast_admin::http::check(http_address, restart)?),
         cli::Command::Certs {
             command: cli::CertsCommand::Dev(flags),
         } => print(&certs::write_dev_set(&flags)?),
@@ -122,11 +129,13 @@ fn serve<F: Future<Output = anyhow::Result<()>>>(
     let runtime = runtime(config.member_roles().is_empty().then(log_node_threads))?;
     let inside = runtime.enter();
     let _traces = host.start_logging(&config)?;
+    let reloading = reload::run(host, sources, config.clone(), host.reload_signals()?);
     drop(inside);
     for warning in sources.warnings()? {
         tracing::warn!("{warning}");
     }
-    runtime.block_on(run(config))
+    let both = future::select(Box::pin(run(config)), Box::pin(reloading));
+    runtime.block_on(both).factor_first().0
 }
 
 /// Runs a command, and prints its output even if the command then fails.

@@ -11,7 +11,7 @@ pub(crate) mod membership;
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
-use holdfast_admin::requirements::log_node_problems;
+use holdfast_admin::requirements::{log_node_problems, restart_blockers};
 use holdfast_members::{Member, Registration, occupant::take_name};
 use holdfast_node_rpc as rpc;
 use holdfast_process::{
@@ -164,6 +164,8 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
         let (sender, quorum) = watch::channel(None);
         let watching = watch_quorum(Arc::clone(&meta), transport.connector.clone(), sender);
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(watching)));
+        let watched = quorum.clone();
+        endpoints.set_restart_blockers(move || restart_blockers(&watched));
         let Some(rpc) = rpc else {
             endpoints.set_missing(move || log_node_problems(&quorum));
             return Ok(());

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::Context;
+use futures::{Stream, stream};
 use holdfast_settings::Config;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -50,6 +51,13 @@ pub(crate) fn stop_signal() -> anyhow::Result<impl Future<Output = &'static str>
             _ = interrupt.recv() => "SIGINT",
         }
     })
+}
+
+/// Yields at each SIGHUP.
+#[expect(clippy::disallowed_methods, reason = "only the real host calls this")]
+pub(crate) fn reload_signals() -> anyhow::Result<impl Stream<Item = ()>> {
+    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
+    Ok(stream::poll_fn(move |cx| hangup.poll_recv(cx)))
 }
 
 /// Resolves when standard input ends: the program at its other end has closed it, or has exited for

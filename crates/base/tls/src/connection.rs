@@ -10,6 +10,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpStream, UnixStream},
+    sync::oneshot,
 };
 use tokio_rustls::TlsStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
@@ -23,6 +24,7 @@ pub struct Connection {
     bytes: Bytes,
     /// Set until a client has said what it speaks.
     opening: Option<Opening>,
+    on_drop: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Debug)]
@@ -39,6 +41,7 @@ impl Connection {
             addresses: stream.connect_info(),
             bytes: Bytes::Plain(stream),
             opening: None,
+            on_drop: None,
         }
     }
 
@@ -50,6 +53,7 @@ impl Connection {
             },
             bytes: Bytes::Unix(stream),
             opening: None,
+            on_drop: None,
         }
     }
 
@@ -59,6 +63,7 @@ impl Connection {
             addresses: stream.get_ref().0.connect_info(),
             bytes: Bytes::Tls(stream),
             opening: None,
+            on_drop: None,
         }
     }
 
@@ -68,6 +73,13 @@ impl Connection {
             opening: Some(Opening::new()),
             ..self
         }
+    }
+
+    /// Resolves when this connection is dropped.
+    pub(crate) fn dropped(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.on_drop.replace(sender);
+        receiver
     }
 
     /// Whether it is encrypted.

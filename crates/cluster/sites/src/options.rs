@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use holdfast_runtime::Reloadable;
 use serde::{Deserialize, Serialize};
 
 /// Settings of a server with several regions.
@@ -26,7 +27,7 @@ pub struct Options {
     pub key_file: PathBuf,
     /// Maximum bytes per second that this site reads from its primary. Records go before files. 0:
     /// no limit.
-    pub bandwidth_max: u64,
+    pub bandwidth_max: Reloadable<u64>,
     /// Whether a large import waits while standby sites copy its files, so that it does not hold up
     /// other writes there. In synchronous mode it always does.
     pub throttle_imports: bool,
@@ -66,7 +67,7 @@ impl Default for Options {
             ca_file: PathBuf::new(),
             cert_file: PathBuf::new(),
             key_file: PathBuf::new(),
-            bandwidth_max: 0,
+            bandwidth_max: Reloadable::from(0),
             throttle_imports: true,
             synchronous: Synchronous::Off,
             witness: String::new(),

@@ -323,6 +323,9 @@ pub(crate) struct BootstrapFlags {
     /// sites of its source alone, whatever its settings are.
     #[arg(long)]
     pub(crate) isolated: bool,
+    /// Do nothing, and succeed, unless the data directory is empty: for a step before every start.
+    #[arg(long, requires = "data_dir")]
+    pub(crate) if_empty: bool,
     /// Leave out the users, roles, privilege groups and API keys of a backup.
     #[arg(long, requires = "data_dir")]
     pub(crate) no_users: bool,

@@ -58,13 +58,17 @@ impl HttpClient {
     }
 }
 
-/// The answer of `/readyz` at this address.
+/// The answer of `/readyz` at this address: for clients, or `for_restart` of another process.
 ///
 /// # Errors
 /// The process does not answer, or is not ready.
-pub fn check(address: SocketAddr) -> anyhow::Result<String> {
+pub fn check(address: SocketAddr, for_restart: bool) -> anyhow::Result<String> {
     let client = HttpClient::without_check();
-    get(&client, &address.to_string(), "/readyz")
+    let path = match for_restart {
+        true => "/readyz?restart=true",
+        false => "/readyz",
+    };
+    get(&client, &address.to_string(), path)
 }
 
 /// The body that a process returns for `path`, at an `address` of the form `host:port`. Any status
@@ -153,7 +157,7 @@ pub(crate) mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let server = thread::spawn(move || answer_once(&listener, answer));
-        let result = check(address);
+        let result = check(address, false);
         assert!(server.join().unwrap().starts_with(b"GET /readyz "));
         result
     }

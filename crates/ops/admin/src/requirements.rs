@@ -64,7 +64,8 @@ impl Requirements {
             self.me.has(MemberRole::StreamNode),
         );
         if serves || owns {
-            missing.extend(self.quorum_problem(|quorum| owns || !quorum.is_full));
+            // Full disks still allow reads, so clients must go on reaching a proxy.
+            missing.extend(self.quorum_problem(|quorum| !serves || !quorum.is_full));
         }
         if serves {
             missing.extend(self.unowned());
@@ -133,6 +134,16 @@ pub fn log_node_problems(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<S
     lost.and_then(|quorum| quorum.problem.clone())
         .into_iter()
         .collect()
+}
+
+/// Reasons why a rolling restart must wait, although the cluster may serve its clients.
+pub fn restart_blockers(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<String> {
+    let Some(quorum) = &*quorum.borrow() else {
+        return vec!["the log-nodes have not answered yet".to_owned()];
+    };
+    let failing = quorum.failing.iter();
+    let failing = failing.map(|node| format!("log-node {node} takes no writes"));
+    quorum.problem.iter().cloned().chain(failing).collect()
 }
 
 #[cfg(test)]
@@ -230,6 +241,14 @@ mod tests {
             ["no write"]
         );
         assert_eq!(with(MemberRole::Worker, lost(false)).missing(), [""; 0]);
+    }
+
+    #[test]
+    fn full_disks_stop_a_rolling_restart_but_not_the_clients_of_a_combined_node() {
+        let roles = [MemberRole::Proxy, MemberRole::StreamNode];
+        let node = requirements(&roles, &others(), lost(true));
+        assert_eq!(node.missing(), [""; 0]);
+        assert_eq!(restart_blockers(&node.quorum), ["no write"]);
     }
 
     #[test]

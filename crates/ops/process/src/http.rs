@@ -87,6 +87,7 @@ pub struct Endpoints {
     /// What this process waits for, while its site is seeded from a primary.
     pub seeding: watch::Sender<Option<String>>,
     missing: Arc<OnceLock<ListProblems>>,
+    restart_blockers: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
     admin: Arc<OnceLock<AdminService>>,
@@ -125,6 +126,7 @@ impl Endpoints {
             metadata_problem: MetadataProblem::new(None),
             seeding: watch::Sender::default(),
             missing: Arc::default(),
+            restart_blockers: Arc::default(),
             warnings: Arc::default(),
             reporter: Arc::default(),
             admin: Arc::default(),
@@ -148,6 +150,12 @@ impl Endpoints {
     /// call counts.
     pub fn set_missing(&self, missing: impl Fn() -> Vec<String> + Send + Sync + 'static) {
         self.missing.get_or_init(|| Box::new(missing));
+    }
+
+    /// Sets the source of reasons why no other process should restart, although this one is ready.
+    /// Only the first call counts.
+    pub fn set_restart_blockers(&self, list: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+        self.restart_blockers.get_or_init(|| Box::new(list));
     }
 
     /// Sets the source of the status report and of damage reports. Only the first call counts.
@@ -239,6 +247,15 @@ impl Endpoints {
     }
 }
 
+/// The parameters of `/readyz`.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct ReadyQuery {
+    /// Also asks whether a rolling restart may go on. An earlier release ignores that, while it would
+    /// refuse another path.
+    restart: bool,
+}
+
 /// A server is ready if it serves everything that it can serve. Damage does not count: a load
 /// balancer that removed the server for one damaged collection would remove all other collections
 /// too. Neither do problems that every server has, or all of them would be removed.
@@ -246,9 +263,10 @@ impl Endpoints {
 /// A caller who may not see the status learns only whether the process is ready.
 async fn ready(
     State(endpoints): State<Endpoints>,
+    Query(query): Query<ReadyQuery>,
     Extension(visitor): Extension<Visitor>,
 ) -> (StatusCode, String) {
-    let (status, answer) = readiness(&endpoints);
+    let (status, answer) = readiness(&endpoints, &query);
     if visitor.sees_status() {
         return (status, answer);
     }
@@ -259,7 +277,7 @@ async fn ready(
     (status, short.to_owned())
 }
 
-fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
+fn readiness(endpoints: &Endpoints, query: &ReadyQuery) -> (StatusCode, String) {
     let readiness = *endpoints.readiness.borrow();
     let mut answer = readiness.answer().to_owned();
     if let Some(metadata_problem) = &*endpoints.metadata_problem.borrow() {
@@ -271,7 +289,16 @@ fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
     if readiness != Readiness::Ready {
         return (StatusCode::SERVICE_UNAVAILABLE, answer);
     }
-    let missing = endpoints.missing();
+    let mut missing = endpoints.missing();
+    if missing.is_empty() && query.restart {
+        missing.extend(
+            endpoints
+                .restart_blockers
+                .get()
+                .iter()
+                .flat_map(|list| list()),
+        );
+    }
     if !missing.is_empty() {
         let answer = format!("not ready: {}\n", missing.join("; "));
         return (StatusCode::SERVICE_UNAVAILABLE, answer);
@@ -286,7 +313,10 @@ fn readiness(endpoints: &Endpoints) -> (StatusCode, String) {
     (StatusCode::OK, answer + &lines.collect::<String>())
 }
 
-async fn metrics(State(endpoints): State<Endpoints>) -> String {
+async fn metrics(
+    State(endpoints): State<Endpoints>,
+    Extension(visitor): Extension<Visitor>,
+) -> String {
     let readiness = *endpoints.readiness.borrow();
     let is_ready = readiness == Readiness::Ready && endpoints.missing().is_empty();
     gauge!("holdfast_ready", "roles" => endpoints.roles.to_string())
@@ -294,7 +324,16 @@ async fn metrics(State(endpoints): State<Endpoints>) -> String {
     gauge!("holdfast_build_info", "version" => endpoints.version).set(1.0);
     gauge!("holdfast_damaged_shards").set(endpoints.damaged().len() as f64);
     process_metrics::update();
-    process_metrics::with_deprecated_names(endpoints.metrics.render())
+    let mut text = process_metrics::with_deprecated_names(endpoints.metrics.render());
+    if let Some(admin) = endpoints.admin.get() {
+        let is_visible = |database: &str, name: &str| visitor.sees_collection(database, name);
+        let usage = admin.reporter.store.space().usage().unwrap_or_default();
+        let samples = admin
+            .proxy
+            .collection_samples(usage.collections, &is_visible);
+        text += &process_metrics::described(&samples);
+    }
+    text
 }
 
 /// The parameters of `/status`.

@@ -3,6 +3,7 @@
 //! | module              | responsibility                                               |
 //! |---------------------|--------------------------------------------------------------|
 //! | [`public_routes`]   | the public port                                              |
+//! | `connection_age`    | asks clients to connect again, so that new proxies get some  |
 //! | `unread_body`       | requests that are answered before they are read whole        |
 //! | [`http`]            | health, readiness, metrics, status, version, the console     |
 //! | [`process_metrics`] | descriptions of metrics, and those that exist from the start |
@@ -11,6 +12,7 @@
 //! | [`timekeeping`]     | the time of this process, whatever the machine's clock does  |
 
 pub mod audit;
+mod connection_age;
 pub mod http;
 pub mod process_metrics;
 pub mod public_routes;

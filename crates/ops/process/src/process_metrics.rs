@@ -6,7 +6,7 @@
 
 mod renamed;
 
-use std::fs;
+use std::{collections::BTreeMap, fs};
 
 use holdfast_settings::{Config, ConfiguredRole, Kind};
 use holdfast_types::Code;
@@ -29,6 +29,20 @@ pub(crate) fn describe() {
             _ => recorder.describe_histogram(key, None, meaning),
         });
     }
+}
+
+/// The text of metrics that the recorder does not have, from the lines of each.
+pub(crate) fn described(samples: &BTreeMap<String, String>) -> String {
+    let metrics = PAGE
+        .lines()
+        .filter_map(row)
+        .filter_map(|(name, kind, meaning)| {
+            let (lines, help) = (samples.get(name)?, plain(meaning));
+            Some(format!(
+                "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}\n"
+            ))
+        });
+    metrics.collect()
 }
 
 /// Parses a row of the page's tables (name, kind, unit, labels, meaning). Returns name, kind and

@@ -28,6 +28,7 @@ use tonic::{
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
+    connection_age,
     http::{Endpoints, check::check},
     unread_body::read_after_refusal,
 };
@@ -49,15 +50,20 @@ pub async fn serve(
     let (health, routes) = public_routes(admin)?;
     endpoints.public_api.get_or_init(|| routes.clone());
     health.set_service_status("", ServingStatus::Serving).await;
-    let server = Server::builder()
+    let mut server = Server::builder()
         .tcp_nodelay(true)
         .accept_http1(true)
         .max_frame_size(256 << 10)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(30)))
-        .trace_fn(trace_context::server_span)
-        .add_routes(routes.into());
+        .trace_fn(trace_context::server_span);
+    let age_max = admin.proxy.options().connection_age_max;
+    if !age_max.is_zero() {
+        let serving = connection_age::serve(listener, server, routes, age_max, shutdown.clone());
+        return Ok((health, shutdown.spawn(serving)));
+    }
+    let server = server.add_routes(routes.into());
     let stop = Box::pin(shutdown.token().cancelled_owned());
     let serving = shutdown.spawn(listener.serve(server, stop));
     Ok((health, serving))

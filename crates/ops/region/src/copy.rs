@@ -112,7 +112,7 @@ impl Copier {
             meta: Arc::clone(meta),
             catalog: Arc::clone(catalog),
             manifests: Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(store))),
-            limit: Arc::new(Limit::new(options.bandwidth_max)),
+            limit: Arc::new(Limit::new(options.bandwidth_max.clone())),
             for_objects: parking_lot::Mutex::default(),
             transfers: Semaphore::new(OBJECTS),
             urgent_transfers: Semaphore::new(OBJECTS),

@@ -4,16 +4,19 @@
 //! |-------------|-----------------------------------------------------------------|
 //! | `config`    | all settings, their defaults and their validation               |
 //! | `load`      | merges them: defaults, then a file, the environment, and flags  |
+//! | `reload`    | those that a running process takes over                         |
 //! | `telemetry` | settings of log lines and traces                                |
 //! | [`machine`] | the memory and cores from which some defaults follow            |
 
 mod config;
 mod load;
 pub mod machine;
+mod reload;
 mod telemetry;
 #[cfg(test)]
 mod tests;
 
 pub use config::{Config, ConfiguredRole, Kind};
 pub use load::{Sources, load_store};
+pub use reload::Reloaded;
 pub use telemetry::{Log, LogFormat, Trace};

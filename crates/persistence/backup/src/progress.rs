@@ -21,7 +21,7 @@ pub struct Progress {
     bytes: AtomicU64,
     bytes_done: AtomicU64,
     bytes_copied: AtomicU64,
-    bytes_per_second: Option<u64>,
+    bytes_per_second: Mutex<Option<u64>>,
     /// When the next part may be read, if the speed is limited.
     next: Mutex<Instant>,
 }
@@ -39,9 +39,14 @@ impl Progress {
             bytes: AtomicU64::new(0),
             bytes_done: AtomicU64::new(0),
             bytes_copied: AtomicU64::new(0),
-            bytes_per_second,
+            bytes_per_second: Mutex::new(bytes_per_second),
             next: Mutex::new(started),
         }
+    }
+
+    /// Changes the limit of its speed.
+    pub fn set_limit(&self, bytes_per_second: Option<u64>) {
+        *self.bytes_per_second.lock() = bytes_per_second;
     }
 
     /// Says what the task is doing, for people.
@@ -91,7 +96,7 @@ impl Progress {
 
     /// Reserves the time that this many bytes take at the allowed speed, and returns when it begins.
     fn reserve(&self, bytes: u64) -> Option<Instant> {
-        let rate = self.bytes_per_second?;
+        let rate = (*self.bytes_per_second.lock())?;
         let mut next = self.next.lock();
         let begins = (*next).max(Instant::now());
         *next = begins + Duration::from_secs_f64(bytes as f64 / rate as f64);

@@ -14,6 +14,7 @@
 //! | [`store`]       | the [`EtcdStore`]                                                   |
 //! | `session`       | sessions as leases                                                  |
 //! | `compaction`    | compacts old history, and warns before etcd is full                 |
+//! | `replacement`   | replaces a member that has lost its data                            |
 //! | `testing`       | real members on this machine (feature `testing`)                    |
 
 mod certificates;
@@ -25,6 +26,7 @@ mod members;
 mod metrics;
 pub mod options;
 mod probe;
+mod replacement;
 mod session;
 pub mod store;
 #[cfg(feature = "testing")]

@@ -3,11 +3,12 @@
 //! The roles of a process share this through their [`crate::Store`]. The active coordinator fills it in.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
-use holdfast_types::Timestamp;
+use holdfast_types::{CollectionId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -35,6 +36,8 @@ pub struct Usage {
     pub archive: u64,
     /// Files that wait for garbage collection, or for their commit.
     pub garbage: u64,
+    /// The bytes and the rows of the present files of each collection.
+    pub collections: BTreeMap<CollectionId, (u64, u64)>,
     /// The limit for [`Self::history`].
     pub history_max: Option<u64>,
     /// Where the history begins, if there is any.

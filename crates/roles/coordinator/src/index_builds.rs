@@ -73,7 +73,11 @@ impl CoordinatorService {
         let mut missing = MissingIndexes::new();
         let (mut queue, mut needs_pass) = (Queue::default(), true);
         while !shutdown.is_triggered() {
-            let slots = self.options.index_builds_max.max((self.parts.workers)());
+            let slots = self
+                .options
+                .index_builds_max
+                .get()
+                .max((self.parts.workers)());
             if has_slot(&running_jobs, slots, true) {
                 if std::mem::take(&mut needs_pass) {
                     self.find_missing_indexes(&mut missing).await;

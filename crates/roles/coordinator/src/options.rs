@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Reloadable;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the coordinator.
@@ -42,7 +43,7 @@ pub struct Options {
     /// Segments with fewer rows get no index, because comparing all rows is as fast.
     pub index_rows_min: u64,
     /// Maximum concurrent index builds, unless there are more workers: each can build one.
-    pub index_builds_max: usize,
+    pub index_builds_max: Reloadable<usize>,
     /// Initial backoff before a failed job is retried. It doubles with each failure.
     #[serde(with = "humantime_serde")]
     pub retry_min: Duration,
@@ -73,7 +74,7 @@ impl Default for Options {
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
             index_rows_min: 1_024,
-            index_builds_max: 1,
+            index_builds_max: Reloadable::from(1),
             retry_min: Duration::from_secs(1),
             retry_max: Duration::from_secs(300),
             gc_grace: Duration::from_secs(3_600),
@@ -124,7 +125,7 @@ impl Options {
                 self.dead_fraction_max
             ));
         }
-        if self.index_builds_max == 0 {
+        if self.index_builds_max.get() == 0 {
             return Err("index_builds_max: it must be at least 1".to_owned());
         }
         Ok(())
@@ -162,7 +163,7 @@ mod tests {
             ),
             (|o| o.small_segments_min = 1, "small_segments_min:"),
             (|o| o.dead_fraction_max = f64::NAN, "dead_fraction_max:"),
-            (|o| o.index_builds_max = 0, "index_builds_max:"),
+            (|o| o.index_builds_max = 0.into(), "index_builds_max:"),
         ];
         for (spoil, key) in cases {
             let mut options = Options::default();

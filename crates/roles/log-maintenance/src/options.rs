@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Reloadable;
 use holdfast_wal_protocol::{
     maintenance::{LOSS_GRACE, LocalRetention, PROGRESS_TIMEOUT},
     place::CopyRule,
@@ -47,7 +48,7 @@ pub struct Options {
     #[serde(with = "humantime_serde")]
     pub scrub_interval: Duration,
     /// Maximum bytes per second that a scrub reads.
-    pub scrub_bytes_per_second: u64,
+    pub scrub_bytes_per_second: Reloadable<u64>,
     /// Time until a request to another log-node is retried.
     #[serde(with = "humantime_serde")]
     pub resend_after: Duration,
@@ -66,7 +67,7 @@ impl Default for Options {
             garbage_interval: Duration::from_secs(600),
             garbage_grace: Duration::from_secs(600),
             scrub_interval: Duration::from_secs(24 * 3600),
-            scrub_bytes_per_second: 32 << 20,
+            scrub_bytes_per_second: Reloadable::from(32 << 20),
             resend_after: Duration::from_millis(500),
         }
     }
@@ -94,7 +95,7 @@ impl Options {
         if !(2..=9).contains(&self.copies) {
             return Err(format!("copies: {} is not in 2..=9", self.copies));
         }
-        if self.scrub_bytes_per_second == 0 {
+        if self.scrub_bytes_per_second.get() == 0 {
             return Err("scrub_bytes_per_second: 0 would never end".to_owned());
         }
         Ok(())
@@ -131,6 +132,9 @@ mod tests {
         check(|o| o.pass_interval = Duration::ZERO, "pass_interval");
         check(|o| o.scrub_interval = Duration::ZERO, "scrub_interval");
         check(|o| o.copies = 1, "copies");
-        check(|o| o.scrub_bytes_per_second = 0, "scrub_bytes_per_second");
+        check(
+            |o| o.scrub_bytes_per_second = 0.into(),
+            "scrub_bytes_per_second",
+        );
     }
 }

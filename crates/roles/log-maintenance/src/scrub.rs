@@ -99,7 +99,7 @@ impl Maintenance {
             let bytes: u64 = entries.iter().map(|e| e.payload.len() as u64).sum();
             all += bytes;
             ::metrics::counter!(metrics::SCRUBBED).increment(bytes);
-            let rate = self.options.scrub_bytes_per_second;
+            let rate = self.options.scrub_bytes_per_second.get();
             let paced = bytes.min(4 * READ_BYTES as u64) as f64 / rate as f64;
             tokio::time::sleep(Duration::from_secs_f64(paced)).await;
         }

@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
 use crate::{
     Proxy,
     answer::CanFail,
+    collection_metrics,
     forward::{self, Answered},
     metered, metrics,
     reply::{self, AnyReply},
@@ -83,10 +84,12 @@ pub(crate) fn run<'p>(
 ) -> BoxFuture<'p, Outcome> {
     Box::pin(async move {
         let refused = metered::refused(&request);
+        let bytes = metered::message_bytes(&request);
         let origin = proxy.origin(request.metadata());
         let admitted = admit(proxy, name, request, refused.is_some());
         let (caller, request, event) = admitted.await?;
         let names = request.subject().names(&caller);
+        let counted = collection_metrics::Call::start(proxy, name, &names, bytes);
         let _stopwatch = slow::Stopwatch::start(proxy, name, &caller, names);
         let handler = |request| handler(proxy, &caller, request);
         let call = async {
@@ -95,7 +98,7 @@ pub(crate) fn run<'p>(
                 None => forward::run(proxy, name, &caller, origin, request, &handler).await,
             }
         };
-        Ok(record(proxy, name, event, call).await)
+        Ok(record(proxy, name, event, counted, call).await)
     })
 }
 
@@ -137,7 +140,7 @@ pub(crate) fn refuse<'p>(
             .admission
             .caller(name, request.metadata(), request.extensions())
             .await?;
-        Ok(record(proxy, name, None, std::future::ready(Err(failure))).await)
+        Ok(record(proxy, name, None, None, std::future::ready(Err(failure))).await)
     })
 }
 
@@ -156,6 +159,7 @@ async fn record(
     proxy: &Proxy,
     rpc: &'static str,
     event: Option<audit::Pending>,
+    counted: Option<collection_metrics::Call<'_>>,
     call: impl Future<Output = Result<Answered, Failure>> + Send,
 ) -> Response<Option<Failure>> {
     let timer = metrics::Call::start(rpc, &*proxy.clock);
@@ -169,7 +173,11 @@ async fn record(
         _ => "ok",
     };
     let answer = result.and_then(|answer| {
+        let rows = answer.reply.rows;
         let mut response = reply::encode(&proxy.budget, bytes_max, answer.reply)?;
+        if let Some(counted) = counted {
+            counted.succeeded(rows, reply::message_bytes(&response));
+        }
         if let Some(change) = answer.change {
             change.put(response.metadata_mut());
         }

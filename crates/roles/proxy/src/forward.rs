@@ -178,6 +178,8 @@ fn forwarded(proxy: &Proxy, bytes: Bytes) -> Answered {
     Answered {
         reply: Reply {
             message: Box::new(()),
+            // The primary counts them.
+            rows: 0,
             encoded: Some((vec![bytes], memory)),
         },
         is_forwarded: true,

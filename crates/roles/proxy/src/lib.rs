@@ -31,11 +31,13 @@
 //! | [`schedules`] | calls of operators about schedules of backups                                |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
+//! | [`collection_metrics`] | metrics by collection, with a limit on their number                 |
 //! | [`slow`]    | the latest requests that took long                                             |
 
 mod answer;
 mod backups;
 mod call;
+mod collection_metrics;
 mod ddl;
 #[cfg(test)]
 mod fakes;

@@ -51,6 +51,18 @@ pub(crate) fn refused<T>(request: &tonic::Request<T>) -> Option<Failure> {
     refused.map(|Refused(why)| why.clone())
 }
 
+/// The size of a request's message.
+#[derive(Clone, Copy, Debug)]
+struct MessageBytes(usize);
+
+/// The size of a request's message, as it was read.
+pub(crate) fn message_bytes<T>(request: &tonic::Request<T>) -> usize {
+    request
+        .extensions()
+        .get::<MessageBytes>()
+        .map_or(0, |it| it.0)
+}
+
 /// The public service, with the memory of its requests and answers accounted for.
 #[derive(Clone)]
 pub struct Metered<S> {
@@ -155,6 +167,7 @@ where
             (BufferedBody::empty(), None)
         }
     };
+    parts.extensions.insert(MessageBytes(body.message_bytes()));
     let mut is_large = body.message_bytes() > SHORT_MESSAGE_BYTES_MAX;
     let mut call = pin!(inner.call(http::Request::from_parts(parts, Body::new(body))));
     // The whole message is there, so the first poll decodes it.

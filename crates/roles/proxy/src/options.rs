@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Reloadable;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the proxy.
@@ -26,6 +27,14 @@ pub struct Options {
     /// How long a change waits for a primary: during a switchover, or while none can be reached.
     #[serde(with = "humantime_serde")]
     pub forward_wait_max: Duration,
+    /// Age at which a client is asked to replace its connection, so that a load balancer can give it
+    /// to a new proxy. With 0, never.
+    #[serde(with = "humantime_serde")]
+    pub connection_age_max: Duration,
+    /// A request that takes this long is listed among the slow requests.
+    pub slow_request: Reloadable<humantime_serde::Serde<Duration>>,
+    /// Maximum number of collections with metrics of their own. The others are counted together.
+    pub metrics_collections_max: usize,
 }
 
 impl Default for Options {
@@ -38,6 +47,9 @@ impl Default for Options {
             write_retries_max: 20,
             forward_writes: true,
             forward_wait_max: Duration::from_secs(30),
+            connection_age_max: Duration::ZERO,
+            slow_request: humantime_serde::Serde::from(Duration::from_millis(500)).into(),
+            metrics_collections_max: 100,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! reservation for them, and release it when the connection has sent them or is closed.
 
 use std::{
+    any::Any,
     collections::VecDeque,
     pin::Pin,
     sync::Arc,
@@ -11,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_proto::milvus::milvus::MutationResult;
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::Failure;
 use http_body::Frame;
@@ -27,11 +29,17 @@ pub(crate) struct Reply<T> {
     pub(crate) message: T,
     /// More fields of the answer, as protobuf bytes, with the memory that is reserved for them.
     pub(crate) encoded: Option<(Vec<Bytes>, Reservation)>,
+    /// The rows that the call has returned or changed, for metrics.
+    pub(crate) rows: u64,
 }
 
-impl<T> From<T> for Reply<T> {
+impl<T: Any> From<T> for Reply<T> {
     fn from(message: T) -> Self {
+        let written = (&message as &dyn Any).downcast_ref::<MutationResult>();
+        // An upsert counts its rows in all three.
+        let rows = written.map_or(0, |it| it.insert_cnt.max(it.upsert_cnt).max(it.delete_cnt));
         Self {
+            rows: rows.unsigned_abs(),
             message,
             encoded: None,
         }
@@ -57,6 +65,7 @@ impl<T: Message + 'static> Reply<T> {
         Reply {
             message: Box::new(self.message),
             encoded: self.encoded,
+            rows: self.rows,
         }
     }
 }
@@ -96,7 +105,9 @@ pub(crate) fn encode(
     bytes_max: usize,
     reply: AnyReply,
 ) -> Result<tonic::Response<()>, Failure> {
-    let Reply { message, encoded } = reply;
+    let Reply {
+        message, encoded, ..
+    } = reply;
     let (encoded, mut memory) =
         encoded.unwrap_or_else(|| (Vec::new(), budget.charge(MemoryKind::Query, 0)));
     let own_bytes = message.encoded_len();
@@ -119,6 +130,14 @@ pub(crate) fn encode(
     let mut response = tonic::Response::new(());
     response.extensions_mut().insert(pieces);
     Ok(response)
+}
+
+/// The size of the message that [`encode`] has put into a response.
+pub(crate) fn message_bytes(response: &tonic::Response<()>) -> usize {
+    let pieces = response.extensions().get::<Pieces>();
+    pieces.map_or(0, |it| {
+        it.0.iter().map(Bytes::len).sum::<usize>() - HEAD_BYTES
+    })
 }
 
 /// The failure of an answer that has too many `bytes`.
@@ -195,6 +214,7 @@ mod tests {
         let reserved = budget.try_reserve(MemoryKind::Query, 5_000).unwrap();
         let reply = Reply {
             message: "a".to_owned(),
+            rows: 0,
             // The field that the message has, again: the last one counts.
             encoded: Some((vec![Bytes::from_static(b"\x0a\x02"), "bc".into()], reserved)),
         };

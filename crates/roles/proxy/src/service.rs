@@ -22,6 +22,7 @@ use holdfast_types::{CollectionId, Timestamp};
 use tonic::codec::CompressionEncoding;
 
 use crate::{
+    collection_metrics::CollectionMetrics,
     forward::{Running, Sites},
     metered::{Metered, RequestReader},
     model_waits::ModelWaits,
@@ -85,6 +86,7 @@ pub struct Proxy {
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) slow: Arc<SlowLog>,
+    pub(crate) collection_metrics: Arc<CollectionMetrics>,
     /// When this process was started.
     pub(crate) started: Timestamp,
     next_client: Arc<AtomicI64>,
@@ -123,6 +125,7 @@ impl Proxy {
         let limiter = Limiter::new(measured, Reloadable::default(), None);
         let first = i64::try_from(clock.unix_ms()).unwrap_or(1) << 18;
         Self {
+            collection_metrics: Arc::new(CollectionMetrics::new(options.metrics_collections_max)),
             started: Timestamp::from_unix_ms(clock.unix_ms()),
             node,
             options,

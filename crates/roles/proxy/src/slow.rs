@@ -12,8 +12,6 @@ use holdfast_admission::audit::Names;
 
 use crate::{Proxy, session::Caller};
 
-/// A request is slow if it takes this long.
-const SLOW: Duration = Duration::from_millis(500);
 /// Number of slow requests that are kept.
 const KEPT_MAX: usize = 100;
 /// Names are cut after this many characters: a request may name any number of collections.
@@ -78,7 +76,7 @@ impl<'a> Stopwatch<'a> {
 impl Drop for Stopwatch<'_> {
     fn drop(&mut self) {
         let took = self.proxy.clock.monotonic().saturating_sub(self.started);
-        if took < SLOW {
+        if took < *self.proxy.options.slow_request.get() {
             return;
         }
         let cut = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();

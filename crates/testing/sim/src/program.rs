@@ -7,7 +7,11 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use holdfast::Host;
 use holdfast_runtime::{
     telemetry::{self, LogFormat},
@@ -51,6 +55,14 @@ struct SimulatedHost;
 impl Host for SimulatedHost {
     fn start_logging(&self, _: &Config) -> anyhow::Result<Option<Traces>> {
         Ok(None)
+    }
+
+    fn set_log_filter(&self, _: &str) -> anyhow::Result<()> {
+        anyhow::bail!("all simulated processes share one log filter")
+    }
+
+    fn reload_signals(&self) -> anyhow::Result<BoxStream<'static, ()>> {
+        Ok(Box::pin(stream::pending()))
     }
 
     fn install_recorder(&self, recorder: Box<dyn Recorder + Send + Sync>) -> anyhow::Result<()> {

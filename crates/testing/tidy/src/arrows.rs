@@ -83,7 +83,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // the cluster's id.
     ("node-rpc", "geometry tls types expr index segment runtime proto meta wal-protocol node-api"),
     // Connections to the public ports of other regions. `node-rpc` for how a failure travels.
-    ("sites", "types node-rpc"),
+    ("sites", "types runtime node-rpc"),
     // Shared by the nodes that have segments: the rows that a read sees at a manifest version.
     ("scan", "types expr index segment runtime meta storage"),
     // Shared by all that replay records, so that they reach the same rows.
@@ -121,6 +121,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // A client of the public API, which must work with servers that are not Holdfast.
     ("copy", "proto"),
     ("admin", "*"),
+    // The only crate that knows Kubernetes.
+    ("kubernetes", "meta meta-etcd admin"),
     ("process", "*"),
     ("holdfast", "*"),
     // Servers for tests. They share no code with the product.

@@ -551,7 +551,7 @@ async fn damage_on_one_disk_is_found_and_repaired() {
     assert!(!all_complete(&cluster, &damaged).await, "it is noticed");
     let options = MaintenanceOptions {
         scrub_interval: Duration::from_millis(100),
-        scrub_bytes_per_second: 1 << 30,
+        scrub_bytes_per_second: (1_u64 << 30).into(),
         ..maintenance_options()
     };
     cluster.start_maintenance(0, &options);

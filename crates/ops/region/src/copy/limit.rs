@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Reloadable;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -10,13 +11,13 @@ const BURST: Duration = Duration::from_millis(100);
 
 pub(super) struct Limit {
     /// 0: no limit.
-    bytes_per_second: u64,
+    bytes_per_second: Reloadable<u64>,
     /// When the records so far are paid for, and when everything is.
     paid: Mutex<[Instant; 2]>,
 }
 
 impl Limit {
-    pub(super) fn new(bytes_per_second: u64) -> Self {
+    pub(super) fn new(bytes_per_second: Reloadable<u64>) -> Self {
         Self {
             bytes_per_second,
             paid: Mutex::new([Instant::now(); 2]),
@@ -35,12 +36,13 @@ impl Limit {
     }
 
     fn pay(&self, account: usize, bytes: u64) -> Option<Instant> {
-        if self.bytes_per_second == 0 {
+        let rate = self.bytes_per_second.get();
+        if rate == 0 {
             return None;
         }
         let now = Instant::now();
         let paid = &mut self.paid.lock()[account];
-        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
         *paid = (*paid).max(now.checked_sub(BURST).unwrap_or(now)) + cost;
         Some(*paid).filter(|paid| *paid > now)
     }
@@ -58,7 +60,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn objects_wait_for_records_and_records_only_for_each_other() {
-        let (limit, began) = (Limit::new(1_000), Instant::now());
+        let (limit, began) = (Limit::new(1_000.into()), Instant::now());
         let objects = async {
             limit.take_rest(10_000).await;
             limit.take_rest(1_000).await;

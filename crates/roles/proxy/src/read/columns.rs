@@ -22,6 +22,8 @@ pub(crate) struct AnswerColumns<'a> {
     output: &'a Output,
     schema: Arc<CollectionSchema>,
     columns: Vec<EncodedColumn>,
+    /// Number of rows so far.
+    pub(crate) rows: u64,
     memory: Reservation,
     /// What a client can do if there is no memory.
     remedy: &'static str,
@@ -47,6 +49,7 @@ impl<'a> AnswerColumns<'a> {
             schema: Arc::clone(schema),
             columns: vec![EncodedColumn::default(); output.fields.len()],
             memory: memory.map_err(|over| over.to_failure().within(remedy))?,
+            rows: 0,
             remedy,
         })
     }
@@ -57,6 +60,7 @@ impl<'a> AnswerColumns<'a> {
     /// `QuotaExceeded` if there is no memory for them; `InvalidArgument` if the answer gets too
     /// large.
     pub(crate) async fn push(&mut self, rows: RecordBatch) -> Result<(), Failure> {
+        self.rows += rows.num_rows() as u64;
         let bytes = rows.get_array_memory_size() as u64;
         let _until_encoded = self.proxy.budget.charge(MemoryKind::Query, bytes);
         self.reserve(self.bytes() as u64 + bytes)?;

@@ -339,6 +339,7 @@ async fn rows(
             element_indices: page.map_or_else(Vec::new, ElementPage::into_indices),
             ..results(view, plan, Vec::new(), output.names.clone())
         },
+        rows: columns.rows,
         encoded: Some(columns.finish(FIELDS_DATA)),
     })
 }

@@ -99,15 +99,21 @@ impl Results {
             collection_name,
             session_ts,
         };
+        let rows = data.scores.len() as u64;
         let Some((columns, mut memory)) = columns else {
             message.results = Some(data);
-            return message.into();
+            return Reply {
+                message,
+                encoded: None,
+                rows,
+            };
         };
         let results = field_data::nested(RESULTS, data.encode_to_vec(), columns);
         memory.resize(results.iter().map(|piece| piece.len() as u64).sum());
         Reply {
             message,
             encoded: Some((results, memory)),
+            rows,
         }
     }
 }

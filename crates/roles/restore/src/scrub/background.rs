@@ -114,10 +114,10 @@ impl RestoreService {
         let request = ScrubRequest {
             repairs: options.repair,
             only_live: from.is_none(),
-            bytes_per_second: options.bytes_per_second,
             ..ScrubRequest::default()
         };
         let report = Pass::new(self, request)
+            .limited_to(options.bytes_per_second.clone())
             .rereading(0)
             .resuming(from)
             .run()

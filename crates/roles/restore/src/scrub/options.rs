@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_runtime::Reloadable;
 use serde::{Deserialize, Serialize};
 
 /// Settings of the scrub.
@@ -15,7 +16,7 @@ pub struct ScrubOptions {
     #[serde(with = "humantime_serde")]
     pub quick_interval: Duration,
     /// Maximum bytes per second that these passes read. With 0, there is no limit.
-    pub bytes_per_second: u64,
+    pub bytes_per_second: Reloadable<u64>,
     /// Whether damage is repaired without a command.
     pub repair: bool,
     /// Whether a bootstrap reads all files of the collections, or only compares their sizes.
@@ -27,7 +28,7 @@ impl Default for ScrubOptions {
         Self {
             interval: Duration::from_secs(24 * 3_600),
             quick_interval: Duration::from_secs(60),
-            bytes_per_second: 32 << 20,
+            bytes_per_second: Reloadable::from(32 << 20),
             repair: true,
             at_bootstrap: true,
         }

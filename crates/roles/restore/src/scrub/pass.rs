@@ -12,6 +12,7 @@ use std::{
 use futures::future::BoxFuture;
 use holdfast_backup::{Location, Progress};
 use holdfast_node_api::coordinator::{ScrubFinding, ScrubReport, ScrubRequest};
+use holdfast_runtime::Reloadable;
 use holdfast_storage::{Store, history::History, second_bucket::Status, transfer::Throttle};
 use holdfast_types::{Code, CollectionId, Failure};
 use metrics::counter;
@@ -60,6 +61,8 @@ pub(crate) struct Pass<'s> {
     pub(super) checkpoint: Mutex<Option<(Checkpoint, Duration)>>,
     pub(super) reads: Semaphore,
     limit: Progress,
+    /// Bytes per second; 0: no limit.
+    rate: Reloadable<u64>,
     pub(super) report: Mutex<ScrubReport>,
 }
 
@@ -138,7 +141,8 @@ impl<'s> Pass<'s> {
             second: OnceCell::new(),
             locations: OnceCell::new(),
             rereads: AtomicU64::new(if is_quick { REREAD_BYTES } else { u64::MAX }),
-            limit: Progress::new(Some(request.bytes_per_second).filter(|rate| *rate > 0)),
+            limit: Progress::new(None),
+            rate: request.bytes_per_second.into(),
             reads_new: true,
             skipped: AtomicU64::new(0),
             checkpoint: Mutex::default(),
@@ -151,6 +155,12 @@ impl<'s> Pass<'s> {
     /// Sets how many bytes that were verified before a quick pass reads again.
     pub(crate) fn rereading(self, bytes: u64) -> Self {
         self.rereads.store(bytes, Relaxed);
+        self
+    }
+
+    /// Makes it keep to a setting, which may change in the hours that it takes.
+    pub(super) fn limited_to(mut self, rate: Reloadable<u64>) -> Self {
+        self.rate = rate;
         self
     }
 
@@ -372,6 +382,8 @@ impl Throttle for Pass<'_> {
     fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()> {
         self.report.lock().bytes += bytes;
         counter!("holdfast_scrub_read_bytes_total").increment(bytes);
+        self.limit
+            .set_limit(Some(self.rate.get()).filter(|rate| *rate > 0));
         self.limit.acquire(bytes)
     }
 }

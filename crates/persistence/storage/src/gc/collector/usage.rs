@@ -29,6 +29,13 @@ impl Collector {
         for (shard, newest) in self.manifests.pointers().await? {
             match self.manifests.manifest(&newest).await {
                 Ok(manifest) => {
+                    let (bytes, rows) = usage.collections.entry(shard.collection).or_default();
+                    *bytes += manifest.objects().map(|it| it.size).sum::<u64>();
+                    *rows += manifest
+                        .segments
+                        .iter()
+                        .map(|it| it.live_rows())
+                        .sum::<u64>();
                     let objects = manifest.objects().chain([&newest]);
                     // Branches share files.
                     let own = objects.filter(|it| live.insert(it.path.clone(), it.size).is_none());
