@@ -26,7 +26,9 @@ pub(super) async fn read_again<Q: Clone + Needs, A, F: Future<Output = Result<A,
             return answer;
         }
         // The call was admitted for the collection that had the name then.
-        if Q::PRIVILEGE.is_some_and(|needed| !again.target().allows(proxy, caller, needed)) {
+        if Q::PRIVILEGE
+            .is_some_and(|needed| !proxy.admission.allows(caller, needed, &again.target()))
+        {
             let problem = "the name went to another collection during the read: send it again";
             return Err(Failure::new(Code::Unavailable, problem));
         }
