@@ -2,7 +2,7 @@
 
 use roaring::RoaringBitmap;
 
-use crate::kernel::with_wide_vectors;
+use crate::kernel::{signs::word_of, with_wide_vectors};
 
 /// A bit set of fixed length.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl BitSet {
             #[inline(always)]
             || {
                 for (word, values) in bits.words.iter_mut().zip(whole) {
-                    *word = values.iter().enumerate().fold(0, add);
+                    *word = word_of(values, &holds);
                 }
             },
         );
@@ -186,6 +186,32 @@ impl BitSet {
         })
     }
 
+    /// The same positions as [`Self::ones`], several times as fast.
+    pub(crate) fn positions(&self) -> Vec<u32> {
+        /// Positions are written in groups, whether they exist or not: the number of bits in a word
+        /// can't be predicted.
+        const GROUP: usize = 8;
+        let (mut positions, mut len) = (vec![0; self.count() + GROUP], 0);
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                for (first, &word) in (0_u32..).step_by(64).zip(&self.words) {
+                    let (mut rest, mut at) = (word, len);
+                    len += word.count_ones() as usize;
+                    while at < len {
+                        for position in &mut positions[at..at + GROUP] {
+                            *position = first + rest.trailing_zeros();
+                            rest &= rest.wrapping_sub(1);
+                        }
+                        at += GROUP;
+                    }
+                }
+            },
+        );
+        positions.truncate(len);
+        positions
+    }
+
     /// The bits as little-endian words: bit `i` is bit `i % 64` of word `i / 64`. Bits past the end
     /// are 0.
     #[must_use]
@@ -218,6 +244,22 @@ pub enum AllowedRows<'a> {
 }
 
 impl AllowedRows<'_> {
+    /// Number of allowed rows, up to `len`.
+    pub(crate) fn count(&self, len: usize) -> usize {
+        match self {
+            Self::All => len,
+            Self::Bits(bits) => bits.count().min(len),
+        }
+    }
+
+    /// The allowed rows below `len`, ascending.
+    pub(crate) fn rows(&self, len: usize) -> Box<dyn Iterator<Item = usize> + '_> {
+        match self {
+            Self::All => Box::new(0..len),
+            Self::Bits(bits) => Box::new(bits.ones().take_while(move |&row| row < len)),
+        }
+    }
+
     /// Whether `row` may be returned.
     #[must_use]
     #[inline]
@@ -257,6 +299,7 @@ mod tests {
             let bits = BitSet::from_values(&values, |value| value % step == 0);
             let rows: RoaringBitmap = (0..len).step_by(step as usize).collect();
             assert_eq!(bits.to_rows(), rows);
+            assert!(rows.iter().eq(bits.positions()));
             assert_eq!(BitSet::from_rows(&rows, len as usize), bits);
         }
     }

@@ -1,14 +1,20 @@
 //! Exact search: compares every allowed row.
 
+mod batch;
 mod codes;
+mod shortlist;
 
 use holdfast_types::Metric;
 
-pub use self::codes::FlatCodes;
 pub(crate) use self::codes::Rescore;
+pub use self::{
+    batch::{BATCH_QUERIES, flat_search_batch},
+    codes::FlatCodes,
+};
 use crate::{
     allow::AllowedRows,
-    kernel::{Scan, with_distance},
+    estimates::ROWS_AHEAD,
+    kernel::{Scan, prefetch, with_distance},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
     sparse::{SparseScoring, flat_sparse_search},
     vectors::{QueryVector, VectorData},
@@ -41,6 +47,7 @@ pub fn flat_search(
         return flat_sparse_search(rows, query, scoring, allow, k, within, cancel);
     }
     let scan = Flat {
+        data,
         rows: data.len(),
         allow,
         k,
@@ -51,6 +58,7 @@ pub fn flat_search(
 }
 
 struct Flat<'a> {
+    data: &'a VectorData<'a>,
     rows: usize,
     allow: AllowedRows<'a>,
     k: usize,
@@ -86,7 +94,13 @@ impl Scan for Flat<'_> {
                 }
             }
             AllowedRows::Bits(bits) => {
-                for (seen, row) in bits.ones().take_while(|&row| row < self.rows).enumerate() {
+                let rows = || bits.ones().take_while(|&row| row < self.rows);
+                let mut ahead = rows().skip(ROWS_AHEAD);
+                for (seen, row) in rows().enumerate() {
+                    // The processor itself foresees rows that follow each other.
+                    if let Some(ahead) = ahead.next().filter(|it| *it > row + 2 * ROWS_AHEAD) {
+                        prefetch(self.data.row_bytes(ahead));
+                    }
                     if seen % ROWS_PER_POLL == 0 {
                         self.cancel.check()?;
                     }

@@ -11,6 +11,7 @@
 //! | [`blocks`]      | the fast layout: 1-bit codes of neighbours, next to each other             |
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`search`]      | one search: chooses between walks and a scan                               |
+//! | [`sign_codes`]  | 1-bit codes that rule out most rows of a filtered scan                     |
 //! | [`rescore`]     | compares candidates exactly                                                |
 //! | [`blind_spots`] | near-duplicates and outliers, which walks can miss                         |
 //! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
@@ -31,6 +32,7 @@ mod pool;
 mod quantizer;
 mod rescore;
 mod search;
+mod sign_codes;
 mod tuning;
 mod visited;
 mod walk;

@@ -11,6 +11,7 @@
 //! | [`codes`]  | inner products of 8-bit codes                                                |
 //! | [`floats`] | sums, maxima and rounding that prepare queries and rows                      |
 //! | [`lookup`] | estimated distances to 32 rows at a time, from 1-bit codes                  |
+//! | [`signs`]  | inner products with the 1-bit codes of single rows                           |
 //! | [`tile`]   | the distances between 6 rows and 16 query vectors at a time                  |
 //! | [`scalar`] | the reference implementation: plain loops in f64                             |
 
@@ -20,6 +21,7 @@ pub(crate) mod floats;
 mod half16;
 pub(crate) mod lookup;
 pub(crate) mod scalar;
+pub(crate) mod signs;
 pub(crate) mod tile;
 
 use holdfast_types::Metric;

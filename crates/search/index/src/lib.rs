@@ -45,7 +45,7 @@ pub mod vectors;
 pub use allow::{AllowedRows, BitSet};
 pub use error::{BuildError, DamagedIndex};
 pub use estimates::{Estimate, Estimates, exact_distances};
-pub use flat::{FlatCodes, flat_search};
+pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};
 pub use hnsw::{
     BuildProgress, GraphBuilder, HnswBuild, HnswIndex, HnswLayout, HnswParams, MergedIndex,
     build_bytes, build_hnsw, lay_out_fast,
@@ -54,7 +54,7 @@ pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf};
 pub use max_sim::ListQuery;
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
-pub use scalar::{ScalarIndex, ScalarIndexKind, build_scalar};
+pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};
 pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,

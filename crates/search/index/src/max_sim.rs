@@ -5,7 +5,6 @@
 
 use std::{array::from_fn, ops::Range};
 
-use half::slice::HalfFloatSliceExt;
 use holdfast_types::Metric;
 
 use crate::{
@@ -16,7 +15,7 @@ use crate::{
         tile::{self, LANES, Lanes, ROWS},
         with_distance, with_wide_vectors,
     },
-    rows::float_query,
+    rows::{as_f32, float_query},
     search::{Cancel, Cancelled},
     vectors::{QueryVector, VectorData},
 };
@@ -199,26 +198,6 @@ impl Scan for AddNearest<'_> {
         }
         Ok(())
     }
-}
-
-/// The elements of some rows as f32. Those of other types are converted into `wide`.
-fn as_f32<'a>(data: &VectorData<'a>, rows: Range<usize>, wide: &'a mut Vec<f32>) -> &'a [f32] {
-    let elements = rows.start * data.dim()..rows.end * data.dim();
-    wide.resize(elements.len(), 0.0);
-    match *data {
-        VectorData::F32 { data, .. } => return &data[elements],
-        VectorData::F16 { data, .. } => data[elements].convert_to_f32_slice(wide),
-        VectorData::Bf16 { data, .. } => data[elements].convert_to_f32_slice(wide),
-        VectorData::I8 { data, .. } => {
-            for (wide, x) in wide.iter_mut().zip(&data[elements]) {
-                *wide = f32::from(*x);
-            }
-        }
-        VectorData::Binary { .. } | VectorData::Sparse(_) => {
-            panic!("the caller did not check the query")
-        }
-    }
-    wide
 }
 
 #[cfg(test)]

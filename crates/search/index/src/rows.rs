@@ -1,5 +1,8 @@
 //! Reads rows of any dense type as f32, normalised for cosine.
 
+use std::ops::Range;
+
+use half::slice::HalfFloatSliceExt;
 use holdfast_types::Metric;
 
 use crate::{
@@ -75,6 +78,30 @@ impl<'a> FloatRows<'a> {
         self.read(i, &mut out);
         out
     }
+}
+
+/// The elements of some rows as f32. Those of other types are converted into `wide`.
+pub(crate) fn as_f32<'a>(
+    data: &VectorData<'a>,
+    rows: Range<usize>,
+    wide: &'a mut Vec<f32>,
+) -> &'a [f32] {
+    let elements = rows.start * data.dim()..rows.end * data.dim();
+    wide.resize(elements.len(), 0.0);
+    match *data {
+        VectorData::F32 { data, .. } => return &data[elements],
+        VectorData::F16 { data, .. } => data[elements].convert_to_f32_slice(wide),
+        VectorData::Bf16 { data, .. } => data[elements].convert_to_f32_slice(wide),
+        VectorData::I8 { data, .. } => {
+            for (wide, x) in wide.iter_mut().zip(&data[elements]) {
+                *wide = f32::from(*x);
+            }
+        }
+        VectorData::Binary { .. } | VectorData::Sparse(_) => {
+            panic!("the caller did not check the query")
+        }
+    }
+    wide
 }
 
 fn fill(out: &mut [f32], values: impl Iterator<Item = f32>) {

@@ -203,14 +203,26 @@ impl ScalarIndex {
     /// Rows whose value equals any of `values`.
     #[must_use]
     pub fn in_list(&self, values: &[Value]) -> Option<RoaringBitmap> {
+        Some(self.lists_of(values)?.to_rows())
+    }
+
+    /// Like [`Self::in_list`], without reading the rows.
+    #[must_use]
+    pub fn lists_of(&self, values: &[Value]) -> Option<RowLists<'_>> {
         let scalar = self.of_scalar()?;
         let positions = values.iter().map(|value| scalar.values.position(value));
-        Some(scalar.collect(positions.collect::<Option<Vec<_>>>()?.into_iter()))
+        Some(scalar.lists(positions.collect::<Option<Vec<_>>>()?.into_iter()))
     }
 
     /// Rows whose value is between two bounds, compared as in [`Self::equal`].
     #[must_use]
     pub fn range(&self, from: Bound<&Value>, to: Bound<&Value>) -> Option<RoaringBitmap> {
+        Some(self.lists_between(from, to)?.to_rows())
+    }
+
+    /// Like [`Self::range`], without reading the rows.
+    #[must_use]
+    pub fn lists_between(&self, from: Bound<&Value>, to: Bound<&Value>) -> Option<RowLists<'_>> {
         let scalar = self.of_scalar()?;
         let start = match from {
             Bound::Unbounded => 0,
@@ -227,9 +239,9 @@ impl ScalarIndex {
             _ => false,
         };
         if nan(from) || nan(to) {
-            return Some(RoaringBitmap::new());
+            return Some(scalar.lists(std::iter::empty()));
         }
-        Some(scalar.rows_of_values(start..end.max(start)))
+        Some(scalar.lists(std::iter::once(start..end.max(start))))
     }
 
     /// Rows whose text starts with `prefix`.
@@ -244,7 +256,8 @@ impl ScalarIndex {
     pub fn matching(&self, matches: impl FnMut(&str) -> bool) -> Option<RoaringBitmap> {
         let scalar = self.of_scalar()?;
         let values = scalar.values.matching(matches)?;
-        Some(scalar.collect(values.into_iter().map(|value| value..value + 1)))
+        let values = values.into_iter().map(|value| value..value + 1);
+        Some(scalar.lists(values).to_rows())
     }
 
     /// Rows whose array has an element equal to `value`, compared as in [`Self::equal`].
@@ -271,27 +284,58 @@ impl ScalarIndex {
     }
 
     fn rows_of_values(&self, values: Range<usize>) -> RoaringBitmap {
-        self.collect(std::iter::once(values))
+        self.lists(std::iter::once(values)).to_rows()
     }
 
     /// The rows that have one of these values, given as ranges of positions.
-    fn collect(&self, values: impl Iterator<Item = Range<usize>>) -> RoaringBitmap {
+    fn lists(&self, values: impl Iterator<Item = Range<usize>>) -> RowLists<'_> {
         let (offsets, rows) = (self.offsets.get(), self.rows.get());
-        let lists: Vec<&[u32]> = values
-            .map(|run| &rows[offsets[run.start] as usize..offsets[run.end] as usize])
-            .collect();
+        let lists = values.map(|run| &rows[offsets[run.start] as usize..offsets[run.end] as usize]);
+        RowLists {
+            lists: lists.collect(),
+            len: self.len,
+        }
+    }
+}
+
+/// The rows that have some values, where they lie in the index.
+#[derive(Debug)]
+pub struct RowLists<'a> {
+    lists: Vec<&'a [u32]>,
+    /// Number of rows of the column.
+    len: usize,
+}
+
+impl RowLists<'_> {
+    /// Number of rows. One that is in several lists counts for each.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.lists.iter().map(|list| list.len()).sum()
+    }
+
+    /// One bit for each row of the column.
+    #[must_use]
+    pub fn to_bits(&self) -> BitSet {
+        let mut words = vec![0_u64; self.len.div_ceil(64)];
+        for list in &self.lists {
+            for &row in *list {
+                words[row as usize / 64] |= 1 << (row % 64);
+            }
+        }
+        BitSet::from_words(words, self.len)
+    }
+
+    /// The rows as a compressed bitmap.
+    #[must_use]
+    pub fn to_rows(&self) -> RoaringBitmap {
         // The lists of several values together are not ascending. A few rows are sorted, and a bit
         // set puts many in order.
-        if lists.iter().map(|list| list.len()).sum::<usize>() < self.len / BITS_PER_SORTED_ROW {
-            let mut rows = lists.concat();
+        if self.count() < self.len / BITS_PER_SORTED_ROW {
+            let mut rows = self.lists.concat();
             rows.sort_unstable();
             return rows.into_iter().collect();
         }
-        let mut bits = BitSet::new(self.len);
-        for &row in lists.into_iter().flatten() {
-            bits.set(row as usize);
-        }
-        bits.to_rows()
+        self.to_bits().to_rows()
     }
 }
 

@@ -8,13 +8,14 @@
 //! ```
 //!
 //! With an allowance for rounding, this gives an interval around the distance that [`flat_search`]
-//! computes. A row whose interval starts after `k` others have ended is not a hit.
-
-use std::ops::Bound;
+//! computes.
 
 use holdfast_types::{Metric, VectorType};
 
-use super::{ROWS_PER_POLL, flat_search};
+use super::{
+    ROWS_PER_POLL, flat_search,
+    shortlist::{Shortlist, length_from, rounding},
+};
 use crate::{
     allow::AllowedRows,
     kernel::{
@@ -29,10 +30,6 @@ use crate::{
 
 /// With fewer dimensions, padded codes and their bounds are hardly smaller than the vectors.
 const DIM_MIN: usize = 48;
-/// Up to this length of rows and queries, no sum overflows.
-const LENGTH_MAX: f32 = 1e15;
-/// Added to each length. It is more than all squares that underflow could have contributed.
-const LENGTH_MIN: f32 = 1e-15;
 /// Codes pay off from this number of allowed rows for each hit.
 const ROWS_PER_HIT_MIN: usize = 4;
 /// Maximum number of rows in the sample that gives the mean.
@@ -81,10 +78,6 @@ impl Quantized {
             },
         )
     }
-}
-
-fn length_from(square: f32) -> Option<f32> {
-    Some(square.sqrt() + LENGTH_MIN).filter(|&length| length <= LENGTH_MAX)
 }
 
 impl std::fmt::Debug for FlatCodes {
@@ -169,10 +162,7 @@ impl FlatCodes {
             data.len() == rows && data.dim() == self.mean.len(),
             "the vectors are not those of the codes"
         );
-        let allowed = match allow {
-            AllowedRows::All => rows,
-            AllowedRows::Bits(bits) => bits.count().min(rows),
-        };
+        let allowed = allow.count(rows);
         let helps = metric == self.metric && (1..=allowed / ROWS_PER_HIT_MIN).contains(&k);
         let Some(intervals) = helps.then(|| Intervals::new(self, query)).flatten() else {
             return flat_search(data, query, metric, allow, k, within, cancel);
@@ -238,9 +228,7 @@ impl<'a> Intervals<'a> {
         }
         let mut narrow = vec![0; dim];
         let q = Quantized::new(&mut vector, &mut narrow)?;
-        // A sum of n products, in any order, is off by about n * EPSILON / 2 of their absolute
-        // values at most. This covers eight such sums: those of the exact kernel and those here.
-        let rounding = 4.0 * (dim + 16) as f32 * f32::EPSILON;
+        let rounding = rounding(dim);
         let (base, per_square, weight, size) = match codes.metric {
             Metric::L2 => (q.square, 1.0, 2.0, q.length * q.length),
             _ => (-along_mean, 0.0, 1.0, q.length * codes.mean_length),
@@ -276,36 +264,14 @@ impl<'a> Intervals<'a> {
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, Cancelled> {
-        let value = |bound, unbounded| match bound {
-            Bound::Included(value) | Bound::Excluded(value) => value,
-            Bound::Unbounded => unbounded,
-        };
-        let nearest = value(within.from, f32::NEG_INFINITY);
-        let mut farthest = value(within.to, f32::INFINITY);
-        let mut ends = TopK::new(k, self.codes.rows.len());
-        let mut candidates = Vec::with_capacity(128);
+        let mut list = Shortlist::new(k, self.codes.rows.len(), within);
         for (seen, row) in rows.enumerate() {
             if seen % ROWS_PER_POLL == 0 {
                 cancel.check()?;
             }
-            let (start, end) = self.of(row);
-            if start > farthest || end < nearest {
-                continue;
-            }
-            let at = |distance| Neighbor {
-                row: row as u32,
-                distance,
-            };
-            candidates.push(at(start));
-            // Only a row that is certainly in the range displaces others.
-            if start > nearest && end < farthest {
-                ends.offer(at(end));
-                farthest = ends.farthest().unwrap_or(farthest);
-            }
+            list.offer(row, self.of(row));
         }
-        candidates.retain(|candidate| candidate.distance <= farthest);
-        candidates.sort_unstable();
-        Ok(candidates)
+        Ok(list.into_sorted())
     }
 }
 

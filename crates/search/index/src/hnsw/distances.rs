@@ -6,7 +6,7 @@ use super::{index::HnswIndex, quantizer::QuantizedQuery, walk::NodeDistance};
 use crate::{file::Section, kernel::prefetch};
 
 pub(super) struct CodeDistances<'a> {
-    query: QuantizedQuery,
+    pub(super) query: QuantizedQuery,
     codes: &'a [u8],
     addends: Option<&'a [f32]>,
     count: &'a Cell<u64>,

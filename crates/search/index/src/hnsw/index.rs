@@ -14,6 +14,7 @@ use super::{
     blocks::Blocks,
     layout::HnswLayout,
     search::Search,
+    sign_codes::SignCodes,
     tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
     write::{meta, tag},
@@ -49,6 +50,7 @@ pub struct HnswIndex {
     order: Section<u32>,
     /// The inverse of `order`: the node of each data row. Built by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
+    pub(super) signs: Arc<OnceLock<SignCodes>>,
     /// Found by [`Self::prepare`], or by the first search.
     prepared: Arc<OnceLock<(BlindSpots, Tuning)>>,
     rows: Option<Section<u32>>,
@@ -285,6 +287,7 @@ impl HnswIndex {
             entry,
             order,
             nodes: Arc::default(),
+            signs: Arc::default(),
             prepared: Arc::default(),
             rows,
             offsets,

@@ -11,6 +11,7 @@ use super::{
     distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
     rescore::{MARGIN_SAMPLE, Rescore},
+    sign_codes,
     tuning::Tuning,
     walk::{
         Candidate, FilteredWalkParams, NodeDistance, NodeFilter, RangeWalkParams, Side, nearest,
@@ -242,7 +243,7 @@ impl Search<'_> {
         let width = width_for(self.ef) + (self.ef as f64 * (1.0 - share) / 2.0) as usize;
         let detour = width.div_ceil(3);
         let expected = EXPANSIONS_MIN + width + (detour as f64 / share) as usize;
-        let scan = allowed / ROWS_PER_EXPANSION;
+        let scan = self.index.filtered_scan_cost(allowed, self.k) / ROWS_PER_EXPANSION;
         if expected > scan {
             return Ok(None);
         }
@@ -266,6 +267,7 @@ impl Search<'_> {
             AllowedRows::All => (0..self.index.len() as u32).collect(),
             AllowedRows::Bits(_) => {
                 let (mut allowed, nodes) = (self.allowed_rows(), self.index.nodes());
+                sign_codes::rule_out(&mut allowed, self, distance)?;
                 for row in &mut allowed {
                     *row = nodes[*row as usize];
                 }
@@ -287,8 +289,9 @@ impl Search<'_> {
         match self.allow {
             AllowedRows::All => (0..rows as u32).collect(),
             AllowedRows::Bits(bits) if self.index.has_all_rows() => {
-                let ones = bits.ones().take_while(|&row| row < rows);
-                ones.map(|row| row as u32).collect()
+                let mut ones = bits.positions();
+                ones.truncate(ones.partition_point(|&row| (row as usize) < rows));
+                ones
             }
             AllowedRows::Bits(bits) => (0..rows as u32)
                 .filter(|&row| bits.get(self.index.segment_row(row) as usize))
@@ -318,7 +321,8 @@ impl Search<'_> {
         }
         let settled = self.settled(allowed) + extra;
         let share = allowed as f64 / index.len() as f64;
-        if (allowed as f64) < ROWS_PER_SETTLED * settled as f64 / share {
+        let scan = index.filtered_scan_cost(allowed, self.k);
+        if (scan as f64) < ROWS_PER_SETTLED * settled as f64 / share {
             return Ok(None);
         }
         let params = FilteredWalkParams {

@@ -1,5 +1,7 @@
 //! Searches by codes against the exact search.
 
+use std::ops::Bound;
+
 use half::{bf16, f16};
 use proptest::{prelude::any, prop_assert, prop_assert_eq, proptest, sample::select};
 use rand::{Rng, SeedableRng, rngs::StdRng};
