@@ -1,15 +1,19 @@
 //! Runs reads over many segments, and merges their results.
 
-use std::{collections::HashMap, hash::BuildHasher, sync::Arc};
+use std::{collections::HashMap, hash::BuildHasher, ops::ControlFlow, sync::Arc};
 
 use arrow_array::RecordBatch;
 use futures::future::try_join_all;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SegmentError, TermSpec, gather};
-use holdfast_types::{Code, CollectionSchema, Failure, FieldId, RowIdx, SegmentId};
+use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx, SegmentId};
 
 use crate::{CancelOnDrop, Readable, ranges};
+
+/// A fetch is short if it has at most this many values, and [`SHORT_BYTES_MAX`].
+const SHORT_VALUES_MAX: usize = 2_048;
+const SHORT_BYTES_MAX: u64 = 128 << 10;
 
 pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     pool: &CpuPool,
@@ -92,15 +96,57 @@ pub async fn fetch<S: Readable, H: BuildHasher + Send + 'static>(
     if let Some(segments) = ranged {
         return Box::pin(fetch_by_ranges(pool, segments, rows, fields, schema)).await;
     }
-    let columns = fields.iter().filter_map(|id| schema.field_by_id(*id));
-    let row_bytes: u64 = columns.map(|field| field.value_bytes_max().max(64)).sum();
-    pool.run_sized(row_bytes.saturating_mul(rows.len() as u64), move || {
-        gather(&rows, &fields, &schema, |id, rows| {
-            let segment = segments.get(&id).ok_or_else(|| not_held(id))?;
-            segment.fetch(rows, &fields)
+    let fetch = Fetch {
+        segments,
+        rows,
+        fields,
+        schema,
+    };
+    if fetch.rows.len() * fetch.fields.len() > SHORT_VALUES_MAX {
+        return pool.run(move || fetch.run()).await?;
+    }
+    let tried = pool.run_short(move || match fetch.is_short() {
+        true => ControlFlow::Break(fetch.run()),
+        false => ControlFlow::Continue(fetch),
+    });
+    match tried.await? {
+        ControlFlow::Break(done) => done,
+        ControlFlow::Continue(fetch) => pool.run(move || fetch.run()).await?,
+    }
+}
+
+/// The arguments of [`fetch`].
+struct Fetch<S, H> {
+    segments: HashMap<SegmentId, Arc<S>, H>,
+    rows: Vec<RowRef>,
+    fields: Vec<FieldId>,
+    schema: Arc<CollectionSchema>,
+}
+
+impl<S: Readable, H: BuildHasher> Fetch<S, H> {
+    /// Whether it copies few bytes. Most texts and JSON values are far shorter than their field allows.
+    fn is_short(&self) -> bool {
+        let fields = self
+            .fields
+            .iter()
+            .filter_map(|id| self.schema.field_by_id(*id));
+        let row_bytes_max: u64 = fields.clone().map(FieldSchema::value_bytes_max).sum();
+        let bytes = |row: &RowRef, field: &FieldSchema| {
+            let segment = self.segments.get(&row.segment);
+            let known = segment.and_then(|it| it.text_bytes(row.row, field.id));
+            known.unwrap_or_else(|| field.value_bytes_max())
+        };
+        let column_bytes = |field| self.rows.iter().map(|row| bytes(row, field)).sum::<u64>();
+        row_bytes_max * self.rows.len() as u64 <= SHORT_BYTES_MAX
+            || fields.map(column_bytes).sum::<u64>() <= SHORT_BYTES_MAX
+    }
+
+    fn run(&self) -> Result<RecordBatch, Failure> {
+        gather(&self.rows, &self.fields, &self.schema, |id, rows| {
+            let segment = self.segments.get(&id).ok_or_else(|| not_held(id))?;
+            segment.fetch(rows, &self.fields)
         })
-    })
-    .await?
+    }
 }
 
 async fn fetch_by_ranges(

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use holdfast_index::{Cancel, QueryVector};
+use holdfast_index::{BATCH_QUERIES, Cancel, QueryVector};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{
     Candidates, Hit, SealedSegment, SearchSpec, SearchWork, best_of_candidates,
@@ -24,9 +24,9 @@ use crate::{
 
 /// A search of at least this many query vectors is divided among the pool's threads.
 const SPREAD_QUERIES: usize = 8;
-/// A search that compares at most this many vector elements is short: about a fifth of a
+/// A search that compares at most this many vector elements is short: less than half a
 /// millisecond.
-const SHORT_COST_MAX: u64 = 1 << 20;
+const SHORT_COST_MAX: u64 = 1 << 21;
 /// With this number of candidates, about 3 MiB, the comparison does not wait for further segments.
 const WAITING_CANDIDATES_MAX: usize = 1 << 18;
 
@@ -55,7 +55,8 @@ pub async fn search<S: Readable>(
     if let Some(segments) = ranges::if_any(segments.iter()) {
         return Box::pin(ranges::search(pool, segments, spec, rows)).await;
     }
-    let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
+    let left = prepare_filter(pool, &segments, spec).await?;
+    let left = segments.iter().try_fold(left, |left, segment| {
         left.checked_sub(match segment.sealed() {
             Some(sealed) => sealed.search_cost_among(spec, rows)?,
             None => segment.search_cost(spec)?,
@@ -87,14 +88,46 @@ pub async fn search<S: Readable>(
     Ok(searches.iter().flat_map(|s| s.best.take()).collect())
 }
 
+/// Evaluates the filter of a search in its sealed segments, if that is short. The rows that pass tell
+/// whether the search is short too. Returns what it may cost then.
+async fn prepare_filter<S: Readable>(
+    pool: &CpuPool,
+    segments: &[Arc<S>],
+    spec: &SearchSpec,
+) -> Result<u64, Failure> {
+    let has_sealed = || segments.iter().any(|it| it.sealed().is_some());
+    let Some(filter) = spec.filter.clone().filter(|_| has_sealed()) else {
+        return Ok(SHORT_COST_MAX);
+    };
+    let segments = segments.to_vec();
+    let job = move || {
+        let sealed: Vec<&SealedSegment> = segments.iter().filter_map(|it| it.sealed()).collect();
+        read_files_of(&sealed, || {
+            let left = sealed.iter().try_fold(SHORT_COST_MAX, |left, segment| {
+                left.checked_sub(segment.filter_cost(&filter)?)
+            });
+            if left.is_some_and(|left| left < SHORT_COST_MAX) {
+                sealed.iter().for_each(|it| it.prepare_filter(&filter));
+            }
+            Ok(left.unwrap_or(0))
+        })
+    };
+    pool.run_short(job).await?
+}
+
 /// Divides the search by query vectors, one part per thread.
 fn slices(spec: &Arc<SearchSpec>, threads: usize) -> Vec<Arc<SearchSpec>> {
     let n = spec.queries.len();
     if n < SPREAD_QUERIES || threads < 2 {
         return vec![Arc::clone(spec)];
     }
+    let each = match n.div_ceil(threads) {
+        // An exact search would pay for the rest of the last group in each part.
+        many if many > 2 * BATCH_QUERIES => many.next_multiple_of(BATCH_QUERIES),
+        few => few,
+    };
     spec.queries
-        .chunks(n.div_ceil(threads))
+        .chunks(each)
         .map(|queries: &[QueryVector]| {
             Arc::new(SearchSpec {
                 queries: queries.into(),

@@ -293,6 +293,25 @@ fn cheapest_first(children: &[Predicate]) -> Vec<&Predicate> {
     sorted
 }
 
+/// The time of a filter over this many rows, in the unit of a search's cost. `None` if it depends on how
+/// long their values are.
+pub(crate) fn cost_for(predicate: &Predicate, rows: usize) -> Option<u64> {
+    /// That of looking up a text in a list.
+    const PREDICTABLE_MAX: u32 = 8;
+    /// Vector elements that are compared in the time of two numbers.
+    const ELEMENTS: u64 = 4;
+    /// Starting on a condition takes as long as this many rows.
+    const START_ROWS: u64 = 256;
+    let varies = predicate.has(&|part| {
+        !matches!(
+            part,
+            Predicate::And(_) | Predicate::Or(_) | Predicate::Not(_)
+        ) && cost(part) > PREDICTABLE_MAX
+    });
+    (!varies)
+        .then(|| (ELEMENTS * u64::from(cost(predicate))).saturating_mul(rows as u64 + START_ROWS))
+}
+
 /// Rough cost per row, in comparisons of two numbers.
 pub(crate) fn cost(predicate: &Predicate) -> u32 {
     match predicate {

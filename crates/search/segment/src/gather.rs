@@ -20,6 +20,13 @@ pub fn gather(
     schema: &CollectionSchema,
     mut fetch: impl FnMut(SegmentId, &[RowIdx]) -> Result<RecordBatch, Failure>,
 ) -> Result<RecordBatch, Failure> {
+    if let Some(first) = rows.first()
+        && rows.iter().all(|row| row.segment == first.segment)
+        && fields.iter().all(|id| schema.field_by_id(*id).is_some())
+    {
+        let rows: Vec<RowIdx> = rows.iter().map(|row| row.row).collect();
+        return fetch(first.segment, &rows);
+    }
     let mut wanted: HashMap<SegmentId, (usize, Vec<RowIdx>)> = HashMap::new();
     let mut order = Vec::new();
     let mut addresses = Vec::with_capacity(rows.len());

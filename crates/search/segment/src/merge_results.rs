@@ -15,17 +15,25 @@ use crate::{
 /// `group_by`, the best `top_k` groups, with the rows of a group adjacent.
 #[must_use]
 pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>) -> Vec<Hit> {
-    let mut hits: Vec<Hit> = parts.into_iter().flatten().collect();
-    // Newest first within a key, so that older versions are recognised.
+    let mut parts = parts.into_iter().filter(|part| !part.is_empty());
+    let mut hits = parts.next().unwrap_or_default();
+    hits.extend(parts.flatten());
+    if may_repeat_keys(&hits) {
+        // Newest first within a key, so that older versions are recognised.
+        hits.sort_by(|a, b| {
+            a.pk.cmp(&b.pk)
+                .then(b.ts.cmp(&a.ts))
+                .then((a.element, a.row).cmp(&(b.element, b.row)))
+        });
+        hits.dedup_by(|next, kept| {
+            next.pk == kept.pk && (next.ts != kept.ts || next.element == kept.element)
+        });
+    }
     hits.sort_by(|a, b| {
-        a.pk.cmp(&b.pk)
-            .then(b.ts.cmp(&a.ts))
-            .then((a.element, a.row).cmp(&(b.element, b.row)))
+        a.distance
+            .total_cmp(&b.distance)
+            .then_with(|| a.pk.cmp(&b.pk))
     });
-    hits.dedup_by(|next, kept| {
-        next.pk == kept.pk && (next.ts != kept.ts || next.element == kept.element)
-    });
-    hits.sort_by(|a, b| a.distance.total_cmp(&b.distance).then(a.pk.cmp(&b.pk)));
     match group_by {
         None => {
             hits.truncate(top_k);
@@ -43,6 +51,17 @@ pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>
                 .collect()
         }
     }
+}
+
+/// Sorting numbers is far cheaper than sorting the hits by key, and back.
+fn may_repeat_keys(hits: &[Hit]) -> bool {
+    let number = |hit: &Hit| match &hit.pk {
+        Pk::Int(key) => *key,
+        Pk::Str(key) => crc32c::crc32c(key.as_bytes()).into(),
+    };
+    let mut numbers: Vec<i64> = hits.iter().map(number).collect();
+    numbers.sort_unstable();
+    numbers.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 /// Merges what several nodes found for the same query vectors: one list per vector from each node,

@@ -11,6 +11,7 @@
 //! | `ranged`     | segments whose files are read by ranges                     |
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
+//! | `lookups`    | conditions whose rows are lists in a scalar index           |
 //! | `spatial`    | finds the candidates of spatial conditions in R-trees       |
 //! | `filtering`  | finds the rows that pass a filter                           |
 //! | `elements`   | finds the elements of structs that pass a filter            |
@@ -31,6 +32,7 @@ mod filter_cache;
 mod filtering;
 mod fingerprints;
 mod indexes;
+mod lookups;
 mod max_sim;
 mod open;
 mod pruning;
@@ -152,12 +154,14 @@ impl SealedSegment {
         self.core.deletes.read().len()
     }
 
-    /// Memory for the set of deleted rows, the answers to filters, and the heads of files that are
-    /// read by ranges, in bytes. The segment's other data is in its files.
+    /// Memory for the set of deleted rows, the answers to filters, 1-bit codes, and the heads of files
+    /// that are read by ranges, in bytes. The segment's other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let filters = FilterCache::bytes_max(self.len()) + self.core.fingerprint_bytes_max();
-        self.core.deletes.read().bytes() + filters + self.head_bytes()
+        let graphs = self.indexes.iter().filter_map(|index| index.graph());
+        let signs: usize = graphs.map(|graph| graph.sign_bytes()).sum();
+        self.core.deletes.read().bytes() + filters + signs + self.head_bytes()
     }
 
     /// The segment's indexes.

@@ -15,7 +15,7 @@ use arrow_select::{interleave::interleave, take::take};
 use half::{bf16, slice::HalfBitsSliceExt};
 use holdfast_index::{
     AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, TermStatistics, VectorData,
-    flat_search, flat_sparse_search, flat_term_statistics,
+    flat_search, flat_search_batch, flat_sparse_search, flat_term_statistics,
 };
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
@@ -276,6 +276,32 @@ impl VectorColumn {
             (data, query) => flat_search(&data, query, spec.metric, allow, k, within, cancel)?,
         };
         Ok(self.to_rows(found))
+    }
+
+    /// [`Self::nearest`] for each query vector of a search.
+    pub(crate) fn nearest_of_all(
+        &self,
+        spec: &SearchSpec,
+        allow: AllowedRows<'_>,
+        cancel: &Cancel,
+    ) -> Result<Vec<Vec<Neighbor>>, SegmentError> {
+        let (queries, k, within) = (&*spec.queries, spec.top_k, &spec.within);
+        if self.is_ranged() || spec.params.minhash.is_some() || self.data_type == VectorType::Sparse
+        {
+            // All query vectors need the same blocks, so the first error names them all.
+            let nearest = |query| self.nearest(query, spec, allow, k, cancel);
+            return queries.iter().map(nearest).collect();
+        }
+        let found = flat_search_batch(
+            &self.data()?,
+            queries,
+            spec.metric,
+            allow,
+            k,
+            within,
+            cancel,
+        )?;
+        Ok(found.into_iter().map(|it| self.to_rows(it)).collect())
     }
 
     /// The statistics of these terms, which ascend, over the visible rows (`None`: all).

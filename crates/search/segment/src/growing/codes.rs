@@ -15,6 +15,9 @@ const SCANS_BEFORE: usize = 8;
 /// Fewer vectors are compared directly.
 pub(super) const ROWS_MIN: usize = 256;
 
+/// This many rows are compared by their codes in the time of one by its vector.
+pub(super) const SPEEDUP: usize = 3;
+
 #[derive(Debug, Default)]
 pub(super) struct LazyCodes {
     scans: AtomicUsize,

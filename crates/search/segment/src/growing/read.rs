@@ -1,10 +1,10 @@
 //! Reads of a growing segment: search, query, count and fetch.
 
-use std::{borrow::Cow, cell::Cell, sync::Arc, time::Duration};
+use std::{borrow::Cow, cell::Cell, ops::Bound, sync::Arc, time::Duration};
 
 use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::Predicate;
-use holdfast_index::{AllowedRows, BitSet, Cancel, Neighbor, TermStatistics};
+use holdfast_index::{AllowedRows, BATCH_QUERIES, BitSet, Cancel, Neighbor, TermStatistics};
 use holdfast_types::{FieldId, Pk, PkList, RowIdx, Timestamp, TtlCutoff};
 
 use super::{GrowingSegment, chunk::Chunk, codes, locate};
@@ -19,6 +19,17 @@ use crate::{
 
 /// The allowed rows of each chunk.
 type AllowedChunks = Vec<(Arc<Chunk>, BitSet)>;
+
+/// Adds the hits of a chunk whose numbers begin at `base`, and keeps the `k` nearest of all, in order.
+fn keep_nearest(found: &mut Vec<Neighbor>, near: &[Neighbor], base: u32, k: usize) {
+    found.extend(near.iter().map(|n| Neighbor {
+        row: n.row + base,
+        ..*n
+    }));
+    // Both parts are sorted, and this sort only merges them.
+    found.sort();
+    found.truncate(k);
+}
 
 impl GrowingSegment {
     /// The nearest rows for each query vector, nearest first. With `group_by`, the rows of a group
@@ -57,6 +68,8 @@ impl GrowingSegment {
             cancel,
         )?;
         let (mut total, mut numbering) = (0, Numbering::default());
+        // A matrix product is faster than codes.
+        let is_batch = spec.queries.len() >= BATCH_QUERIES && spec.group_by.is_none();
         let mut searched = Vec::with_capacity(allowed.len());
         for (chunk, bits) in &allowed {
             // If the field was added after these rows, none of them has a vector.
@@ -75,7 +88,7 @@ impl GrowingSegment {
             };
             let passing = column.lists().map_or(bits, |_| &*positions).count();
             total += passing;
-            let codes = (passing >= codes::ROWS_MIN)
+            let codes = (passing >= codes::ROWS_MIN && !is_batch)
                 .then(|| chunk.codes(spec))
                 .flatten();
             let base = numbering.add(chunk.base() as u32, column);
@@ -83,37 +96,41 @@ impl GrowingSegment {
         }
         let scans = Cell::new(0);
         let mut answers = Vec::with_capacity(spec.queries.len());
-        for query in spec.queries.iter() {
+        let mut batch = vec![Vec::new(); spec.queries.len()];
+        if is_batch {
+            scans.set(batch.len() as u64);
+            for (base, column, positions, _) in &searched {
+                let near = column.nearest_of_all(spec, AllowedRows::Bits(positions), cancel)?;
+                for (found, near) in batch.iter_mut().zip(near) {
+                    keep_nearest(found, &near, *base, spec.top_k);
+                }
+            }
+        }
+        for (query, of_batch) in spec.queries.iter().zip(batch) {
             let nearest = |k: usize| -> Result<Vec<Neighbor>, SegmentError> {
-                let mut found: Vec<Neighbor> = Vec::new();
+                let (mut found, mut within) = (Vec::new(), spec.within);
                 scans.update(|scans| scans + 1);
                 for (base, column, positions, codes) in &searched {
                     let allow = AllowedRows::Bits(positions);
                     let near = match codes {
                         None => column.nearest(query, spec, allow, k, cancel)?,
                         Some(codes) => {
-                            let (data, within) = (column.data()?, &spec.within);
-                            column.to_rows(codes.search(
-                                &data,
-                                query,
-                                spec.metric,
-                                allow,
-                                k,
-                                within,
-                                cancel,
-                            )?)
+                            let (data, metric) = (column.data()?, spec.metric);
+                            let near =
+                                codes.search(&data, query, metric, allow, k, &within, cancel);
+                            column.to_rows(near?)
                         }
                     };
-                    found.extend(near.into_iter().map(|n| Neighbor {
-                        row: n.row + base,
-                        ..n
-                    }));
+                    keep_nearest(&mut found, &near, *base, k);
+                    // Later chunks need not compare what is farther than the last hit.
+                    if let Some(last) = found.last().filter(|_| found.len() == k) {
+                        within.to = Bound::Included(last.distance);
+                    }
                 }
-                found.sort_unstable();
-                found.truncate(k);
                 Ok(found)
             };
             let found = match &spec.group_by {
+                None if is_batch => of_batch.into_iter().map(|n| (n, None)).collect(),
                 None => nearest(spec.top_k)?
                     .into_iter()
                     .map(|n| (n, None))
@@ -149,13 +166,23 @@ impl GrowingSegment {
     }
 
     /// About how many vector elements a search compares. `None` if that is not known in advance, as
-    /// for any filter.
+    /// for a filter on JSON.
     #[must_use]
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
         // A large write holds the lock for a long time.
-        let rows = self.state.try_read()?.rows;
-        spec.cost_of(&self.read_schema.get(), rows)
-            .filter(|_| spec.filter.is_none())
+        let state = self.state.try_read()?;
+        let compared = state.chunks.iter().map(|chunk| match chunk.codes_bytes() {
+            0 => chunk.len(),
+            _ => chunk.len() / codes::SPEEDUP,
+        });
+        let (compared, rows) = (compared.sum(), state.rows);
+        drop(state);
+        let filtering = match &spec.filter {
+            Some(filter) => filter::cost_for(filter, rows)?,
+            None => 0,
+        };
+        let comparing = spec.cost_of(&self.read_schema.get(), compared)?;
+        Some(comparing.saturating_add(filtering))
     }
 
     /// The statistics of terms over the visible rows.

@@ -17,7 +17,7 @@ const FILTERS_MAX: usize = 16;
 /// Longer filters are not cached: they take memory, and are mostly lists of keys that occur once.
 const TEXT_BYTES_MAX: usize = 512;
 /// Segments with fewer rows evaluate a filter about as fast as they would find it here.
-const ROWS_MIN: usize = 1_024;
+pub(super) const ROWS_MIN: usize = 1_024;
 
 #[derive(Debug)]
 struct Entry {

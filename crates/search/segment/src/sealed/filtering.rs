@@ -8,7 +8,7 @@ use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
 use roaring::RoaringBitmap;
 
-use super::{Core, FilterCache, SealedSegment, visibility::RowSet};
+use super::{Core, FilterCache, SealedSegment, filter_cache, visibility::RowSet};
 use crate::{
     SearchSpec, SegmentError,
     by_element::elements_of,
@@ -16,7 +16,57 @@ use crate::{
     vectors::VectorColumn,
 };
 
+/// Vector elements that are compared in the time in which an index lists a row.
+const LISTED_ROW_COST: u64 = 4;
+
 impl SealedSegment {
+    /// The time of [`Self::prepare_filter`], in the unit of [`Self::search_cost`]. 0 if there is no need
+    /// for it, and `None` if the time is not known, or the answer would not be kept.
+    #[must_use]
+    pub fn filter_cost(&self, filter: &Predicate) -> Option<u64> {
+        let (schema, rows) = (self.schema(), self.len());
+        if rows < filter_cache::ROWS_MIN {
+            return filter::cost_for(filter, rows);
+        }
+        if self.core.filters.get(filter, schema.version).is_some() {
+            return Some(0);
+        }
+        if !FilterCache::admits(filter, &schema, rows) {
+            return None;
+        }
+        let (mut conjuncts, mut sum) = (filter.conjuncts(), 0_u64);
+        while let Some(condition) = conjuncts.first() {
+            let (cost, answered) = match self.look_up(conjuncts, |lists| lists.count()) {
+                Some((listed, answered)) => (listed as u64 * LISTED_ROW_COST, answered),
+                None => (filter::cost_for(condition, rows)?, 1),
+            };
+            sum = sum.saturating_add(cost).saturating_add(rows as u64 / 16);
+            conjuncts = &conjuncts[answered..];
+        }
+        Some(sum)
+    }
+
+    /// Evaluates a filter that has a [`Self::filter_cost`] and keeps the answer, so that the cost of a
+    /// search with it is known. If it can't be evaluated, that search says why.
+    pub fn prepare_filter(&self, filter: &Predicate) {
+        let (cache, version) = (&self.core.filters, self.schema().version);
+        if self.len() >= filter_cache::ROWS_MIN
+            && cache.get(filter, version).is_none()
+            && let Ok(passing) = self.passing(RowSet::All, filter, &Cancel::new())
+        {
+            cache.insert(filter.clone(), version, passing);
+        }
+    }
+
+    /// At most how many rows pass a filter. `None` if it may take long to find them.
+    pub(super) fn passing_max(&self, filter: &Predicate) -> Option<usize> {
+        if self.len() < filter_cache::ROWS_MIN {
+            return filter::cost_for(filter, self.len()).map(|_| self.len());
+        }
+        let known = self.core.filters.get(filter, self.schema().version);
+        known.map(|rows| rows.count())
+    }
+
     /// The rows that are visible and for which the filter is true.
     pub(super) fn allowed(
         &self,
@@ -132,9 +182,12 @@ impl SealedSegment {
             } else if let Some(keys) = condition.pk_equals(primary) {
                 bits.and(&core.rows_of(&keys));
                 1
-            } else if let Some((passing, answered)) = self.eval_first_by_index(conjuncts, cancel) {
-                bits.and(&BitSet::from_rows(&passing, rows));
+            } else if let Some((passing, answered)) = self.look_up(conjuncts, |it| it.to_bits()) {
+                bits.and(&passing);
                 answered
+            } else if let Some(passing) = self.eval_by_index(condition, cancel) {
+                bits.and(&BitSet::from_rows(&passing, rows));
+                1
             } else if let Some(passing) = core.rows_by_fingerprints(condition) {
                 bits.and(&passing);
                 1

@@ -1,7 +1,5 @@
 //! Opens index files, and evaluates conditions with scalar indexes.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use holdfast_expr::{
     CompareOp, ContainsMode, FieldAccess, LikePattern, Operand, PathStep, Predicate,
@@ -198,7 +196,7 @@ impl OpenIndex {
     }
 
     /// The graph, if it is one.
-    fn graph(&self) -> Option<&HnswIndex> {
+    pub(super) fn graph(&self) -> Option<&HnswIndex> {
         match &self.kind {
             Kind::Vectors(VectorIndex::Hnsw(graph)) => Some(graph),
             _ => None,
@@ -274,28 +272,22 @@ impl SealedSegment {
                 predicate,
                 ..
             } => self.elements_by_index(*quantifier, predicate, cancel),
-            Predicate::Compare { left, op, right } => match (left, right) {
-                (Operand::Column(access), Operand::Literal(literal)) => {
-                    self.ask_indexes(access, |index, cast| {
-                        // `!=` is also true for values of other types, which are not in the index.
-                        if cast.is_some() && *op == CompareOp::Ne {
-                            return None;
-                        }
-                        compare(index, *op, &literal_for(access, cast, literal)?)
-                    })
-                }
-                _ => None,
-            },
-            Predicate::In {
-                operand: Operand::Column(access),
-                values,
+            Predicate::Compare {
+                left: Operand::Column(access),
+                op: CompareOp::Ne,
+                right: Operand::Literal(literal),
             } => self.ask_indexes(access, |index, cast| {
-                let values: Option<Vec<Value>> = values
-                    .values()
-                    .map(|value| literal_for(access, cast, &value))
-                    .collect();
-                index.in_list(&values?)
+                // `!=` is also true for values of other types, which are not in the index.
+                if cast.is_some() {
+                    return None;
+                }
+                let equal = index.equal(&literal_for(access, cast, literal)?)?;
+                Some(self.every_row() - index.is_null() - equal)
             }),
+            Predicate::Compare { .. } | Predicate::In { .. } => {
+                let found = self.look_up(std::slice::from_ref(condition), |it| it.to_rows());
+                found.map(|(rows, _)| rows)
+            }
             Predicate::Like {
                 operand: Operand::Column(access),
                 pattern,
@@ -356,41 +348,19 @@ impl SealedSegment {
                 let query = text::text_query(&analyzer, text, *mode).ok()?;
                 Some(index.rows(&query)).filter(|_| !cancel.is_cancelled())
             }
-            Predicate::In { .. }
-            | Predicate::Like { .. }
-            | Predicate::Call { .. }
-            | Predicate::Exists { .. } => None,
+            Predicate::Like { .. } | Predicate::Call { .. } | Predicate::Exists { .. } => None,
         }
     }
 
     /// The rows for which the first of these conjuncts is true, and how many conjuncts that
-    /// answers: two bounds of one range are looked up together, because far more rows may pass each
-    /// of them than both.
+    /// answers.
     pub(super) fn eval_first_by_index(
         &self,
         conjuncts: &[Predicate],
         cancel: &Cancel,
     ) -> Option<(RoaringBitmap, usize)> {
-        if let [a, b, ..] = conjuncts
-            && let Some(rows) = self.between(a, b).or_else(|| self.between(b, a))
-        {
-            return Some((rows, 2));
-        }
-        Some((self.eval_by_index(conjuncts.first()?, cancel)?, 1))
-    }
-
-    /// The rows that pass both conditions, if they are the ends of a range of an indexed column.
-    fn between(&self, lower: &Predicate, upper: &Predicate) -> Option<RoaringBitmap> {
-        let (access, from) = bound(lower, CompareOp::Gt, CompareOp::Ge)?;
-        let (_, to) = bound(upper, CompareOp::Lt, CompareOp::Le).filter(|(of, _)| *of == access)?;
-        self.ask_indexes(access, |index, cast| {
-            let convert = |bound: Bound<&Value>| match bound {
-                Bound::Included(value) => literal_for(access, cast, value).map(Bound::Included),
-                Bound::Excluded(value) => literal_for(access, cast, value).map(Bound::Excluded),
-                Bound::Unbounded => Some(Bound::Unbounded),
-            };
-            index.range(convert(from)?.as_ref(), convert(to)?.as_ref())
-        })
+        let found = self.look_up(conjuncts, |lists| lists.to_rows());
+        found.or_else(|| Some((self.eval_by_index(conjuncts.first()?, cancel)?, 1)))
     }
 
     /// The rows for which a condition is false: all except those for which it is true or unknown.
@@ -429,11 +399,11 @@ impl SealedSegment {
     }
 
     /// Calls `ask` for each index over `access`, and returns the first result.
-    fn ask_indexes(
+    pub(super) fn ask_indexes<T>(
         &self,
         access: &FieldAccess,
-        ask: impl Fn(&ScalarIndex, Option<JsonCast>) -> Option<RoaringBitmap>,
-    ) -> Option<RoaringBitmap> {
+        ask: impl Fn(&ScalarIndex, Option<JsonCast>) -> Option<T>,
+    ) -> Option<T> {
         self.indexes
             .iter()
             .filter_map(|index| index.scalar_index(access))
@@ -453,45 +423,12 @@ impl SealedSegment {
     }
 }
 
-/// The column and the bound, if the condition compares them by one of these operators.
-fn bound(
-    condition: &Predicate,
-    excluding: CompareOp,
-    including: CompareOp,
-) -> Option<(&FieldAccess, Bound<&Value>)> {
-    let Predicate::Compare {
-        left: Operand::Column(access),
-        op,
-        right: Operand::Literal(literal),
-    } = condition
-    else {
-        return None;
-    };
-    match *op {
-        op if op == excluding => Some((access, Bound::Excluded(literal))),
-        op if op == including => Some((access, Bound::Included(literal))),
-        _ => None,
-    }
-}
-
-fn compare(index: &ScalarIndex, op: CompareOp, literal: &Value) -> Option<RoaringBitmap> {
-    match op {
-        CompareOp::Eq => index.equal(literal),
-        CompareOp::Ne => {
-            let equal = index.equal(literal)?;
-            let mut rows = RoaringBitmap::new();
-            rows.insert_range(0..u32::try_from(index.len()).ok()?);
-            Some(rows - index.is_null() - equal)
-        }
-        CompareOp::Lt => index.range(Bound::Unbounded, Bound::Excluded(literal)),
-        CompareOp::Le => index.range(Bound::Unbounded, Bound::Included(literal)),
-        CompareOp::Gt => index.range(Bound::Excluded(literal), Bound::Unbounded),
-        CompareOp::Ge => index.range(Bound::Included(literal), Bound::Unbounded),
-    }
-}
-
 /// Converts a literal to the type of the indexed values. `None` if the index cannot be used for it.
-fn literal_for(access: &FieldAccess, cast: Option<JsonCast>, literal: &Value) -> Option<Value> {
+pub(super) fn literal_for(
+    access: &FieldAccess,
+    cast: Option<JsonCast>,
+    literal: &Value,
+) -> Option<Value> {
     match (cast, literal) {
         (_, Value::Null | Value::List(_)) => None,
         (None, literal) => Some(rounded_for(access, literal)),

@@ -155,11 +155,8 @@ impl SealedSegment {
         }
         let search =
             VectorSearch::new(spec, &column, RowSet::Some(bits.into()), Plan::Flat, cancel);
-        // All query vectors need the same blocks.
-        let lists = spec.queries.iter();
-        let lists = lists.map(|query| search.flat(query, spec.top_k).map(Estimates::from));
         Ok(Candidates {
-            lists: lists.collect::<Result<_, _>>()?,
+            lists: search.flat_batch()?,
             hits_max: usize::MAX,
             work: SearchWork {
                 passed,
@@ -207,7 +204,10 @@ impl SealedSegment {
         let lists = spec.queries.iter();
         let lists = lists.map(|query| search.candidates(query, beam, prefetch));
         Ok(Candidates {
-            lists: all(lists)?,
+            lists: match search.plan {
+                Plan::Flat if !column.is_ranged() => search.flat_batch()?,
+                _ => all(lists)?,
+            },
             hits_max: beam.map_or(usize::MAX, |beam| beam.hits_max),
             work: self.work_of(&search),
         })
@@ -240,7 +240,7 @@ impl SealedSegment {
         let live = rows - self.deleted();
         let passing = match &spec.filter {
             None => live,
-            Some(filter) => core.filters.get(filter, schema.version)?.count().min(live),
+            Some(filter) => self.passing_max(filter)?.min(live),
         };
         let vectors = core.vectors(spec.field).ok()?.positions();
         let is_small = vectors < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
@@ -553,6 +553,19 @@ impl<'a> VectorSearch<'a> {
             .as_deref()
             .map_or(AllowedRows::All, AllowedRows::Bits);
         self.column.nearest(query, self.spec, allow, k, self.cancel)
+    }
+
+    /// The exact hits of all query vectors.
+    fn flat_batch(&self) -> Result<Vec<Estimates>, SegmentError> {
+        let distances = self.passing * self.spec.queries.len();
+        self.count(Method::ExactScan, distances as u64);
+        let allowed = self.allowed.some();
+        let positions = allowed.map(|bits| self.column.allowed_positions(bits));
+        let allow = positions
+            .as_deref()
+            .map_or(AllowedRows::All, AllowedRows::Bits);
+        let found = self.column.nearest_of_all(self.spec, allow, self.cancel)?;
+        Ok(found.into_iter().map(Estimates::from).collect())
     }
 
     /// The rows that the index finds. `None` if it may have missed some.
