@@ -1,5 +1,4 @@
-//! Serves HTTP on a listener or a connection. All ports go through here, so that the server is
-//! compiled once.
+//! Serves HTTP on a listener or a connection, so that the server is compiled once for all routers.
 
 use std::pin::Pin;
 

@@ -4,6 +4,7 @@
 //! |---------------------|--------------------------------------------------------------|
 //! | [`public_routes`]   | the public port                                              |
 //! | `connection_age`    | asks clients to connect again, so that new proxies get some  |
+//! | `shortcut`          | hands the calls of the Milvus service straight to the proxy  |
 //! | `unread_body`       | requests that are answered before they are read whole        |
 //! | [`http`]            | health, readiness, metrics, status, version, the console     |
 //! | [`process_metrics`] | descriptions of metrics, and those that exist from the start |
@@ -16,6 +17,7 @@ mod connection_age;
 pub mod http;
 pub mod process_metrics;
 pub mod public_routes;
+mod shortcut;
 pub mod timekeeping;
 pub mod transport;
 mod unread_body;

@@ -30,6 +30,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     connection_age,
     http::{Endpoints, check::check},
+    shortcut::Shortcut,
     unread_body::read_after_refusal,
 };
 
@@ -50,7 +51,7 @@ pub async fn serve(
     let (health, routes) = public_routes(admin)?;
     endpoints.public_api.get_or_init(|| routes.clone());
     health.set_service_status("", ServingStatus::Serving).await;
-    let mut server = Server::builder()
+    let server = Server::builder()
         .tcp_nodelay(true)
         .accept_http1(true)
         .max_frame_size(256 << 10)
@@ -63,9 +64,13 @@ pub async fn serve(
         let serving = connection_age::serve(listener, server, routes, age_max, shutdown.clone());
         return Ok((health, shutdown.spawn(serving)));
     }
-    let server = server.add_routes(routes.into());
-    let stop = Box::pin(shutdown.token().cancelled_owned());
-    let serving = shutdown.spawn(listener.serve(server, stop));
+    let services = Shortcut {
+        milvus: admin.proxy.clone().into_server(),
+        others: Routes::from(routes).prepare(),
+    };
+    let stop = shutdown.token().cancelled_owned();
+    let serving = server.serve_with_incoming_shutdown(services, listener, stop);
+    let serving = shutdown.spawn(Box::pin(serving));
     Ok((health, serving))
 }
 

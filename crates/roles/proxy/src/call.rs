@@ -12,18 +12,15 @@ use holdfast_admission::{
     Needs, Target,
     audit::{self, Class},
 };
-use holdfast_proto::status;
 use holdfast_types::{Code, Failure};
 use prost::{DecodeError, Message};
 use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
 
 use crate::{
-    Proxy,
-    answer::CanFail,
-    collection_metrics,
+    Proxy, collection_metrics,
     forward::{self, Answered},
     metered, metrics,
-    reply::{self, AnyReply},
+    reply::{self, AnyReply, Pieces},
     session::Caller,
     slow,
 };
@@ -59,21 +56,15 @@ impl<Q: Needs + Message + Default + 'static> AnyRequest for Q {
 pub(crate) type Handler = for<'a> fn(&'a Proxy, &'a Caller, Box<dyn AnyRequest>) -> Replying<'a>;
 pub(crate) type Replying<'a> = BoxFuture<'a, Result<AnyReply, Failure>>;
 
-/// Hides the type of a request.
-pub(crate) fn erase(request: Request<impl AnyRequest>) -> Request<Box<dyn AnyRequest>> {
-    let (metadata, extensions, message) = request.into_parts();
-    Request::from_parts(metadata, extensions, Box::new(message))
-}
-
-/// The reverse of [`erase`].
+/// Gives a request its type back.
 pub(crate) fn typed<Q: AnyRequest>(request: Box<dyn AnyRequest>) -> Q {
     let request: Box<dyn Any> = request;
     *request.downcast().expect("a handler gets its own request")
 }
 
-/// A response whose bytes are in its extensions, or a failure for its message. A caller who is not
+/// The bytes of an answer, or a failure for its message. A caller who is not
 /// admitted gets a gRPC status.
-type Outcome = Result<Response<Option<Failure>>, Status>;
+type Outcome = Result<Response<Result<Pieces, Failure>>, Status>;
 
 /// Admits a call and runs it, here or at another site.
 pub(crate) fn run<'p>(
@@ -144,16 +135,6 @@ pub(crate) fn refuse<'p>(
     })
 }
 
-/// Gives an outcome the type of its call's answer.
-pub(crate) fn respond<A: CanFail + Default>(outcome: Outcome) -> Result<Response<A>, Status> {
-    let (metadata, failure, extensions) = outcome?.into_parts();
-    let message = match failure {
-        Some(failure) => A::failed(status::from_failure(&failure)),
-        None => A::default(),
-    };
-    Ok(Response::from_parts(metadata, message, extensions))
-}
-
 /// Runs a call, encodes its answer, and records how it ended.
 async fn record(
     proxy: &Proxy,
@@ -161,8 +142,8 @@ async fn record(
     event: Option<audit::Pending>,
     counted: Option<collection_metrics::Call<'_>>,
     call: impl Future<Output = Result<Answered, Failure>> + Send,
-) -> Response<Option<Failure>> {
-    let timer = metrics::Call::start(rpc, &*proxy.clock);
+) -> Response<Result<Pieces, Failure>> {
+    let timer = proxy.calls.start(rpc, &*proxy.clock);
     // A panic fails its own call only. Without an answer the client would retry the call, and panic
     // again here.
     let done = AssertUnwindSafe(call).catch_unwind().await;
@@ -181,7 +162,7 @@ async fn record(
         if let Some(change) = answer.change {
             change.put(response.metadata_mut());
         }
-        Ok(response.map(|()| None))
+        Ok(response.map(Ok))
     });
     let failure = answer.as_ref().err();
     let outcome = failure.map_or(success, |failure| failure.code.name());
@@ -191,7 +172,7 @@ async fn record(
     timer.done(&*proxy.clock, outcome, failure);
     answer.unwrap_or_else(|why| {
         let is_not_primary = why.code == Code::NotPrimary;
-        let mut answer = Response::new(Some(why));
+        let mut answer = Response::new(Err(why));
         if is_not_primary {
             let yes = AsciiMetadataValue::from_static("1");
             answer.metadata_mut().insert(forward::NOT_PRIMARY, yes);

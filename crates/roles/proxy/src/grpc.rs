@@ -3,43 +3,17 @@
 //! A call reports its failure inside its answer, with gRPC status OK, as Milvus clients expect it.
 //! Calls that are not built report that in the same way.
 
-use futures::{future, stream};
 use holdfast_admission::rbac;
-use holdfast_proto::{
-    milvus::{common, feder, milvus, milvus::milvus_service_server::MilvusService},
-    status,
-};
-use holdfast_types::{Code, Failure};
-use tonic::{Request, Response, Status, Streaming};
+use holdfast_proto::milvus::{common, feder, milvus};
 
 use crate::{
-    Proxy, call, ddl,
+    call, ddl,
     ddl::{file_resource, groups},
-    imports, info, jobs, read, replication,
+    imports, info, read, replication,
     reply::Reply,
+    route::{self, Route},
     session, snapshots, write,
 };
-
-/// What a call returns.
-type Answer<T> = Result<Response<T>, Status>;
-
-/// The failure of a call that is not built.
-fn unbuilt(rpc: &str) -> Failure {
-    Failure::new(
-        Code::Unsupported,
-        format!(
-            "{rpc} is not built in this version of Holdfast; docs/compatibility.md lists what is"
-        ),
-    )
-}
-
-/// The name of a call for metrics and the audit log, which never contain what a client made up.
-pub(crate) fn known_name(call: &str) -> &'static str {
-    let mut all = BUILT.iter().chain(UNBUILT);
-    all.find(|known| **known == call)
-        .copied()
-        .unwrap_or("unknown")
-}
 
 /// The service from a table. Each row has the name of a call, its method, the types of its request
 /// and answer, the function that answers it, and the part of the proxy that it takes if not the whole.
@@ -57,60 +31,40 @@ macro_rules! service {
             "CreateReplicateStream",
         ];
 
-        #[tonic::async_trait]
-        impl MilvusService for Proxy {
-            $(async fn $method(&self, request: Request<$request>) -> Answer<$answer> {
-                let handler: call::Handler = |proxy, caller, request| {
-                    $(let proxy = &proxy.$part;)?
-                    let request: $request = call::typed(request);
-                    Box::pin(async move {
-                        let reply: Reply<$answer> = $function(proxy, caller, request).await?.into();
-                        Ok(reply.erase())
-                    })
-                };
-                let running = call::run(self, stringify!($call), call::erase(request), handler);
-                call::respond(running.await)
-            })*
+        /// The route of a call, and its name for metrics and the audit log, which never contain what a
+        /// client made up.
+        pub(crate) fn route_of(name: &str) -> Option<(&'static str, Route)> {
+            Some(match name {
+                $(stringify!($call) => {
+                    let handler: call::Handler = |proxy, caller, request| {
+                        let request: $request = call::typed(request);
+                        Box::pin(async move {
+                            let reply: Reply<$answer> = $function(proxy, caller, request).await?.into();
+                            Ok(reply.erase())
+                        })
+                    };
+                    let (decode, failed) = (route::decode::<$request>, route::failed::<$answer>);
+                    (stringify!($call), Route::Built { decode, handler, failed })
+                })*
+                $(stringify!($not) => {
+                    (stringify!($not), Route::Unbuilt { failed: route::failed::<$nothing> })
+                })*
+                // A stream of one message is sent like a single answer.
+                "DumpMessages" => {
+                    let failed = route::failed::<milvus::DumpMessagesResponse>;
+                    ("DumpMessages", Route::Unbuilt { failed })
+                }
+                "GetReplicateInfo" => ("GetReplicateInfo", Route::GetReplicateInfo),
+                "CreateReplicateStream" => ("CreateReplicateStream", Route::UnbuiltStream),
+                _ => return None,
+            })
+        }
 
-            $(async fn $none(&self, request: Request<$asked>) -> Answer<$nothing> {
-                let name = stringify!($not);
-                call::respond(call::refuse(self, name, request.map(drop), unbuilt(name)).await)
-            })*
-
-            type DumpMessagesStream =
-                stream::Once<future::Ready<Result<milvus::DumpMessagesResponse, Status>>>;
-
-            async fn dump_messages(
-                &self,
-                request: Request<milvus::DumpMessagesRequest>,
-            ) -> Answer<Self::DumpMessagesStream> {
-                let name = "DumpMessages";
-                let outcome = call::refuse(self, name, request.map(drop), unbuilt(name)).await;
-                let answer = call::respond(outcome)?.into_inner();
-                Ok(Response::new(stream::once(future::ready(Ok(answer)))))
-            }
-
-            // The answers of these two have no field for a failure.
-
-            async fn get_replicate_info(
-                &self,
-                request: Request<milvus::GetReplicateInfoRequest>,
-            ) -> Answer<milvus::GetReplicateInfoResponse> {
-                let admitted = call::admit(self, "GetReplicateInfo", call::erase(request), false);
-                let (_, request, event) = admitted.await?;
-                jobs::answer(replication::info(self, &call::typed(request)).await, event)
-            }
-
-            type CreateReplicateStreamStream =
-                stream::Empty<Result<milvus::ReplicateResponse, Status>>;
-
-            async fn create_replicate_stream(
-                &self,
-                request: Request<Streaming<milvus::ReplicateRequest>>,
-            ) -> Answer<Self::CreateReplicateStreamStream> {
-                self.admission.caller("CreateReplicateStream", request.metadata(), request.extensions()).await?;
-                Err(status::tonic_status(&unbuilt("CreateReplicateStream")))
-            }
+        #[expect(dead_code, reason = "it compiles only if the table has the types of the protocol")]
+        fn check_types(service: &impl milvus::milvus_service_server::MilvusService) {
+            fn answers<A>(_: impl Future<Output = Result<tonic::Response<A>, tonic::Status>>) {}
+            $(answers::<$answer>(service.$method(tonic::Request::new(<$request>::default())));)*
+            $(answers::<$nothing>(service.$none(tonic::Request::new(<$asked>::default())));)*
         }
     };
 }

@@ -12,6 +12,7 @@
 //! | [`refusal`] | failures of requests that never reach their call                               |
 //! | [`reply`]   | answers as bytes, with the memory that they take until they are sent           |
 //! | [`grpc`]    | the public service, call by call                                               |
+//! | [`route`]   | from the bytes of a request to its call, and back                              |
 //! | [`call`]    | what happens around the handler of every call                                  |
 //! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
@@ -56,6 +57,7 @@ mod refusal;
 mod replication;
 mod reply;
 mod resolve;
+mod route;
 mod schedules;
 mod service;
 mod session;
@@ -67,9 +69,9 @@ mod write;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
 pub use imports::ListWorkers;
-pub use metered::Metered;
+pub use metered::PublicServer;
 pub use options::Options;
-pub use service::{Components, Proxy, PublicServer};
+pub use service::{Components, Proxy};
 pub use session::SERVER_VERSION;
 pub use slow::SlowRequest;
 pub use write::row_router::delete_parts;

@@ -18,28 +18,26 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     pin::pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use futures::future::BoxFuture;
-use holdfast_admission::Admission;
+use holdfast_proto::milvus::milvus::milvus_service_server::SERVICE_NAME;
 use holdfast_runtime::{
     MemoryKind,
     blocking::{SHORT_MESSAGE_BYTES_MAX, run_in_place},
 };
 use holdfast_types::Failure;
 use http::header::AUTHORIZATION;
-use tonic::{body::Body, codegen::Service, server::NamedService};
+use tonic::{Status, body::Body, codegen::Service, server::NamedService};
 
-use crate::{grpc, refusal, reply};
+use crate::{Proxy, grpc, refusal, route::Route};
 
-pub(crate) use request::RequestReader;
-use request::{BufferedBody, ReadError};
+use request::{BufferedBody, ReadError, RequestReader};
 
 /// Calls that change rows. All others count as reads.
 const WRITES: [&str; 3] = ["Insert", "Upsert", "Delete"];
-/// Calls whose requests are endless streams.
-const STREAMS: [&str; 1] = ["CreateReplicateStream"];
 
 /// Why a request was not read. Its call answers with this.
 #[derive(Clone, Debug)]
@@ -65,45 +63,56 @@ pub(crate) fn message_bytes<T>(request: &tonic::Request<T>) -> usize {
 
 /// The public service, with the memory of its requests and answers accounted for.
 #[derive(Clone)]
-pub struct Metered<S> {
-    inner: S,
+pub struct PublicServer(Arc<Shared>);
+
+struct Shared {
+    proxy: Proxy,
     reader: RequestReader,
-    /// Authenticates callers before their requests are read.
-    admission: Admission,
 }
 
-impl<S> Metered<S> {
-    pub(crate) fn new(inner: S, reader: RequestReader, admission: Admission) -> Self {
-        Self {
-            inner,
-            reader,
-            admission,
-        }
+impl PublicServer {
+    pub(crate) fn new(proxy: Proxy) -> Self {
+        let reader = RequestReader {
+            budget: Arc::clone(&proxy.budget),
+            memory_wait_max: proxy.options.memory_wait_max,
+            // gRPC writes the length of a message in four bytes.
+            message_bytes_max: proxy.options.message_bytes_max.min(u32::MAX as usize),
+        };
+        Self(Arc::new(Shared { proxy, reader }))
+    }
+
+    /// The name of the call, if this is a path of the service.
+    #[must_use]
+    pub fn call_of(path: &str) -> Option<&str> {
+        let call = path.strip_prefix('/')?.strip_prefix(SERVICE_NAME)?;
+        call.strip_prefix('/').filter(|call| !call.is_empty())
     }
 }
 
-impl<S: NamedService> NamedService for Metered<S> {
-    const NAME: &'static str = S::NAME;
+impl NamedService for PublicServer {
+    const NAME: &'static str = SERVICE_NAME;
 }
 
-impl<S> Service<http::Request<Body>> for Metered<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
-    S: Clone + Send + 'static,
-    S::Future: Send,
-{
+impl Service<http::Request<Body>> for PublicServer {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(cx)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let timeout = refusal::client_timeout(request.headers());
-        let service = self.clone();
-        let answering = service.serve(request);
+        let shared = Arc::clone(&self.0);
+        let answering = async move {
+            Ok::<_, Infallible>(
+                shared
+                    .serve(request)
+                    .await
+                    .unwrap_or_else(Status::into_http),
+            )
+        };
         let Some(timeout) = timeout else {
             return Box::pin(answering);
         };
@@ -117,100 +126,77 @@ where
     }
 }
 
-impl<S> Metered<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
-{
-    /// Authenticates the sender of a request, reads the request and hands it to the service.
-    async fn serve(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
-        let Self {
-            inner,
-            reader,
-            admission,
-        } = self;
-        let call = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let authorization = request.headers().get(AUTHORIZATION);
+impl Shared {
+    /// Authenticates the sender of a request, reads the request and hands it to its call.
+    async fn serve(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+        let (mut parts, body) = request.into_parts();
+        let known = PublicServer::call_of(parts.uri.path()).and_then(grpc::route_of);
+        let name = known.map_or("unknown", |(name, _)| name);
+        let authorization = parts.headers.get(AUTHORIZATION);
         let authorization = authorization.and_then(|value| value.to_str().ok());
-        let signed_in =
-            admission.sign_in(grpc::known_name(call), authorization, request.extensions());
-        if let Err(refused) = signed_in.await {
-            return Ok(refused.into_http());
-        }
-        read_and_call(inner, &reader, request).await
+        self.proxy
+            .admission
+            .sign_in(name, authorization, &parts.extensions)
+            .await?;
+        let kind = match WRITES.contains(&name) {
+            true => MemoryKind::Incoming,
+            false => MemoryKind::Query,
+        };
+        let (body, _memory) = match known {
+            Some((_, Route::UnbuiltStream)) => (BufferedBody::empty(), None),
+            _ => match self.reader.read(kind, &parts, body).await {
+                Ok((body, memory)) => (body, Some(memory)),
+                Err(ReadError::Malformed(status)) => return Err(status),
+                Err(ReadError::NoMemory(failure)) => {
+                    parts.extensions.insert(Refused(failure));
+                    (BufferedBody::empty(), None)
+                }
+            },
+        };
+        let (_, route) = known.ok_or_else(|| Status::unimplemented(""))?;
+        packing::check(&parts.headers)?;
+        parts.extensions.insert(MessageBytes(body.message_bytes()));
+        let mut is_large = body.message_bytes() > SHORT_MESSAGE_BYTES_MAX;
+        let mut call = pin!(async move {
+            let request =
+                tonic::Request::from_http(http::Request::from_parts(parts, body.into_message()?));
+            route.answer(&self.proxy, name, request).await
+        });
+        // The first poll decodes the message.
+        let answer =
+            poll_fn(|cx| run_in_place(std::mem::take(&mut is_large), || call.as_mut().poll(cx)));
+        answer.await.map_err(refusal::make_final)
     }
-}
-
-/// Reads a request and hands it to the service.
-async fn read_and_call<S>(
-    mut inner: S,
-    reader: &RequestReader,
-    request: http::Request<Body>,
-) -> Result<http::Response<Body>, Infallible>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
-{
-    let call = request.uri().path().rsplit('/').next().unwrap_or_default();
-    let kind = if WRITES.contains(&call) {
-        MemoryKind::Incoming
-    } else {
-        MemoryKind::Query
-    };
-    if STREAMS.contains(&call) {
-        return inner.call(request).await;
-    }
-    let (mut parts, body) = request.into_parts();
-    let (body, _memory) = match reader.read(kind, &parts, body).await {
-        Ok((body, memory)) => (body, Some(memory)),
-        Err(ReadError::Malformed(status)) => return Ok(status.into_http()),
-        Err(ReadError::NoMemory(failure)) => {
-            parts.extensions.insert(Refused(failure));
-            (BufferedBody::empty(), None)
-        }
-    };
-    parts.extensions.insert(MessageBytes(body.message_bytes()));
-    let mut is_large = body.message_bytes() > SHORT_MESSAGE_BYTES_MAX;
-    let mut call = pin!(inner.call(http::Request::from_parts(parts, Body::new(body))));
-    // The whole message is there, so the first poll decodes it.
-    let answer =
-        poll_fn(|cx| run_in_place(std::mem::take(&mut is_large), || call.as_mut().poll(cx)));
-    Ok(reply::send(refusal::make_final(answer.await?)))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::pin::Pin;
 
-    use holdfast_runtime::MemoryBudget;
+    use bytes::Bytes;
+    use http_body::Frame;
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_call_fails_when_its_deadline_has_passed() {
-        #[derive(Clone)]
         struct Never;
-        impl Service<http::Request<Body>> for Never {
-            type Response = http::Response<Body>;
-            type Error = Infallible;
-            type Future = futures::future::Pending<Result<Self::Response, Infallible>>;
-            fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-                Poll::Ready(Ok(()))
-            }
-            fn call(&mut self, _: http::Request<Body>) -> Self::Future {
-                futures::future::pending()
+        impl http_body::Body for Never {
+            type Data = Bytes;
+            type Error = Status;
+            fn poll_frame(
+                self: Pin<&mut Self>,
+                _: &mut Context<'_>,
+            ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+                Poll::Pending
             }
         }
-        let reader = RequestReader {
-            budget: MemoryBudget::new(1 << 20),
-            memory_wait_max: Duration::from_secs(60),
-            message_bytes_max: 1 << 20,
-        };
         let (proxy, _) = crate::fakes::proxy().await;
-        let mut service = Metered::new(Never, reader, proxy.admission);
-        let request = http::Request::builder().header("grpc-timeout", "50m");
-        let answer = service
-            .call(request.body(Body::new(BufferedBody::empty())).unwrap())
-            .await;
-        let status = tonic::Status::from_header_map(answer.unwrap().headers()).unwrap();
+        let request = http::Request::post(format!("/{SERVICE_NAME}/Query"))
+            .header("grpc-timeout", "50m")
+            .body(Body::new(Never));
+        let answer = proxy.into_server().call(request.unwrap()).await;
+        let status = Status::from_header_map(answer.unwrap().headers()).unwrap();
         assert_eq!(status.code(), tonic::Code::DeadlineExceeded);
     }
 }

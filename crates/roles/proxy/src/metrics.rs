@@ -1,33 +1,62 @@
 //! Metrics of the proxy.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use holdfast_admission::audit::ABANDONED;
 use holdfast_runtime::Clock;
 use holdfast_types::Failure;
-use metrics::{counter, gauge, histogram};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use parking_lot::RwLock;
 
 /// Outcome of a call that the primary has answered. That site counts how it ended.
 pub(crate) const FORWARDED: &str = "forwarded";
+
+/// The series of each call. Finding them by their labels costs far more than recording a value.
+#[derive(Default)]
+pub(crate) struct Calls(RwLock<BTreeMap<&'static str, Arc<Series>>>);
+
+struct Series {
+    in_flight: Gauge,
+    seconds: Histogram,
+    succeeded: OnceLock<Counter>,
+}
+
+impl Calls {
+    pub(crate) fn start(&self, rpc: &'static str, clock: &dyn Clock) -> Call {
+        let known = self.0.read().get(rpc).cloned();
+        let series = known.unwrap_or_else(|| {
+            let series = Arc::new(Series {
+                in_flight: gauge!("holdfast_proxy_requests_in_flight", "rpc" => rpc),
+                seconds: histogram!("holdfast_proxy_request_seconds", "rpc" => rpc),
+                succeeded: OnceLock::new(),
+            });
+            self.0.write().insert(rpc, Arc::clone(&series));
+            series
+        });
+        series.in_flight.increment(1.0);
+        Call {
+            rpc,
+            series,
+            started: clock.monotonic(),
+            outcome: ABANDONED,
+        }
+    }
+}
 
 /// A call in progress. If it is dropped before it is done, it counts as abandoned: its client
 /// disconnected.
 pub(crate) struct Call {
     rpc: &'static str,
+    series: Arc<Series>,
     started: Duration,
     outcome: &'static str,
 }
 
 impl Call {
-    pub(crate) fn start(rpc: &'static str, clock: &dyn Clock) -> Self {
-        gauge!("holdfast_proxy_requests_in_flight", "rpc" => rpc).increment(1.0);
-        Self {
-            rpc,
-            started: clock.monotonic(),
-            outcome: ABANDONED,
-        }
-    }
-
     /// Counts the call by its outcome and records how long it took.
     pub(crate) fn done(
         mut self,
@@ -37,7 +66,7 @@ impl Call {
     ) {
         self.outcome = outcome;
         let took = clock.monotonic().saturating_sub(self.started);
-        histogram!("holdfast_proxy_request_seconds", "rpc" => self.rpc).record(took.as_secs_f64());
+        self.series.seconds.record(took.as_secs_f64());
         if let Some(failure) = failure {
             tracing::debug!(rpc = self.rpc, code = failure.code.name(), %failure, "a call failed");
         }
@@ -46,9 +75,13 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        gauge!("holdfast_proxy_requests_in_flight", "rpc" => self.rpc).decrement(1.0);
-        counter!("holdfast_proxy_requests_total", "rpc" => self.rpc, "outcome" => self.outcome)
-            .increment(1);
+        self.series.in_flight.decrement(1.0);
+        let (rpc, outcome) = (self.rpc, self.outcome);
+        let find = || counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => outcome);
+        match outcome {
+            "ok" => self.series.succeeded.get_or_init(find).increment(1),
+            _ => find().increment(1),
+        }
     }
 }
 

@@ -46,21 +46,15 @@ pub(crate) fn client_timeout(headers: &HeaderMap) -> Option<Duration> {
     Some(time.saturating_sub(DEADLINE_MARGIN))
 }
 
-/// Turns a failure from the gRPC library into a final one. The library refuses what it can't read,
-/// and retrying does not change that.
-///
-/// Calls report their failures within their answers, so a status in the headers of an answer is
-/// always about the request itself.
-pub(crate) fn make_final(answer: http::Response<Body>) -> http::Response<Body> {
-    let Some(status) = Status::from_header_map(answer.headers()) else {
-        return answer;
-    };
+/// Turns the failure of a request that can't be read into a final one, because retrying does not change
+/// it. Calls report their failures within their answers, so a status is always about the request itself.
+pub(crate) fn make_final(status: Status) -> Status {
     let code = match status.code() {
         Code::OutOfRange => Code::ResourceExhausted,
         Code::Internal => Code::InvalidArgument,
-        _ => return answer,
+        _ => return status,
     };
-    Status::new(code, status.message()).into_http()
+    Status::new(code, status.message())
 }
 
 #[cfg(test)]
@@ -108,12 +102,9 @@ mod tests {
             Code::ResourceExhausted,
             Code::Unimplemented,
         ] {
-            let answer = make_final(Status::new(code, "why, 100%").into_http());
-            let status = Status::from_header_map(answer.headers()).unwrap();
+            let status = make_final(Status::new(code, "why, 100%"));
             assert!(final_codes.contains(&status.code()), "{code:?}: {status:?}");
             assert_eq!(status.message(), "why, 100%");
         }
-        let fine = make_final(http::Response::new(Body::empty()));
-        assert!(Status::from_header_map(fine.headers()).is_none());
     }
 }

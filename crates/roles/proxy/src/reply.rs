@@ -8,19 +8,31 @@ use std::{
     collections::VecDeque,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
 use holdfast_proto::milvus::milvus::MutationResult;
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::Failure;
+use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use http_body::Frame;
 use prost::Message;
-use tonic::body::Body;
+use tonic::{
+    Status,
+    body::Body,
+    metadata::{GRPC_CONTENT_TYPE, MetadataMap},
+};
 
 /// The flag and the length that gRPC puts before a message.
 const HEAD_BYTES: usize = 5;
+/// The pieces of an answer up to this size are joined, because each would take a system call.
+const JOINED_BYTES_MAX: usize = 64 << 10;
+/// The HTTP/2 library buffers frames up to this size. It writes a larger one at once, so that the status
+/// after it takes another system call, and wakes the client again.
+const BUFFERED_FRAME_BYTES: usize = 255;
+/// Up to this size, it is cheaper to send an answer in such frames.
+const BUFFERED_BYTES_MAX: usize = 4 << 10;
 
 /// The answer of a call.
 #[derive(Debug)]
@@ -93,32 +105,65 @@ impl AsRef<[u8]> for Accounted {
 }
 
 /// An answer as it is sent.
-#[derive(Clone, Debug)]
-struct Pieces(VecDeque<Bytes>);
+#[derive(Debug)]
+pub(crate) struct Pieces(VecDeque<Bytes>);
+
+impl Pieces {
+    /// A message that is too small to be accounted for.
+    pub(crate) fn of(message: &dyn AnyMessage) -> Self {
+        let bytes = message.encoded_len();
+        Self([framed(message, bytes as u32, bytes).into()].into())
+    }
+
+    /// The response with these bytes, and the status OK after them.
+    pub(crate) fn into_response(self, metadata: MetadataMap) -> http::Response<Body> {
+        let is_small = self.0.iter().map(Bytes::len).sum::<usize>() <= BUFFERED_BYTES_MAX;
+        let mut response = http::Response::new(Body::new(ReplyBody {
+            pieces: self.0,
+            is_small,
+            has_ended: false,
+        }));
+        *response.headers_mut() = metadata.into_headers();
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        response
+    }
+}
+
+/// The head of an answer of this `length` and then `message`, with room for `capacity` bytes after the head.
+fn framed(message: &dyn AnyMessage, length: u32, capacity: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEAD_BYTES + capacity);
+    bytes.push(0);
+    bytes.extend(length.to_be_bytes());
+    message.append_to(&mut bytes);
+    bytes
+}
 
 /// Encodes an answer. An answer that is too large is refused here, by its own call. The gRPC
 /// library would refuse it with a status on which clients retry the call.
-///
-/// [`send`] replaces the message with the bytes.
 pub(crate) fn encode(
     budget: &Arc<MemoryBudget>,
     bytes_max: usize,
     reply: AnyReply,
-) -> Result<tonic::Response<()>, Failure> {
+) -> Result<tonic::Response<Pieces>, Failure> {
     let Reply {
         message, encoded, ..
     } = reply;
-    let (encoded, mut memory) =
+    let (mut encoded, mut memory) =
         encoded.unwrap_or_else(|| (Vec::new(), budget.charge(MemoryKind::Query, 0)));
     let own_bytes = message.encoded_len();
     let bytes = own_bytes + encoded.iter().map(Bytes::len).sum::<usize>();
     let length = u32::try_from(bytes).ok().filter(|_| bytes <= bytes_max);
     let length = length.ok_or_else(|| too_large(bytes, bytes_max))?;
     memory.resize((HEAD_BYTES + bytes) as u64);
-    let mut first = Vec::with_capacity(HEAD_BYTES + own_bytes);
-    first.push(0);
-    first.extend(length.to_be_bytes());
-    message.append_to(&mut first);
+    let is_joined = bytes <= JOINED_BYTES_MAX;
+    let mut first = framed(&*message, length, if is_joined { bytes } else { own_bytes });
+    if is_joined {
+        for piece in encoded.drain(..) {
+            first.extend_from_slice(&piece);
+        }
+    }
     let pieces = std::iter::once(Bytes::from(first)).chain(encoded);
     let pieces = pieces.map(|bytes| {
         Bytes::from_owner(Accounted {
@@ -126,18 +171,12 @@ pub(crate) fn encode(
             bytes,
         })
     });
-    let pieces = Pieces(pieces.collect());
-    let mut response = tonic::Response::new(());
-    response.extensions_mut().insert(pieces);
-    Ok(response)
+    Ok(tonic::Response::new(Pieces(pieces.collect())))
 }
 
 /// The size of the message that [`encode`] has put into a response.
-pub(crate) fn message_bytes(response: &tonic::Response<()>) -> usize {
-    let pieces = response.extensions().get::<Pieces>();
-    pieces.map_or(0, |it| {
-        it.0.iter().map(Bytes::len).sum::<usize>() - HEAD_BYTES
-    })
+pub(crate) fn message_bytes(response: &tonic::Response<Pieces>) -> usize {
+    response.get_ref().0.iter().map(Bytes::len).sum::<usize>() - HEAD_BYTES
 }
 
 /// The failure of an answer that has too many `bytes`.
@@ -147,19 +186,11 @@ pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Failure {
     ))
 }
 
-/// Replaces the message with the encoded answer, if there is one.
-pub(crate) fn send(mut answer: http::Response<Body>) -> http::Response<Body> {
-    match answer.extensions_mut().remove::<Pieces>() {
-        None => answer,
-        Some(Pieces(pieces)) => answer.map(|inner| Body::new(ReplyBody { pieces, inner })),
-    }
-}
-
 /// The body of an answer that is being sent.
 struct ReplyBody {
     pieces: VecDeque<Bytes>,
-    /// Has the empty message that stands for the answer, which is left out, and the status.
-    inner: Body,
+    is_small: bool,
+    has_ended: bool,
 }
 
 impl http_body::Body for ReplyBody {
@@ -168,21 +199,24 @@ impl http_body::Body for ReplyBody {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
+        _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, tonic::Status>>> {
-        if let Some(piece) = self.pieces.pop_front() {
+        if let Some(mut piece) = self.pieces.pop_front() {
+            if self.is_small && piece.len() > BUFFERED_FRAME_BYTES {
+                self.pieces
+                    .push_front(piece.split_off(BUFFERED_FRAME_BYTES));
+            }
             return Poll::Ready(Some(Ok(Frame::data(piece))));
         }
-        loop {
-            let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx));
-            if !matches!(&frame, Some(Ok(frame)) if frame.is_data()) {
-                return Poll::Ready(frame);
-            }
+        if std::mem::replace(&mut self.has_ended, true) {
+            return Poll::Ready(None);
         }
+        let ok = (Status::GRPC_STATUS, HeaderValue::from_static("0"));
+        Poll::Ready(Some(Ok(Frame::trailers(HeaderMap::from_iter([ok])))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.pieces.is_empty() && self.inner.is_end_stream()
+        self.has_ended
     }
 }
 
@@ -220,22 +254,16 @@ mod tests {
         };
         let response = encode(&budget, 100, reply.erase()).unwrap();
         assert_eq!(budget.used(MemoryKind::Query), 5 + 3 + 4);
-        let answer = http::Response::new(Body::empty());
-        let (mut parts, body) = answer.into_parts();
-        parts
-            .extensions
-            .insert(response.extensions().get::<Pieces>().unwrap().clone());
-        drop(response);
-        let mut body = send(http::Response::from_parts(parts, body)).into_body();
+        let answer = response.into_inner().into_response(MetadataMap::new());
+        let mut body = answer.into_body();
         let mut pieces = Vec::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            pieces.push(frame.unwrap().into_data().unwrap());
+            pieces.extend(frame.unwrap().into_data());
         }
         drop(body);
         assert_eq!(pieces.concat(), b"\0\0\0\0\x07\x0a\x01a\x0a\x02bc");
         assert_eq!(budget.used(MemoryKind::Query), 12, "nothing was sent");
-        pieces.remove(0);
-        assert_eq!(budget.used(MemoryKind::Query), 4);
+        assert_eq!(pieces.len(), 1);
         drop(pieces);
         assert_eq!(budget.used_total(), 0);
     }

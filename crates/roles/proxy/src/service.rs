@@ -15,16 +15,15 @@ use holdfast_members::Members;
 use holdfast_meta::{Catalog, CatalogSnapshot};
 use holdfast_models::ModelServers;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, replica::Replicas};
-use holdfast_proto::milvus::milvus::milvus_service_server::MilvusServiceServer;
 use holdfast_row_files::Files;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reloadable};
 use holdfast_types::{CollectionId, Timestamp};
-use tonic::codec::CompressionEncoding;
 
 use crate::{
     collection_metrics::CollectionMetrics,
     forward::{Running, Sites},
-    metered::{Metered, RequestReader},
+    metered::PublicServer,
+    metrics::Calls,
     model_waits::ModelWaits,
     options::Options,
     read::{plan_cache::PlanCache, protect::ProtectedTimestamps},
@@ -84,6 +83,7 @@ pub struct Proxy {
     pub(crate) running: Arc<Running>,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
+    pub(crate) calls: Arc<Calls>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) slow: Arc<SlowLog>,
     pub(crate) collection_metrics: Arc<CollectionMetrics>,
@@ -94,9 +94,6 @@ pub struct Proxy {
     writer: u64,
     next_write: Arc<AtomicU64>,
 }
-
-/// The service to add to a gRPC server.
-pub type PublicServer = Metered<MilvusServiceServer<Proxy>>;
 
 impl Proxy {
     /// A proxy over these components.
@@ -148,6 +145,7 @@ impl Proxy {
             running: Arc::default(),
             model_waits: Arc::default(),
             protected: Arc::default(),
+            calls: Arc::default(),
             plans: Arc::default(),
             slow: Arc::default(),
             next_client: Arc::new(AtomicI64::new(first)),
@@ -185,23 +183,7 @@ impl Proxy {
     /// The public service, with its limits on messages and memory.
     #[must_use]
     pub fn into_server(self) -> PublicServer {
-        let (incoming, outgoing) = (
-            // gRPC writes the length of a message in four bytes.
-            self.options.message_bytes_max.min(u32::MAX as usize),
-            self.options.answer_bytes_max,
-        );
-        let reader = RequestReader {
-            budget: Arc::clone(&self.budget),
-            memory_wait_max: self.options.memory_wait_max,
-            message_bytes_max: incoming,
-        };
-        let admission = self.admission.clone();
-        let server = MilvusServiceServer::new(self)
-            .max_decoding_message_size(incoming)
-            .max_encoding_message_size(outgoing)
-            .accept_compressed(CompressionEncoding::Gzip)
-            .accept_compressed(CompressionEncoding::Zstd);
-        Metered::new(server, reader, admission)
+        PublicServer::new(self)
     }
 
     /// The settings.

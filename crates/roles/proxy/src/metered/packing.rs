@@ -3,6 +3,20 @@
 use std::io::{self, Read};
 
 use http::HeaderMap;
+use tonic::{Status, metadata::AsciiMetadataValue};
+
+/// Refuses a request that announces an unknown kind of compression.
+pub(super) fn check(headers: &HeaderMap) -> Result<(), Status> {
+    let named = headers.get("grpc-encoding").filter(|it| *it != "identity");
+    let Some(unknown) = named.filter(|_| Packing::of(headers).is_none()) else {
+        return Ok(());
+    };
+    let problem = format!("the request is compressed with {unknown:?}: use gzip or zstd");
+    let mut status = Status::unimplemented(problem);
+    let known = AsciiMetadataValue::from_static("gzip,zstd,identity");
+    status.metadata_mut().insert("grpc-accept-encoding", known);
+    Err(status)
+}
 
 /// How a message is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +26,7 @@ pub(super) enum Packing {
 }
 
 impl Packing {
-    /// That of the compressed messages of a request. The service refuses others.
+    /// That of the compressed messages of a request.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         match headers.get("grpc-encoding")?.as_bytes() {
             b"gzip" => Some(Self::Gzip),

@@ -1,15 +1,7 @@
 //! Reads a request as far as there is memory for it: for its bytes, and for what it becomes when it is
 //! decoded.
 
-use std::{
-    collections::VecDeque,
-    future::poll_fn,
-    io::Read,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{collections::VecDeque, future::poll_fn, io::Read, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_proto::decoded_size::MessageType;
@@ -60,7 +52,7 @@ impl RequestReader {
     ) -> Result<(BufferedBody, Reservation), ReadError> {
         let (mut body, mut memory) = self.receive(kind, body).await?;
         let Some((is_packed, announced)) = body.head() else {
-            // The service refuses it.
+            // `into_message` refuses it.
             return Ok((body, memory));
         };
         let len = body.message_bytes();
@@ -73,7 +65,7 @@ impl RequestReader {
                 return Ok((body, memory));
             };
             let packed = body.message().collect::<Vec<_>>().concat();
-            (body, memory) = self.unpack(kind, packing, &packed).await?;
+            (body, memory) = Box::pin(self.unpack(kind, packing, &packed)).await?;
         }
         self.reserve_decoded(kind, head.uri.path(), &body, &mut memory)
             .await?;
@@ -207,6 +199,30 @@ impl BufferedBody {
         Self(pieces.map(|piece| Ok(Frame::data(piece))).into())
     }
 
+    /// The message, in one piece. Only one that has arrived in several is copied.
+    pub(super) fn into_message(self) -> Result<Bytes, Status> {
+        if let Some(Err(status)) = self.0.back() {
+            return Err(status.clone());
+        }
+        let len = self.message_bytes();
+        if self.head() != Some((false, len)) {
+            let why = "the request has no whole message, or a compressed one without grpc-encoding";
+            return Err(Status::invalid_argument(why));
+        }
+        let mut whole = Vec::new();
+        for piece in self.0.into_iter().flatten().flat_map(Frame::into_data) {
+            // Nothing but the head, or a part of it, has come before.
+            if whole.len() <= HEAD_BYTES && whole.len() + piece.len() == HEAD_BYTES + len {
+                return Ok(piece.slice(piece.len() - len..));
+            }
+            if whole.len() + piece.len() > HEAD_BYTES {
+                whole.reserve_exact(HEAD_BYTES + len - whole.len());
+            }
+            whole.extend_from_slice(&piece);
+        }
+        Ok(Bytes::from(whole).slice(HEAD_BYTES..))
+    }
+
     fn pieces(&self) -> impl Iterator<Item = &[u8]> + Clone {
         let data = self.0.iter().flatten().filter_map(Frame::data_ref);
         data.map(|piece| &**piece)
@@ -236,18 +252,6 @@ impl BufferedBody {
             head -= skipped;
             &piece[skipped..]
         })
-    }
-}
-
-impl http_body::Body for BufferedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Poll::Ready(self.0.pop_front())
     }
 }
 

@@ -9,6 +9,7 @@ use holdfast_proto::{
 };
 use holdfast_runtime::blocking::run_in_place;
 use holdfast_types::{CollectionSchema, Failure, Zone};
+use prost::Message;
 
 use crate::read::memory::ReadMemory;
 
@@ -31,7 +32,7 @@ pub(crate) fn parse(
     memory: &mut ReadMemory,
 ) -> Result<Option<Arc<Predicate>>, Failure> {
     // A filter with a million values takes a second, and a regular expression milliseconds.
-    let is_long = text.len() > SHORT_TEXT || !templates.is_empty() || text.contains('~');
+    let is_long = text.len() > SHORT_TEXT || are_long(&templates) || text.contains('~');
     run_in_place(is_long, || {
         let blobs = take_blobs(&mut templates, memory)?;
         memory.reserve(template::domain_bytes(&templates), REMEDY)?;
@@ -41,6 +42,12 @@ pub(crate) fn parse(
             .map_err(|e| refused(text, &e))?;
         Ok((!predicate.is_always_true()).then(|| Arc::new(seeded(predicate))))
     })
+}
+
+fn are_long(templates: &HashMap<String, TemplateValue>) -> bool {
+    // The first test does not look at each number of a list.
+    template::domain_bytes(templates) > SHORT_TEXT as u64
+        || templates.values().map(Message::encoded_len).sum::<usize>() > SHORT_TEXT
 }
 
 fn refused(text: &str, error: &ExprError) -> Failure {

@@ -72,7 +72,7 @@ impl Compared {
                     VECTOR_COPIES * (bytes.unwrap_or(0) * keys.len()) as u64,
                     "ids: search for fewer at a time, or raise memory_budget",
                 )?;
-                let (queries, places) = vectors_of(proxy, view, field, keys).await?;
+                let (queries, places) = Box::pin(vectors_of(proxy, view, field, keys)).await?;
                 (queries, Some((places, keys.len())))
             }
         };
@@ -86,7 +86,7 @@ impl Compared {
                 true => resolve::expired_at(proxy, view.ts, &view.meta),
                 false => ttl,
             };
-            terms::weigh(proxy, view, &mut spec, counted_after).await?;
+            Box::pin(terms::weigh(proxy, view, &mut spec, counted_after)).await?;
         }
         Ok(Self {
             spec,

@@ -1,5 +1,5 @@
 //! The plans and filters of recent searches. Applications send the same parameters repeatedly, with
-//! different vectors.
+//! different vectors, and often with different filters.
 
 use std::{
     hash::{BuildHasher, Hash, Hasher, RandomState},
@@ -9,7 +9,7 @@ use std::{
 use holdfast_expr::Predicate;
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::milvus::{common::KeyValuePair, milvus::SearchRequest};
-use holdfast_types::Failure;
+use holdfast_types::{Failure, Zone};
 use parking_lot::Mutex;
 
 use crate::read::plan::SearchPlan;
@@ -17,34 +17,43 @@ use crate::read::plan::SearchPlan;
 /// Number of plans. Each search has one slot, chosen by a hash, and replaces what is there.
 const SLOTS: usize = 64;
 /// Searches whose filter and parameters are longer are not cached. Parsed, a filter takes up to
-/// about 50 times the size of its text, so all slots take at most 13 MB.
+/// about 50 times the size of its text, so all slots take at most 26 MB.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// What is derived from the collection, the parameters and the filter of a search.
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
     pub(crate) plan: SearchPlan,
+    /// That of the times in the filter.
+    pub(crate) zone: Zone,
     pub(crate) filter: Option<Arc<Predicate>>,
 }
 
 struct Entry {
     /// Every change of a collection creates a new one. This keeps its address from being reused.
     meta: Weak<CollectionMeta>,
-    params: Vec<KeyValuePair>,
-    filter: String,
+    params: Arc<[KeyValuePair]>,
+    /// `None` if the filter is not kept.
+    filter: Option<String>,
     planned: Planned,
 }
 
+type Slot = Mutex<Option<Arc<Entry>>>;
+
 /// The plans of recent searches.
 pub(crate) struct PlanCache {
-    slots: [Mutex<Option<Arc<Entry>>>; SLOTS],
+    /// By collection and parameters.
+    by_params: [Slot; SLOTS],
+    /// By those and the filter.
+    by_filter: [Slot; SLOTS],
     hasher: RandomState,
 }
 
 impl Default for PlanCache {
     fn default() -> Self {
         Self {
-            slots: std::array::from_fn(|_| Mutex::new(None)),
+            by_params: std::array::from_fn(|_| Mutex::new(None)),
+            by_filter: std::array::from_fn(|_| Mutex::new(None)),
             hasher: RandomState::new(),
         }
     }
@@ -52,61 +61,74 @@ impl Default for PlanCache {
 
 impl PlanCache {
     /// The plan of an earlier search with the same parameters and filter in this version of the
-    /// collection, or else that of `plan`, which may take the values of templates from the request.
+    /// collection, or else that of `plan`. That may take the values of templates from the request, and is
+    /// given the plan of a search that differed only in its filter, if there is one.
     pub(crate) fn get_or_plan(
         &self,
         meta: &Arc<CollectionMeta>,
         request: &mut SearchRequest,
-        plan: impl FnOnce(&mut SearchRequest) -> Result<Planned, Failure>,
+        plan: impl FnOnce(&mut SearchRequest, Option<&Planned>) -> Result<Planned, Failure>,
     ) -> Result<Planned, Failure> {
-        let Some(slot) = self.slot(meta, request) else {
-            return plan(request);
+        let Some((by_params, by_filter)) = self.slots(meta, request) else {
+            return plan(request, None);
         };
-        let entry = slot.lock().clone();
-        if let Some(entry) = entry
-            && entry.meta.as_ptr() == Arc::as_ptr(meta)
-            && entry.filter == request.dsl
-            && entry.params == request.search_params
+        let find = |slot: &Slot| {
+            let entry = slot.lock().clone();
+            entry.filter(|it| {
+                it.meta.as_ptr() == Arc::as_ptr(meta) && *it.params == *request.search_params
+            })
+        };
+        let is_literal = request.expr_template_values.is_empty();
+        let found = find(by_filter);
+        if let Some(entry) = &found
+            && is_literal
+            && entry.filter.as_ref() == Some(&request.dsl)
         {
             return Ok(entry.planned.clone());
         }
-        let planned = plan(request)?;
+        let similar = found.or_else(|| find(by_params));
+        let planned = plan(request, similar.as_ref().map(|it| &it.planned))?;
+        let filter = planned.filter.as_deref();
+        let keeps_filter = is_literal && filter.is_none_or(Predicate::is_cacheable);
         // These have state of their own: a token, and the collector for the segments' work.
-        if !planned.plan.is_iterator
-            && planned.plan.explain.is_none()
-            && planned
-                .filter
-                .as_deref()
-                .is_none_or(Predicate::is_cacheable)
-        {
-            *slot.lock() = Some(Arc::new(Entry {
-                meta: Arc::downgrade(meta),
-                params: request.search_params.clone(),
-                filter: request.dsl.clone(),
-                planned: planned.clone(),
-            }));
+        let has_state = planned.plan.is_iterator || planned.plan.explain.is_some();
+        if has_state || (similar.is_some() && !keeps_filter) {
+            return Ok(planned);
         }
+        let mut kept = planned.clone();
+        kept.filter.take_if(|_| !keeps_filter);
+        let entry = Arc::new(Entry {
+            meta: Arc::downgrade(meta),
+            params: match &similar {
+                Some(similar) => Arc::clone(&similar.params),
+                None => request.search_params.as_slice().into(),
+            },
+            filter: keeps_filter.then(|| request.dsl.clone()),
+            planned: kept,
+        });
+        if similar.is_none() {
+            *by_params.lock() = Some(Arc::clone(&entry));
+        }
+        *by_filter.lock() = Some(entry);
         Ok(planned)
     }
 
-    /// `None` for a search that is not cached.
-    fn slot(
-        &self,
-        meta: &CollectionMeta,
-        request: &SearchRequest,
-    ) -> Option<&Mutex<Option<Arc<Entry>>>> {
+    /// Its slots by parameters and by filter. `None` for a search that is not cached.
+    fn slots(&self, meta: &CollectionMeta, request: &SearchRequest) -> Option<(&Slot, &Slot)> {
         let params = &request.search_params;
         let sizes = params
             .iter()
             .map(|p| size_of_val(p) + p.key.len() + p.value.len());
-        let bytes = request.dsl.len() + sizes.sum::<usize>();
-        if bytes > TEXT_BYTES_MAX || !request.expr_template_values.is_empty() {
+        if request.dsl.len() + sizes.sum::<usize>() > TEXT_BYTES_MAX {
             return None;
         }
+        let place = |hash: u64| (hash % SLOTS as u64) as usize;
         let mut hasher = self.hasher.build_hasher();
-        (meta.id, &request.dsl).hash(&mut hasher);
+        meta.id.hash(&mut hasher);
         params.iter().for_each(|p| p.value.hash(&mut hasher));
-        self.slots.get((hasher.finish() % SLOTS as u64) as usize)
+        let by_params = &self.by_params[place(hasher.finish())];
+        request.dsl.hash(&mut hasher);
+        Some((by_params, &self.by_filter[place(hasher.finish())]))
     }
 }
 
@@ -136,11 +158,12 @@ mod tests {
         mut request: SearchRequest,
     ) -> (Planned, bool) {
         let mut is_new = false;
-        let planned = cache.get_or_plan(meta, &mut request, |request| {
+        let planned = cache.get_or_plan(meta, &mut request, |request, similar| {
             is_new = true;
             search::plan(
                 meta,
                 request,
+                similar,
                 &mut crate::read::memory::ReadMemory::unlimited(),
             )
         });

@@ -153,7 +153,10 @@ async fn search_once(
         ..requested
     };
     let scope = Scope::of(&meta, partitions)?;
-    let _memory = search.embed_texts(proxy, &meta).await?;
+    let _memory = match search.input {
+        Input::Texts(_) => Box::pin(search.embed_texts(proxy, &meta)).await?,
+        Input::Vectors(_) | Input::Keys(_) => None,
+    };
     let guarantee = guarantee(proxy, &meta, requested)?;
     let (mut results, ts) = with_view!(proxy, &meta, scope, guarantee, |view| run(
         proxy, view, &search, &output
@@ -179,8 +182,10 @@ pub(crate) fn parse(
         ));
     }
     let (Functions { rerank, boosts }, rescoring) = functions(meta, &request, memory)?;
-    let Planned { plan, filter } =
-        plans.get_or_plan(meta, &mut request, |r| plan(meta, r, memory))?;
+    let Planned { plan, filter, .. } =
+        plans.get_or_plan(meta, &mut request, |request, similar| {
+            plan(meta, request, similar, memory)
+        })?;
     let is_ranked = rerank.is_some() || boosts.is_some() || rescoring.is_some();
     if is_ranked && plan.is_iterator {
         return Err(Failure::new(
@@ -259,19 +264,27 @@ pub(crate) fn parse(
 }
 
 /// Checks the parameters and the filter of a search. Takes the values of templates from the request.
+/// `similar` is from a search with the same parameters.
 pub(super) fn plan(
     meta: &CollectionMeta,
     request: &mut milvus::SearchRequest,
+    similar: Option<&Planned>,
     memory: &mut ReadMemory,
 ) -> Result<Planned, Failure> {
-    let params = Params::first_wins("search_params", &request.search_params)?.flatten("params")?;
-    let plan = SearchPlan::of(meta, &params)?;
+    let (plan, zone) = match similar {
+        Some(similar) => (similar.plan.clone(), similar.zone.clone()),
+        None => {
+            let params =
+                Params::first_wins("search_params", &request.search_params)?.flatten("params")?;
+            let plan = SearchPlan::of(meta, &params)?;
+            (plan, super::times::zone(meta, &params)?)
+        }
+    };
     let templates = std::mem::take(&mut request.expr_template_values);
-    let zone = super::times::zone(meta, &params)?;
     let filter = filter::parse(&request.dsl, templates, &meta.schema, &zone, memory)?;
     vector_arrays::check_filter(&plan, filter.as_deref())?;
     isolation::check(meta, filter.as_deref())?;
-    Ok(Planned { plan, filter })
+    Ok(Planned { plan, zone, filter })
 }
 
 /// The functions that rank the hits of a search, and its chain of the stage L0.
@@ -326,7 +339,7 @@ async fn run(
     output: &Output,
 ) -> Result<(Results, Timestamp), Failure> {
     if search.plan.is_iterator {
-        protect(proxy, view.meta.id, view.ts).await;
+        Box::pin(protect(proxy, view.meta.id, view.ts)).await;
     }
     let prefetching = view.prefetching(proxy, search, output);
     let view = prefetching.as_ref().unwrap_or(view);
@@ -336,14 +349,14 @@ async fn run(
         return Ok((Box::pin(results).await?, view.ts));
     }
     if let Some(order) = &search.plan.order_by {
-        found = order.sort(proxy, view, found).await?;
+        found = Box::pin(order.sort(proxy, view, found)).await?;
     }
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
         // The page is cut first. Ranking the skipped rows too would move rows between pages.
-        let pages = found.into_iter().map(|hits| page(&hits, &search.plan));
+        let pages = found.into_iter().map(|hits| page(hits, &search.plan));
         let queries: Vec<_> = pages.map(|hits| vec![(metric, hits)]).collect();
-        let ranked = rerank.rank(proxy, view, queries).await?;
+        let ranked = Box::pin(rerank.rank(proxy, view, queries)).await?;
         let (found, scores) = match (&search.plan.grouping, rerank) {
             // A chain decides the order by itself, also of hits in groups.
             (None, _) | (_, Rerank::Chain(_)) => hybrid::page(ranked, 0, usize::MAX),
@@ -362,8 +375,11 @@ async fn run(
         return Ok((results, view.ts));
     }
     let found: HitLists = match search.plan.iterator {
-        Some(_) => keep_ties_together(proxy, view, search, found).await?,
-        None => found.iter().map(|list| page(list, &search.plan)).collect(),
+        Some(_) => Box::pin(keep_ties_together(proxy, view, search, found)).await?,
+        None => found
+            .into_iter()
+            .map(|list| page(list, &search.plan))
+            .collect(),
     };
     let shown = search.highlighter.is_some().then(|| found.clone());
     let mut results = answer(proxy, view, found, output, &search.plan).await?;
@@ -382,7 +398,7 @@ async fn highlight(
     results: &mut Results,
 ) -> Result<(), Failure> {
     if let Some(highlighter) = &search.highlighter {
-        let (highlights, memory) = highlighter.run(proxy, view, found).await?;
+        let (highlights, memory) = Box::pin(highlighter.run(proxy, view, found)).await?;
         results.add_highlights(highlights, memory);
     }
     Ok(())
@@ -442,16 +458,16 @@ pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
     }
     match &search.boosts {
         None => Ok(found),
-        Some(boosts) => boosts.apply(proxy, view, search, &compared, found).await,
+        Some(boosts) => Box::pin(boosts.apply(proxy, view, search, &compared, found)).await,
     }
 }
 
 /// The hits after the offset. With grouping, the offset and the limit count groups.
-fn page(list: &[Hit], plan: &SearchPlan) -> Vec<Hit> {
-    groups::each(list)
-        .skip(plan.offset)
-        .take(plan.limit)
-        .flatten()
-        .cloned()
-        .collect()
+fn page(mut list: Vec<Hit>, plan: &SearchPlan) -> Vec<Hit> {
+    let mut sizes = groups::each(&list).map(<[Hit]>::len);
+    let skipped: usize = sizes.by_ref().take(plan.offset).sum();
+    let kept: usize = sizes.take(plan.limit).sum();
+    list.truncate(skipped + kept);
+    list.drain(..skipped);
+    list
 }

@@ -193,3 +193,24 @@ async fn a_setting_is_accounted_for_with_what_is_made_of_it() {
     let (_, memory) = read.await.unwrap();
     assert!(memory.bytes() > 160_000, "{memory:?}");
 }
+
+impl http_body::Body for BufferedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<Result<Frame<Bytes>, Status>>> {
+        std::task::Poll::Ready(self.0.pop_front())
+    }
+}
+
+#[test]
+fn a_message_is_whole_wherever_its_frames_are_cut() {
+    let sent = Bytes::from_static(b"\0\0\0\0\x03abc");
+    for (a, b) in (0..=8).flat_map(|a| (a..=8).map(move |b| (a, b))) {
+        let frames = [0..a, a..b, b..8].map(|part| Ok(Frame::data(sent.slice(part))));
+        assert_eq!(BufferedBody(frames.into()).into_message().unwrap(), "abc");
+    }
+}
