@@ -149,6 +149,7 @@ fn search_lists(index: &IvfIndex, values: &[f32]) {
             let search = IvfSearch {
                 k: 5,
                 nprobe,
+                recall: Some(0.9),
                 allow,
                 passing,
                 rows: None,

@@ -30,6 +30,8 @@ pub const GENERATED_KEYS_END: i64 = 1 << 53;
 pub const QUERY_MODE: &str = "query_mode";
 /// The only value of [`QUERY_MODE`].
 pub const LARGE_TOP_K: &str = "large_topk";
+/// Of a collection: the recall target of searches that name none.
+pub const RECALL: &str = "search.recall";
 /// Of a collection: the time to live of all rows, in seconds.
 pub const TTL: &str = "collection.ttl.seconds";
 /// Of a collection: the name of the `Timestamptz` field that says when each row expires.
@@ -63,6 +65,16 @@ pub fn parse_high_keys(value: &str) -> Option<Range<i64>> {
     let (start, end) = value.trim().split_once("..")?;
     let (start, end): (i64, i64) = (start.parse().ok()?, end.parse().ok()?);
     (KEY_FLOOR_MAX <= start && start < end && end <= GENERATED_KEYS_END).then_some(start..end)
+}
+
+/// A value of [`RECALL`]: above 0, and at most 1.
+#[must_use]
+pub fn parse_recall(value: &str) -> Option<f32> {
+    value
+        .trim()
+        .parse()
+        .ok()
+        .filter(|&recall: &f32| recall > 0.0 && recall <= 1.0)
 }
 
 impl CollectionMeta {

@@ -13,6 +13,7 @@
 //! | `plan`        | the parameters of a search                                         |
 //! | `window`      | limits and offsets                                                 |
 //! | `effort`      | how much effort a search asks of an index                          |
+//! | `recall`      | measures the recall of searches, and corrects their targets        |
 //! | `plan_cache`  | the plans and filters of recent searches                           |
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |
@@ -70,6 +71,7 @@ mod prefetch;
 pub(crate) mod protect;
 pub(crate) mod query;
 pub(crate) mod rank;
+pub(crate) mod recall;
 mod renamed;
 pub(crate) mod rerank;
 pub(crate) mod results;

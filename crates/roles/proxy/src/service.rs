@@ -26,7 +26,7 @@ use crate::{
     metrics::Calls,
     model_waits::ModelWaits,
     options::Options,
-    read::{plan_cache::PlanCache, protect::ProtectedTimestamps},
+    read::{plan_cache::PlanCache, protect::ProtectedTimestamps, recall::RecallMonitor},
     slow::SlowLog,
 };
 
@@ -85,6 +85,7 @@ pub struct Proxy {
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) plans: Arc<PlanCache>,
+    pub(crate) recall: Arc<RecallMonitor>,
     pub(crate) slow: Arc<SlowLog>,
     pub(crate) collection_metrics: Arc<CollectionMetrics>,
     /// When this process was started.
@@ -147,6 +148,7 @@ impl Proxy {
             protected: Arc::default(),
             calls: Arc::default(),
             plans: Arc::default(),
+            recall: Arc::default(),
             slow: Arc::default(),
             next_client: Arc::new(AtomicI64::new(first)),
             writer: uuid::Uuid::new_v4().as_u64_pair().0,

@@ -20,6 +20,7 @@
 //! | [`warm_up`]    | loading that in the background, if it fits                           |
 //! | [`room`]       | room in the local cache, and closing segments to make some           |
 //! | [`reading`]    | the segments of one read, batch by batch                             |
+//! | [`calibration`] | calibrating the indexes of older releases in the background         |
 //! | [`recent`]     | the number of searches in the last minute                            |
 //! | [`opening`]    | segments that are opened, in advance or when a read needs them       |
 //! | [`loader`]     | from entries of a manifest to open segments                          |
@@ -37,6 +38,7 @@
 mod applied;
 mod assignment;
 mod backlog;
+mod calibration;
 mod changes;
 mod deletes;
 mod follower;

@@ -565,6 +565,7 @@ impl Reader for QueryNodeService {
                     ..SearchSpec::clone(&spec)
                 }),
             };
+            self.0.calibrate_later(&segments, &spec);
             found.push(holdfast_scan::search(&self.0.components.pool, segments, &spec).await?);
         }
         if let Some(shard) = self.0.first_shard(view.collection) {

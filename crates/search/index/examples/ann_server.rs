@@ -174,6 +174,7 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
         let in_lists = IvfSearch {
             k: top_k,
             nprobe: (ef > 0).then_some(ef),
+            recall: None,
             allow,
             passing: filter.as_ref().map_or(data.len(), BitSet::count),
             rows: None,

@@ -94,7 +94,7 @@ impl Writer {
     }
 
     pub(crate) fn finish(self) -> Result<Vec<u8>, BuildError> {
-        self.write(None)
+        self.write(Vec::new())
     }
 
     /// Finishes with one more section, which is too large to be copied twice.
@@ -103,10 +103,10 @@ impl Writer {
         tag: u32,
         elements: &[T],
     ) -> Result<Vec<u8>, BuildError> {
-        self.write(Some((tag, Cow::Borrowed(as_bytes(elements)))))
+        self.write(vec![(tag, Cow::Borrowed(as_bytes(elements)))])
     }
 
-    fn write(self, last: Option<(u32, Cow<'_, [u8]>)>) -> Result<Vec<u8>, BuildError> {
+    fn write(self, last: Vec<(u32, Cow<'_, [u8]>)>) -> Result<Vec<u8>, BuildError> {
         let owned = self
             .sections
             .into_iter()
@@ -269,6 +269,27 @@ impl Reader {
         self.table
             .iter()
             .map(move |&(tag, at, len)| (tag, &bytes[at..at + len]))
+    }
+
+    /// The bytes that were verified, aligned.
+    pub(crate) fn all_bytes(&self) -> Bytes {
+        self.bytes.clone()
+    }
+
+    /// A copy of the file with one more section. Readers ignore sections that they do not know.
+    pub(crate) fn with_first_section(
+        &self,
+        kind: Kind,
+        tag: u32,
+        bytes: Vec<u8>,
+    ) -> Result<Vec<u8>, BuildError> {
+        let mut writer = Writer::with_version(kind, self.version);
+        writer.section(tag, bytes);
+        writer.write(
+            self.sections()
+                .map(|(tag, bytes)| (tag, bytes.into()))
+                .collect(),
+        )
     }
 
     /// Offset and length of a section.

@@ -10,6 +10,7 @@
 //! | [`layout`]      | changes a file to the fast layout                                          |
 //! | [`blocks`]      | the fast layout: 1-bit codes of neighbours, next to each other             |
 //! | [`index`]       | opens the file and validates it                                            |
+//! | [`checks`]      | checks the order of nodes and the upper levels                             |
 //! | [`search`]      | one search: chooses between walks and a scan                               |
 //! | [`sign_codes`]  | 1-bit codes that rule out most rows of a filtered scan                     |
 //! | [`rescore`]     | compares candidates exactly                                                |
@@ -18,6 +19,10 @@
 //! | [`distances`]   | distances from a query to nodes, by codes or by vectors                    |
 //! | [`walk`]        | walks over links                                                           |
 //! | [`block_walk`]  | walks over blocks                                                          |
+//! | [`widening`]    | walks of both kinds that can go on with a wider beam                       |
+//! | [`evidence`]    | what a beam shows about the hits that it lacks                             |
+//! | [`target`]      | widens a walk until it reaches a recall                                    |
+//! | [`calibrate`]   | measures what evidence each recall takes                                   |
 //! | [`pool`]        | the nearest nodes that a walk has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
@@ -25,7 +30,10 @@ mod blind_spots;
 mod block_walk;
 mod blocks;
 mod build;
+mod calibrate;
+mod checks;
 mod distances;
+mod evidence;
 mod index;
 mod layout;
 mod pool;
@@ -33,16 +41,20 @@ mod quantizer;
 mod rescore;
 mod search;
 mod sign_codes;
+mod target;
 mod tuning;
 mod visited;
 mod walk;
+mod widening;
 mod write;
 
 pub use build::{
     BuildProgress, GraphBuilder, HnswBuild, HnswParams, MergedIndex, build_bytes, build_hnsw,
 };
+pub use calibrate::calibrate_hnsw;
 pub use index::HnswIndex;
 pub use layout::{HnswLayout, lay_out_fast};
+pub use target::HnswEffort;
 
 #[cfg(test)]
 mod recall_tests;

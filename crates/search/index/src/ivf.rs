@@ -12,9 +12,11 @@
 //! | [`index`]  | opens the file and validates it                                |
 //! | [`ranged`] | reads lists one by one, if the file is read by ranges          |
 //! | [`probe`]  | chooses and scans lists: the candidates, without their vectors |
+//! | [`calibrate`] | measures when a search has scanned enough lists for a recall |
 //! | [`search`] | one search: candidates, then exact distances                   |
 
 mod build;
+mod calibrate;
 mod index;
 mod kmeans;
 mod probe;
@@ -24,6 +26,7 @@ mod space;
 mod write;
 
 pub use build::{IvfParams, build_ivf};
+pub use calibrate::calibrate_ivf;
 pub use index::IvfIndex;
 pub use search::IvfSearch;
 

@@ -13,6 +13,7 @@
 //! | [`max_sim`] | exact distances between lists of vectors     |
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`ivf`]     | the clustered index over dense vectors       |
+//! | [`calibration`] | how far a search must go for a recall    |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |
 //! | [`rtree`]   | the index over the bounds of geometries      |
@@ -23,6 +24,7 @@
 
 mod aligned;
 pub mod allow;
+pub mod calibration;
 pub mod error;
 pub mod estimates;
 mod file;
@@ -43,14 +45,15 @@ pub mod sparse;
 pub mod vectors;
 
 pub use allow::{AllowedRows, BitSet};
+pub use calibration::RecallTarget;
 pub use error::{BuildError, DamagedIndex};
 pub use estimates::{Estimate, Estimates, exact_distances};
 pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};
 pub use hnsw::{
-    BuildProgress, GraphBuilder, HnswBuild, HnswIndex, HnswLayout, HnswParams, MergedIndex,
-    build_bytes, build_hnsw, lay_out_fast,
+    BuildProgress, GraphBuilder, HnswBuild, HnswEffort, HnswIndex, HnswLayout, HnswParams,
+    MergedIndex, build_bytes, build_hnsw, calibrate_hnsw, lay_out_fast,
 };
-pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf};
+pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use max_sim::ListQuery;
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};

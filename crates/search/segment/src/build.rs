@@ -9,7 +9,8 @@ use bytes::Bytes;
 use holdfast_expr::PathStep;
 use holdfast_index::{
     BuildError, BuildProgress, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex,
-    ScalarIndexKind, SparseValues, VectorData, build_ivf, build_scalar, build_sparse, lay_out_fast,
+    ScalarIndexKind, SparseValues, VectorData, build_ivf, build_scalar, build_sparse,
+    calibrate_hnsw, calibrate_ivf, lay_out_fast,
 };
 use holdfast_text::inverted::TextIndexBuilder;
 use holdfast_types::{Category, CollectionSchema, DataType, FieldId, IndexId};
@@ -122,15 +123,17 @@ fn build_from(
                 ..HnswBuild::new(*metric, *params)
             };
             let graph = graph.run(&data, column.rows(), cancel)?;
-            match layout {
+            let graph = match layout {
                 HnswLayout::Compact => graph,
                 HnswLayout::Fast => lay_out_fast(graph, &data, cancel)?,
-            }
+            };
+            calibrate_hnsw(graph, &data, cancel)?
         }
         IndexBuild::Ivf { metric, params } => {
             let column = segment.vectors(field).map_err(|e| column_error(&e))?;
             let data = column.data().map_err(|e| column_error(&e))?;
-            build_ivf(&data, *metric, *params, &options.progress, cancel)?
+            let lists = build_ivf(&data, *metric, *params, &options.progress, cancel)?;
+            calibrate_ivf(lists, &data, cancel)?
         }
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
             let column = segment.vectors(field).map_err(|e| column_error(&e))?;

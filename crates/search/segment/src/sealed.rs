@@ -20,11 +20,13 @@
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `search`     | plans and runs vector searches                              |
 //! | `max_sim`    | searches by lists of vectors                                |
-//! | `beam`       | divides the beam of a search among its segments             |
+//! | `beam`       | divides the hits of a search among its segments             |
+//! | `calibration` | calibrates indexes whose files have no calibration         |
 //! | `candidates` | one exact comparison for all segments of a search           |
 //! | `query`      | query, count and fetch                                      |
 
 mod beam;
+mod calibration;
 mod candidates;
 mod elements;
 mod expiry;

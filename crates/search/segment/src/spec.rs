@@ -70,6 +70,9 @@ pub struct SearchParams {
     /// Clustered index: number of lists that are scanned at least. `None` means that it depends on how
     /// many the segment has.
     pub nprobe: Option<usize>,
+    /// The share of the nearest rows that a graph finds without `ef`, and a clustered index without
+    /// `nprobe`. `None` means a fixed effort.
+    pub recall: Option<f32>,
     /// Sparse: share of the query's entries to leave out, those with the smallest values. In
     /// `0.0..1.0`.
     pub drop_ratio_search: f32,
@@ -94,7 +97,7 @@ pub struct MaxSimParams {
 }
 
 impl SearchParams {
-    /// The beam width if the client sets none, unless `top_k` is larger.
+    /// The beam width without `ef` and `recall`, unless `top_k` is larger.
     pub const EF_DEFAULT: usize = 64;
 }
 

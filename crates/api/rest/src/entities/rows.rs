@@ -106,7 +106,11 @@ impl RowsReply {
         rows.highlights = found.highlight_results;
         rows.scores = found.scores;
         let counts: Vec<String> = found.topks.iter().map(i64::to_string).collect();
-        rows.tail = format!("],\"topks\":[{}]}}", counts.join(","));
+        let recalls = match found.recalls.is_empty() {
+            true => String::new(),
+            false => format!(",\"recalls\":{:?}", found.recalls),
+        };
+        rows.tail = format!("],\"topks\":[{}]{recalls}}}", counts.join(","));
         Self::new(call, rows).await
     }
 
@@ -173,6 +177,11 @@ impl Reply for RowsReply {
                     "type": "array",
                     "items": { "type": "object" },
                     "description": "One object per row, with its output fields. A query with an `element_filter` has one per element, with its `offset`. Hits of a search also have `distance`, `offset` if they are elements, and `highlight` if the search has a highlighter. With `searchAggregation`, one object with `buckets` per query vector.",
+                },
+                "recalls": {
+                    "type": "array",
+                    "items": { "type": "number" },
+                    "description": "Searches with `enable_recall_calculation` only: the recall of each query vector.",
                 },
                 "topks": {
                     "type": "array",

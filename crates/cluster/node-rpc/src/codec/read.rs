@@ -398,6 +398,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
             SearchParams {
                 ef,
                 nprobe,
+                recall,
                 drop_ratio_search,
                 exact,
                 scoring,
@@ -419,6 +420,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         top_k: *top_k as u64,
         ef: ef.map(|ef| ef as u64),
         nprobe: nprobe.map(|n| n as u64),
+        recall: *recall,
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
         ann_ratio: max_sim.ann_ratio,
@@ -457,6 +459,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         top_k,
         ef,
         nprobe,
+        recall,
         drop_ratio_search,
         exact,
         from,
@@ -479,6 +482,9 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
     if queries.len() > MAX_NQ {
         return Err(Malformed::new("queries", "too many"));
     }
+    if recall.is_some_and(|recall| !(0.0..=1.0).contains(&recall)) {
+        return Err(Malformed::new("recall", "not in 0..=1"));
+    }
     if !(0.0..1.0).contains(&drop_ratio_search) {
         return Err(Malformed::new("drop_ratio_search", "not in 0..1"));
     }
@@ -494,6 +500,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         params: SearchParams {
             ef: ef.map(|ef| size("ef", ef)).transpose()?,
             nprobe: nprobe.map(|n| size("nprobe", n)).transpose()?,
+            recall,
             drop_ratio_search,
             exact,
             max_sim: MaxSimParams {

@@ -8,7 +8,7 @@
 use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
 use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, HIGH_KEYS, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K,
-    QUERY_MODE, SKIP_LOAD, parse_high_keys, parse_key_floor,
+    QUERY_MODE, RECALL, SKIP_LOAD, parse_high_keys, parse_key_floor, parse_recall,
 };
 use holdfast_restore::{WINDOW, parse_window};
 use holdfast_types::{Code, Failure, Zone};
@@ -47,6 +47,7 @@ enum ValueKind {
     Groups,
     Window,
     QueryMode,
+    Recall,
 }
 
 use Support::{Applied, Stored, Unsupported};
@@ -88,6 +89,7 @@ const COLLECTION: &[(&str, Support)] = &[
     // It is checked against the schema.
     (TTL_FIELD, Applied(ValueKind::Any)),
     (QUERY_MODE, Applied(ValueKind::QueryMode)),
+    (RECALL, Applied(ValueKind::Recall)),
     ("collection.shardNum", Unsupported(RESHARDING)),
     ("collection.shardSplitMode", Unsupported(RESHARDING)),
     ("collection.external_source", Unsupported(EXTERNAL)),
@@ -198,6 +200,9 @@ impl ValueKind {
                     "invalid {key} value: {value}, expected: a number, or -1 for the default"
                 ))),
             },
+Self::Recall => parse_recall(value).map(drop).ok_or_else(|| {
+Failure::invalid(format!("invalid {key} value: {value}, expected: a number above 0, and at most 1"))
+}),
             Self::Ttl => check_ttl(value),
             Self::Zone => Zone::named(value).map(drop),
             Self::Warmup => check_warmup(key, value),

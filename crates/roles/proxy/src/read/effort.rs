@@ -2,12 +2,60 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{
+    CollectionMeta,
+    property::{RECALL, parse_recall},
+};
 use holdfast_proto::kv::Params;
 use holdfast_segment::SearchParams;
-use holdfast_types::{Failure, FieldSchema};
+use holdfast_types::{Failure, FieldSchema, Metric};
 
 const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
+/// The recall target unless the search or its collection names one.
+const RECALL_DEFAULT: f32 = 0.98;
+/// The least for an iterator that names none: no later page returns what a page misses.
+const RECALL_OF_ITERATORS: f32 = 0.995;
+/// The targets of Zilliz Cloud's `level`, from 1 on.
+const LEVELS: [f32; 10] = [
+    0.9, 0.93, 0.95, 0.97, 0.98, 0.99, 0.993, 0.995, 0.998, 0.999,
+];
+
+/// The recall target of a search. `None` if its indexes have none.
+pub(super) fn recall(
+    meta: &CollectionMeta,
+    field: &FieldSchema,
+    metric: Metric,
+    params: &Params,
+) -> Result<Option<f32>, Failure> {
+    let asked = float(params, "recall", "(0, 1]", |recall| {
+        recall > 0.0 && recall <= 1.0
+    })?;
+    if metric.is_max_sim() {
+        return match asked {
+            Some(recall) if recall < 1.0 => Err(params.invalid(
+                "recall",
+                "a MAX_SIM search has no recall target below 1: raise retrieval_ann_ratio or ef instead",
+            )),
+            exact => Ok(exact),
+        };
+    }
+    let is_dense = field.data_type.element_or_self().is_dense_vector();
+    if !is_dense || !matches!(metric, Metric::L2 | Metric::Ip | Metric::Cosine) {
+        return Ok(None);
+    }
+    let level = integer(params, "level", 1..=LEVELS.len() as i64)?;
+    let property = meta
+        .properties
+        .get(RECALL)
+        .and_then(|value| parse_recall(value));
+    let mut usual = property.unwrap_or(RECALL_DEFAULT);
+    if params.boolean("iterator")? == Some(true) {
+        usual = usual.max(RECALL_OF_ITERATORS);
+    }
+    Ok(asked
+        .or(level.map(|level| LEVELS[level - 1]))
+        .or(Some(usual)))
+}
 
 /// The beam width and the number of lists that a search asks for.
 pub(super) fn of(

@@ -23,6 +23,7 @@ use crate::{
         output::Output,
         plan::{self, unsupported},
         rank::{Ranked, Ranker},
+        recall,
         rerank::{Functions, Rerank, ranker_params},
         results::{self, Results},
         search::{self, Search},
@@ -164,10 +165,18 @@ struct Hybrid {
 
 impl Hybrid {
     async fn run(&self, proxy: &Proxy, view: &View) -> Result<Results, Failure> {
+        let mut recalls = Vec::new();
         let mut found = Vec::with_capacity(self.searches.len());
         let mut memory = ReadMemory::new(&proxy.budget);
         for search in &self.searches {
             let mut lists = search::hits(proxy, view, search).await?;
+            if search.plan.shows_recall {
+                let own = Box::pin(recall::calculate(proxy, view, search, &lists)).await?;
+                recalls.resize(own.len(), 1.0);
+                for (lowest, recall) in recalls.iter_mut().zip(own) {
+                    *lowest = recall.min(*lowest);
+                }
+            }
             let hits: usize = lists.iter().map(Vec::len).sum();
             // Once in its list, and once where it is ranked.
             memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
@@ -202,7 +211,7 @@ impl Hybrid {
         if let Some(grouping) = &self.grouping {
             results.add_groups(grouping, view, &found, &self.output)?;
         }
-        Ok(results)
+        Ok(results.with_recalls(recalls))
     }
 }
 

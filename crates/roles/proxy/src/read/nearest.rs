@@ -16,6 +16,7 @@ use crate::{
     Proxy,
     read::{
         memory::ReadMemory,
+        recall,
         search::{Input, Search},
         terms,
         view::View,
@@ -46,6 +47,8 @@ pub(crate) struct Compared {
     /// For a search by keys, the list that the hits of each query belong to, and the number of lists.
     places: Option<(Vec<usize>, usize)>,
     ignore_growing: bool,
+    /// Whether it counts for the recall of its collection.
+    is_watched: bool,
     /// For the vectors of keys, or the terms of texts.
     _memory: ReadMemory,
 }
@@ -92,6 +95,7 @@ impl Compared {
             spec,
             places,
             ignore_growing: plan.ignore_growing,
+            is_watched: !plan.is_iterator && !plan.ignore_growing,
             _memory: memory,
         })
     }
@@ -103,7 +107,7 @@ impl Compared {
         view: &View,
         filter: Option<Arc<Predicate>>,
     ) -> Result<HitLists, Failure> {
-        let spec = SearchSpec {
+        let mut spec = SearchSpec {
             filter,
             ..self.spec.clone()
         };
@@ -117,7 +121,14 @@ impl Compared {
             let lists = self.places.as_ref().map_or(0, |(_, n)| *n);
             return Ok(vec![Vec::new(); lists]);
         }
-        let found = nearest(proxy, view, spec, self.ignore_growing).await?;
+        let watched = self
+            .is_watched
+            .then(|| recall::watch(proxy, view, &mut spec));
+        let spec = Arc::new(spec);
+        let found = nearest(proxy, view, Arc::clone(&spec), self.ignore_growing).await?;
+        if let Some(watched) = watched.flatten() {
+            watched.finish(proxy, view, &spec, &found);
+        }
         let Some((places, n)) = &self.places else {
             return Ok(found);
         };
@@ -135,13 +146,13 @@ impl Compared {
 async fn nearest(
     proxy: &Proxy,
     view: &View,
-    spec: SearchSpec,
+    spec: Arc<SearchSpec>,
     ignore_growing: bool,
 ) -> Result<HitLists, Failure> {
     let Some(group_by) = spec.group_by.clone().filter(|g| g.group_size > 1) else {
-        return view.search(proxy, Arc::new(spec), ignore_growing).await;
+        return view.search(proxy, spec, ignore_growing).await;
     };
-    let mut best = spec.clone();
+    let mut best = SearchSpec::clone(&spec);
     best.group_by = Some(GroupBy {
         group_size: 1,
         ..group_by.clone()
@@ -154,7 +165,7 @@ async fn nearest(
             lists.push(Vec::new());
             continue;
         }
-        let mut members = spec.clone();
+        let mut members = SearchSpec::clone(&spec);
         members.queries = Arc::new([query.clone()]);
         members.filter = Some(Arc::new(in_groups(
             &group_by,

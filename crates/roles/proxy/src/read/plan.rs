@@ -49,6 +49,8 @@ pub(crate) struct SearchPlan {
     pub(crate) analyzer: Option<String>,
     /// Gets the work of each segment, if the client asked for that.
     pub(crate) explain: Option<Explanation>,
+    /// Whether the answer says what recall it has.
+    pub(crate) shows_recall: bool,
 }
 
 impl SearchPlan {
@@ -91,7 +93,7 @@ impl SearchPlan {
             .filter(|name| !name.is_empty() && metric == Metric::Bm25);
         let analyzer = analyzer.map(str::to_owned);
         let mut plan = Self {
-            params: search_params(meta, &field, params)?,
+            params: search_params(meta, &field, metric, params)?,
             field,
             metric,
             limit,
@@ -107,6 +109,7 @@ impl SearchPlan {
             ignore_growing,
             analyzer,
             explain: (params.boolean("explain")? == Some(true)).then(Explanation::default),
+            shows_recall: params.boolean("enable_recall_calculation")? == Some(true),
         };
         if let Some(grouping) = Grouping::of(&meta.schema, params)? {
             grouping.apply_to(&mut plan)?;
@@ -288,11 +291,13 @@ fn metric(meta: &CollectionMeta, field: &FieldSchema, params: &Params) -> Result
 fn search_params(
     meta: &CollectionMeta,
     field: &FieldSchema,
+    metric: Metric,
     params: &Params,
 ) -> Result<SearchParams, Failure> {
     let (ef, nprobe) = effort::of(meta, field, params)?;
     let drop_ratio_search = effort::drop_ratio(params)?;
-    let exact = meta
+    let recall = effort::recall(meta, field, metric, params)?;
+    let is_flat = meta
         .indexes_on(field.id)
         .any(|i| matches!(i.kind, IndexKind::Flat | IndexKind::BinFlat));
     let bm25 = meta.indexes_on(field.id).find_map(|i| match i.kind {
@@ -312,8 +317,9 @@ fn search_params(
     Ok(SearchParams {
         ef,
         nprobe,
+        recall,
         drop_ratio_search,
-        exact,
+        exact: is_flat || (recall == Some(1.0) && ef.or(nprobe).is_none()),
         scoring,
         max_sim: super::vector_arrays::max_sim_params(params)?,
         minhash: meta.indexes_on(field.id).find_map(|i| match i.kind {

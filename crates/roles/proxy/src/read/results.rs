@@ -74,6 +74,12 @@ impl Results {
         self.highlights = Some(memory);
     }
 
+    /// The same results with the recall of each query.
+    pub(crate) fn with_recalls(mut self, recalls: Vec<f32>) -> Self {
+        self.data.recalls = recalls;
+        self
+    }
+
     /// Adds the work of the search as an output field.
     pub(crate) fn add_explanation(&mut self, explanation: &Explanation) {
         let column = explain::column(explanation, self.data.scores.len());

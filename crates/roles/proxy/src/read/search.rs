@@ -36,6 +36,7 @@ use crate::{
         plan::{self, SearchPlan},
         plan_cache::{PlanCache, Planned},
         protect::protect,
+        recall,
         rerank::{self, Functions, Rerank},
         results::{Results, answer, collect},
         terms::Texts,
@@ -344,9 +345,13 @@ async fn run(
     let prefetching = view.prefetching(proxy, search, output);
     let view = prefetching.as_ref().unwrap_or(view);
     let mut found = hits(proxy, view, search).await?;
+    let recalls = match search.plan.shows_recall {
+        true => Box::pin(recall::calculate(proxy, view, search, &found)).await?,
+        false => Vec::new(),
+    };
     if let Some(aggregation) = &search.aggregation {
         let results = aggregation.answer(proxy, view, found, (&search.plan, output));
-        return Ok((Box::pin(results).await?, view.ts));
+        return Ok((Box::pin(results).await?.with_recalls(recalls), view.ts));
     }
     if let Some(order) = &search.plan.order_by {
         found = Box::pin(order.sort(proxy, view, found)).await?;
@@ -372,7 +377,7 @@ async fn run(
             results.add_groups(grouping, view, &found, output)?;
         }
         highlight(proxy, view, search, &found, &mut results).await?;
-        return Ok((results, view.ts));
+        return Ok((results.with_recalls(recalls), view.ts));
     }
     let found: HitLists = match search.plan.iterator {
         Some(_) => Box::pin(keep_ties_together(proxy, view, search, found)).await?,
@@ -386,7 +391,7 @@ async fn run(
     if let Some(found) = shown {
         highlight(proxy, view, search, &found, &mut results).await?;
     }
-    Ok((results, view.ts))
+    Ok((results.with_recalls(recalls), view.ts))
 }
 
 /// Adds the highlighted texts of the hits to an answer, if the search asks for them.

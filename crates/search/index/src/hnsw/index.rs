@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    ops::Bound,
     sync::{Arc, OnceLock},
 };
 
@@ -12,9 +13,11 @@ use super::{
     blind_spots::BlindSpots,
     block_walk::EstimateQuery,
     blocks::Blocks,
+    checks::{check_levels, check_permutation},
     layout::HnswLayout,
     search::Search,
     sign_codes::SignCodes,
+    target::HnswEffort,
     tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
     write::{meta, tag},
@@ -22,6 +25,7 @@ use super::{
 use crate::{
     aligned::Aligned,
     allow::AllowedRows,
+    calibration::Calibration,
     error::DamagedIndex,
     estimates::Estimates,
     file::{Kind, Reader, Section, metric_of},
@@ -52,7 +56,10 @@ pub struct HnswIndex {
     nodes: Arc<OnceLock<Vec<u32>>>,
     pub(super) signs: Arc<OnceLock<SignCodes>>,
     /// Found by [`Self::prepare`], or by the first search.
-    prepared: Arc<OnceLock<(BlindSpots, Tuning)>>,
+    prepared: Arc<(OnceLock<BlindSpots>, OnceLock<Tuning>)>,
+    /// From the file, or from [`Self::calibrate`].
+    pub(super) calibration: Arc<OnceLock<Calibration>>,
+    pub(super) ef_construction: u32,
     rows: Option<Section<u32>>,
     offsets: Section<u32>,
     links: Section<u32>,
@@ -289,6 +296,8 @@ impl HnswIndex {
             nodes: Arc::default(),
             signs: Arc::default(),
             prepared: Arc::default(),
+            calibration: Arc::new(Calibration::read(&file)?),
+            ef_construction: word(meta::EF_CONSTRUCTION),
             rows,
             offsets,
             links,
@@ -370,7 +379,8 @@ impl HnswIndex {
     /// If `data` does not fit the index ([`Self::fits`]).
     pub fn prepare(&self, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) {
         assert!(self.fits(data), "the vectors are not those of the index");
-        self.prepared(data, read_ahead);
+        self.blind_spots(data, read_ahead);
+        self.tuning(data, read_ahead);
     }
 
     /// The `k` nearest allowed rows with a distance in `within` that a walk with beam width `ef`
@@ -420,7 +430,8 @@ impl HnswIndex {
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
-        self.search_reading_ahead(data, query, k, ef, allow, (within, None), cancel)
+        let effort = HnswEffort::Beam(ef);
+        self.search_reading_ahead(data, query, k, effort, allow, (within, None), cancel)
     }
 
     /// Like [`Self::search_explained`]. `read_ahead` is told each row of `data` some time before its
@@ -437,13 +448,13 @@ impl HnswIndex {
         data: &VectorData<'_>,
         query: &QueryVector,
         k: usize,
-        ef: usize,
+        effort: HnswEffort,
         allow: AllowedRows<'_>,
         (within, read_ahead): (&DistanceRange, Option<&dyn Fn(u32)>),
         cancel: &Cancel,
     ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
         let wanted = Wanted::Hits(within, read_ahead);
-        let (found, stats) = self.run(data, query, k, ef, allow, wanted, cancel)?;
+        let (found, stats) = self.run(data, query, k, effort, allow, wanted, cancel)?;
         Ok((found.exact, stats))
     }
 
@@ -460,7 +471,7 @@ impl HnswIndex {
         data: &VectorData<'_>,
         query: &QueryVector,
         k: usize,
-        ef: usize,
+        effort: HnswEffort,
         allow: AllowedRows<'_>,
         cancel: &Cancel,
     ) -> Result<(Estimates, SearchStats), Cancelled> {
@@ -468,7 +479,7 @@ impl HnswIndex {
             Some(_) => Wanted::Estimates,
             None => Wanted::Hits(&DistanceRange::ALL, None),
         };
-        self.run(data, query, k, ef, allow, wanted, cancel)
+        self.run(data, query, k, effort, allow, wanted, cancel)
     }
 
     /// Allowed rows near the query, with estimated distances: what one walk with beam width `ef` ends
@@ -491,14 +502,8 @@ impl HnswIndex {
             Some(_) => Wanted::Beam,
             None => Wanted::Hits(&DistanceRange::ALL, None),
         };
-        self.run(data, query, ef.div_ceil(2), ef, allow, wanted, cancel)
-    }
-
-    /// The smallest `ef` that finds about 95 % of `k` hits, judging by searches for a sample of the
-    /// rows. `data` must be the vectors of the index.
-    #[must_use]
-    pub fn ef_min(&self, data: &VectorData<'_>, k: usize) -> usize {
-        self.prepared(data, &drop).1.enough_for(k)
+        let effort = HnswEffort::Beam(ef);
+        self.run(data, query, ef.div_ceil(2), effort, allow, wanted, cancel)
     }
 
     #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
@@ -507,7 +512,7 @@ impl HnswIndex {
         data: &VectorData<'_>,
         query: &QueryVector,
         k: usize,
-        ef: usize,
+        effort: HnswEffort,
         allow: AllowedRows<'_>,
         wanted: Wanted<'_>,
         cancel: &Cancel,
@@ -521,10 +526,15 @@ impl HnswIndex {
             };
             return Ok((Estimates::default(), stats));
         }
-        let (blind_spots, tuning) = self.prepared(data, &drop);
+        let (blind_spots, tuning) = (self.blind_spots(data, &drop), self.tuning(data, &drop));
         let (within, read_ahead) = match wanted {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
+        };
+        let (ef, target) = match effort {
+            HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
+            HnswEffort::Recall(target) if within.from == Bound::Unbounded => (k, Some(target)),
+            HnswEffort::Recall(target) => (tuning.width(k, self.width_in_range(target)), None),
         };
         let search = Search {
             index: self,
@@ -533,7 +543,8 @@ impl HnswIndex {
             data,
             query,
             k,
-            ef: tuning.width(k, ef),
+            ef,
+            target,
             allow,
             within,
             read_ahead,
@@ -546,11 +557,18 @@ impl HnswIndex {
         with_distance(data, query, self.metric, search)
     }
 
-    fn prepared(&self, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> &(BlindSpots, Tuning) {
-        self.prepared.get_or_init(|| {
-            let blind_spots = BlindSpots::find(self, data, read_ahead);
-            (blind_spots, Tuning::measure(self, data, read_ahead))
-        })
+    pub(super) fn blind_spots(
+        &self,
+        data: &VectorData<'_>,
+        read_ahead: &dyn Fn(u32),
+    ) -> &BlindSpots {
+        let find = || BlindSpots::find(self, data, read_ahead);
+        self.prepared.0.get_or_init(find)
+    }
+
+    pub(super) fn tuning(&self, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> &Tuning {
+        let measure = || Tuning::measure(self, data, read_ahead);
+        self.prepared.1.get_or_init(measure)
     }
 
     /// The node of each data row.
@@ -620,63 +638,4 @@ impl HnswIndex {
             Some(rows) => rows.get()[data_row as usize],
         }
     }
-}
-
-fn check_permutation(order: &Section<u32>) -> Result<(), DamagedIndex> {
-    let n = order.get().len();
-    let mut seen = vec![false; n];
-    for (i, &row) in order.get().iter().enumerate() {
-        match seen.get_mut(row as usize) {
-            Some(seen) if !*seen => *seen = true,
-            Some(_) => return Err(order.damaged(i, format!("row {row} occurs twice"))),
-            None => return Err(order.damaged(i, format!("{row} is not below {n}"))),
-        }
-    }
-    Ok(())
-}
-
-/// Checks the upper levels, and returns the range of each level's nodes. The nodes of a level must
-/// be ascending, below `len`, and also on the level below. Links must be positions within the
-/// level.
-fn check_levels(
-    ends: &Section<u32>,
-    nodes: &Section<u32>,
-    offsets: &Section<u32>,
-    links: &Section<u32>,
-    len: usize,
-) -> Result<Vec<std::ops::Range<usize>>, DamagedIndex> {
-    let mut levels: Vec<std::ops::Range<usize>> = Vec::new();
-    let mut start = 0;
-    for (i, &end) in ends.get().iter().enumerate() {
-        let end = end as usize;
-        if end <= start || end > nodes.get().len() {
-            return Err(ends.damaged(i, format!("level ends at {end}")));
-        }
-        let here = &nodes.get()[start..end];
-        if let Some(at) = here.windows(2).position(|w| w[0] >= w[1]) {
-            return Err(nodes.damaged(start + at, "nodes do not ascend"));
-        }
-        if let Some(at) = here.iter().position(|&x| x as usize >= len) {
-            return Err(nodes.damaged(start + at, format!("not below {len}")));
-        }
-        if let Some(below) = levels.last() {
-            let below = &nodes.get()[below.clone()];
-            if let Some(at) = here.iter().position(|x| below.binary_search(x).is_err()) {
-                return Err(nodes.damaged(start + at, "not on the level below"));
-            }
-        }
-        let (from, to) = (offsets.get()[start] as usize, offsets.get()[end] as usize);
-        if let Some(at) = links.get()[from..to]
-            .iter()
-            .position(|&p| p as usize >= here.len())
-        {
-            return Err(links.damaged(from + at, format!("not below {}", here.len())));
-        }
-        levels.push(start..end);
-        start = end;
-    }
-    if start != nodes.get().len() {
-        return Err(nodes.damaged(start, "nodes that belong to no level"));
-    }
-    Ok(levels)
 }

@@ -45,6 +45,16 @@ impl Pool {
         }
     }
 
+    /// Adds free slots up to `width`. Returns the distance from which nodes were kept out so far.
+    pub(super) fn widen(&mut self, width: usize) -> f32 {
+        let reached = self.farthest();
+        self.groups.as_flattened_mut()[self.len..].fill(FREE);
+        self.width = self.width.max(width);
+        self.groups
+            .resize(self.width.div_ceil(GROUP), [FREE; GROUP]);
+        reached
+    }
+
     /// The distance at this position; infinite if the slot is free.
     #[inline(always)]
     pub(super) fn distance_at(&self, position: usize) -> f32 {

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     allow::{AllowedRows, BitSet},
+    calibration::RecallTarget,
     estimates::{Estimate, Estimates},
     kernel::Scan,
     rows::float_query,
@@ -59,6 +60,8 @@ pub(super) struct Search<'a> {
     pub(super) query: &'a QueryVector,
     pub(super) k: usize,
     pub(super) ef: usize,
+    /// If set, it decides the beam width, and `ef` is `k`.
+    pub(super) target: Option<RecallTarget>,
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
     /// Whether the caller compares the candidates with their vectors.
@@ -107,7 +110,10 @@ impl Search<'_> {
             if beyond {
                 return self.hits_beyond(&by_vectors, &by_vectors);
             }
-            let walk = |extra| self.walk(extra, &by_vectors);
+            let walk = |extra| match self.target {
+                Some(target) => self.walk_to_target(target, extra, &wide, &by_vectors),
+                None => self.walk(extra, &by_vectors),
+            };
             return match self.walk_wide_enough(walk, &wide, &by_vectors, exact)? {
                 Some(hits) => Ok((hits, SearchMethod::Graph)),
                 None => self.scan(exact),
@@ -119,9 +125,10 @@ impl Search<'_> {
         // The more hits, the closer together the last of them are, and the more of them are estimated
         // too far.
         let by_blocks = self.tuning.blocks_serve && self.ef + HITS_ESTIMATED_WELL >= 2 * self.k;
-        let walk = |extra| match index.neighbours().zip(index.codes()) {
+        let walk = |extra| match (self.target, index.neighbours().zip(index.codes())) {
+            (Some(target), _) => self.walk_to_target(target, extra, &wide, &by_codes),
             // Where a wider walk is needed, estimates are the worse guide.
-            Some((neighbours, codes)) if extra == 0 && by_blocks => {
+            (None, Some((neighbours, codes))) if extra == 0 && by_blocks => {
                 self.walk_blocks(neighbours, &wide, codes.mean.get(), &by_codes)
             }
             _ => self.walk(extra, &by_codes),
@@ -152,9 +159,12 @@ impl Search<'_> {
             if self.only_beam {
                 return Ok(Some(self.listed(&found)));
             }
-            let is_far = |first: &Candidate| self.tuning.is_far(query, first.distance);
+            let is_far = |first: &Candidate| {
+                self.target.is_none() && self.tuning.is_far(query, first.distance)
+            };
             if extra == 0 && (found.first().is_some_and(is_far) || self.mostly_in_groups(&found)) {
-                extra = EXTRA_PER_PLACE * self.ef;
+                let width = self.target.map_or(self.ef, |_| found.len());
+                extra = EXTRA_PER_PLACE * width;
                 continue;
             }
             let mut rescore = Rescore::new(self, exact, distance)?;
@@ -376,7 +386,7 @@ impl Search<'_> {
     }
 
     /// Number of rows that are allowed.
-    fn allowed(&self) -> usize {
+    pub(super) fn allowed(&self) -> usize {
         match self.allow {
             AllowedRows::All => self.index.len(),
             AllowedRows::Bits(bits) => bits.count().min(self.index.len()),
@@ -403,11 +413,15 @@ impl Search<'_> {
     fn filter(&self, bits: &BitSet) -> NodeFilter<impl Fn(u32) -> bool, impl Fn(u32)> {
         NodeFilter {
             passes: move |node| bits.get(self.row(node) as usize),
-            expanded: move |node| {
-                if !self.blind_spots.near_duplicates(node).is_empty() {
-                    self.detours.borrow_mut().push(node);
-                }
-            },
+            expanded: move |node| self.note_detour(node),
+        }
+    }
+
+    /// Remembers a node that a filtered walk has expanded, if it has near-duplicates.
+    #[inline(always)]
+    pub(super) fn note_detour(&self, node: u32) {
+        if !self.blind_spots.near_duplicates(node).is_empty() {
+            self.detours.borrow_mut().push(node);
         }
     }
 

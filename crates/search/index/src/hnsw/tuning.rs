@@ -120,11 +120,6 @@ impl Tuning {
         ef.max(ef.saturating_add(extra).min(enough))
     }
 
-    /// The beam width at which walks miss about [`MISSED_MAX`] of `k` hits.
-    pub(super) fn enough_for(&self, k: usize) -> usize {
-        self.enough.saturating_mul(k) / HITS
-    }
-
     /// Whether the query is far from all rows, by the distance of its first hit. Links lead to rows
     /// that are near each other, which the hits of such a query are not.
     pub(super) fn is_far(&self, query: &[f32], first: f32) -> bool {
@@ -145,12 +140,7 @@ fn missed_by_walks(
 ) -> Result<(usize, usize), Cancelled> {
     let (count, cancel) = (Cell::new(0), &Cancel::new());
     let by_codes = CodeDistances::new(index, query, &count);
-    let by_rows = RowDistances {
-        order: index.order(),
-        rows,
-        query,
-        row: RefCell::new(vec![0.0; query.len()]),
-    };
+    let by_rows = RowDistances::new(index, rows, query);
     let distance = &Without {
         node,
         distance: match &by_codes {
@@ -176,9 +166,9 @@ fn missed_by_walks(
 }
 
 /// Distances as if a node were not in the graph: its own links would lead straight to its hits.
-struct Without<'a> {
-    node: u32,
-    distance: &'a dyn NodeDistance,
+pub(super) struct Without<'a> {
+    pub(super) node: u32,
+    pub(super) distance: &'a dyn NodeDistance,
 }
 
 impl NodeDistance for Without<'_> {
@@ -192,14 +182,29 @@ impl NodeDistance for Without<'_> {
     fn prefetch(&self, node: u32) {
         self.distance.prefetch(node);
     }
+
+    fn deviation(&self, distance: f32) -> f32 {
+        self.distance.deviation(distance)
+    }
 }
 
 /// Distances from one of the rows, in an index without codes.
-struct RowDistances<'a> {
+pub(super) struct RowDistances<'a> {
     order: &'a [u32],
     rows: &'a FloatRows<'a>,
     query: &'a [f32],
     row: RefCell<Vec<f32>>,
+}
+
+impl<'a> RowDistances<'a> {
+    pub(super) fn new(index: &'a HnswIndex, rows: &'a FloatRows<'a>, query: &'a [f32]) -> Self {
+        Self {
+            order: index.order(),
+            rows,
+            query,
+            row: RefCell::new(vec![0.0; query.len()]),
+        }
+    }
 }
 
 impl NodeDistance for RowDistances<'_> {

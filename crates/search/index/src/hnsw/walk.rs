@@ -110,7 +110,7 @@ pub(super) fn greedy_search<D: NodeDistance>(
 ///
 /// The last neighbours of a node are compared only after the next node has been chosen. So there is
 /// work to do while the first neighbours of that one arrive from memory.
-struct Queue<'a, D> {
+pub(super) struct Queue<'a, D> {
     graph: Links<'a>,
     distance: &'a D,
     visited: Visited,
@@ -119,7 +119,7 @@ struct Queue<'a, D> {
 }
 
 impl<'a, D: NodeDistance> Queue<'a, D> {
-    fn new(graph: Links<'a>, start: u32, distance: &'a D) -> Self {
+    pub(super) fn new(graph: Links<'a>, start: u32, distance: &'a D) -> Self {
         let mut visited = Visited::take(graph.offsets.len() - 1);
         let mut waiting = Vec::with_capacity(64);
         visited.follow(&[start], |_| false, &mut waiting);
@@ -131,10 +131,14 @@ impl<'a, D: NodeDistance> Queue<'a, D> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// Follows the links of `chosen` as in [`Visited::follow`], and reports the nodes that were waiting
     /// and most of the new ones. `next` will be chosen next, unless one of these is nearer.
     #[inline(always)]
-    fn advance(
+    pub(super) fn advance(
         &mut self,
         chosen: Option<u32>,
         next: Option<Candidate>,

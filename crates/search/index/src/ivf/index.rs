@@ -1,6 +1,6 @@
 //! Opens the file of a clustered index, and validates it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use holdfast_types::{Metric, VectorType};
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     allow::BitSet,
+    calibration::Calibration,
     error::DamagedIndex,
     file::{Kind, Reader, Section, as_bytes, metric_of},
     kernel::lookup::{BITS_MAX, BITS_STEP, ROWS, TAIL},
@@ -42,6 +43,8 @@ pub struct IvfIndex {
     pub(super) blocks: Section<u32>,
     /// If it is read by ranges, this takes the place of `refined` and `blocks`.
     pub(super) ranged: Option<RangedLists>,
+    /// From the file, or from [`Self::calibrate`].
+    pub(super) calibration: OnceLock<Calibration>,
 }
 
 impl std::fmt::Debug for IvfIndex {
@@ -128,6 +131,7 @@ impl IvfIndex {
             refined: Section::empty(),
             blocks: Section::empty(),
             ranged: None,
+            calibration: Calibration::read(file)?,
             lists,
         };
         let listed = index.lists.get().iter().map(|list| list.rows as usize);

@@ -9,6 +9,7 @@ use std::{collections::BinaryHeap, ops::Bound};
 use holdfast_types::Metric;
 
 use super::{
+    calibrate::evidence,
     index::IvfIndex,
     kmeans::{Size, code_query, decode},
     search::IvfSearch,
@@ -16,6 +17,7 @@ use super::{
 };
 use crate::{
     allow::AllowedRows,
+    calibration::{JUDGED, Next, Rule, step_of, width_at},
     estimates::Estimate,
     kernel::{
         codes::CodeQuery,
@@ -24,7 +26,7 @@ use crate::{
     },
     ranges::ReadError,
     rows::{float_query, normalise, square},
-    search::{Cancel, Cancelled, Neighbor, TopK},
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
     vectors::QueryVector,
 };
 
@@ -34,6 +36,9 @@ const DEVIATIONS: f32 = 2.5;
 /// The same where no row should be lost: if all lists are asked for, and in a range with a start. That may
 /// be a page of an iterator, whose next page begins after the rows that this one has missed.
 const DEVIATIONS_SAFE: f32 = 6.0;
+/// The same for a recall target above [`RECALL_HIGH`].
+const DEVIATIONS_HIGH: f32 = 3.5;
+const RECALL_HIGH: f32 = 0.99;
 /// Variance of an estimate, for a factor of 1 and a query at distance 1 from the centroid: `1 - 2/π`.
 const CODE_VARIANCE: f32 = 0.364;
 /// The error from rounding the query is the same for rows that have the same code, so it could lose a whole
@@ -148,6 +153,8 @@ struct Candidate {
     /// Its position among the slots of all blocks.
     slot: usize,
     list: NearList,
+    /// Number of lists that were scanned before its own.
+    rank: u32,
 }
 
 /// How a list relates to the query.
@@ -159,6 +166,16 @@ struct NearList {
     spread: f32,
     /// Allowance for rounding.
     slack: f32,
+}
+
+/// A row that was a candidate at some time of [`scan_all`].
+pub(super) struct Scanned {
+    pub(super) row: u32,
+    /// Number of lists that were scanned before its own.
+    pub(super) rank: u32,
+    /// The interval of its distance.
+    pub(super) start: f32,
+    pub(super) end: f32,
 }
 
 /// The state of one search. All distances are in the unit of estimates.
@@ -201,34 +218,43 @@ pub(super) fn candidates(
     let to = scaled(search.within.to, f32::INFINITY);
     let all = index.nlist.min(index.lists());
     let has_start = from > f32::NEG_INFINITY;
+    let recall = search
+        .recall
+        .filter(|_| search.nprobe.is_none() && effort == Effort::Asked);
+    let rule = recall.map(|recall| index.rule(recall, search.k, search.passing));
+    // The hits in a range may be too few to judge by.
+    let (rule, default) = match rule {
+        Some(rule) if *search.within == DistanceRange::ALL => {
+            (Some(rule), width_at(rule.first_step()))
+        }
+        Some(rule) => (None, rule.typical_width().max(index.nprobe_default())),
+        None => (None, index.nprobe_default()),
+    };
     let usual = if has_start {
         DEVIATIONS_SAFE
+    } else if recall > Some(RECALL_HIGH) {
+        DEVIATIONS_HIGH
     } else {
         DEVIATIONS
     };
     let (k, nprobe, deviations) = match (effort, search.nprobe) {
         (Effort::Exhaustive, _) => (usize::MAX, usize::MAX, DEVIATIONS_SAFE),
         (Effort::Asked, Some(n)) if n >= all => (search.k, usize::MAX, DEVIATIONS_SAFE),
-        (Effort::Asked, n) => (search.k, n.unwrap_or(index.nprobe_default()), usual),
+        (Effort::Asked, n) => (search.k, n.unwrap_or(default), usual),
     };
     let mut probe = Probe {
-        index,
-        search,
-        query,
-        cancel,
-        k,
+        k: rule.map_or(k, |_| k.max(JUDGED)),
         deviations,
         from,
         has_start,
         bound: to,
-        ends: BinaryHeap::new(),
-        candidates: Vec::with_capacity(256),
-        seen: 0,
+        ..Probe::new(index, search, query, cancel)
     };
     with_wide_vectors(
         #[inline(always)]
-        || probe.scan_lists(nprobe),
+        || probe.scan_lists(nprobe, rule),
     )?;
+    probe.k = k;
     let mut estimates = (index.lists() + probe.seen) as u64;
     let bound = probe.bound;
     let mut found = std::mem::take(&mut probe.candidates);
@@ -253,16 +279,65 @@ pub(super) fn candidates(
     }))
 }
 
-impl Probe<'_> {
-    /// Scans the `nprobe` nearest lists, and more while those may not have the hits.
+/// Scans all lists of an index that is not read by ranges. `None` if the query cannot be estimated.
+pub(super) fn scan_all(
+    index: &IvfIndex,
+    query: &QueryVector,
+    search: &IvfSearch<'_>,
+    cancel: &Cancel,
+) -> Result<Option<Vec<Scanned>>, Cancelled> {
+    let Some(query) = Query::new(index, query) else {
+        return Ok(None);
+    };
+    let mut probe = Probe::new(index, search, query, cancel);
+    let scanned = with_wide_vectors(
+        #[inline(always)]
+        || probe.scan_lists(usize::MAX, None),
+    );
+    scanned.map_err(|_| Cancelled)?;
+    let unscaled = |x: f32| (f64::from(x) * probe.query.unit) as f32;
+    let scanned = |Candidate { estimate, rank, .. }: &Candidate| Scanned {
+        row: estimate.row,
+        rank: *rank,
+        start: unscaled(start(estimate)),
+        end: unscaled(estimate.distance + estimate.margin),
+    };
+    Ok(Some(probe.candidates.iter().map(scanned).collect()))
+}
+
+impl<'a> Probe<'a> {
+    /// A search for the nearest rows at any distance.
+    fn new(
+        index: &'a IvfIndex,
+        search: &'a IvfSearch<'a>,
+        query: Query,
+        cancel: &'a Cancel,
+    ) -> Self {
+        Self {
+            index,
+            search,
+            query,
+            cancel,
+            k: search.k,
+            deviations: DEVIATIONS,
+            from: f32::NEG_INFINITY,
+            has_start: false,
+            bound: f32::INFINITY,
+            ends: BinaryHeap::new(),
+            candidates: Vec::with_capacity(256),
+            seen: 0,
+        }
+    }
+
+    /// Scans the `nprobe` nearest lists, and more while those may not have the hits: by `rule`, if there is one.
     #[inline(always)]
-    fn scan_lists(&mut self, nprobe: usize) -> Result<(), ReadError> {
+    fn scan_lists(&mut self, nprobe: usize, rule: Option<Rule>) -> Result<(), ReadError> {
         let (index, ranked) = (self.index, self.ranked_lists());
         let list_of = |ranked: &Neighbor| &index.lists.get()[ranked.row as usize];
         let mut read = Vec::new();
         let mut lists = nprobe.clamp(1, ranked.len().max(1));
         let mut rows = self.k.saturating_mul(ROWS_PER_HIT);
-        if matches!(self.search.allow, AllowedRows::Bits(_)) {
+        if rule.is_none() && matches!(self.search.allow, AllowedRows::Bits(_)) {
             // The fewer rows pass, the farther the hits are. It is rows that count here, not lists, because
             // those that pass may all be far from the query.
             let (passing, share) = (
@@ -285,10 +360,18 @@ impl Probe<'_> {
             if rank >= lists && self.seen >= rows && (!self.has_start || self.ends.len() >= self.k)
             {
                 let is_far = |end: &Neighbor| end.row as usize >= rank / 2;
-                if doublings == 0 || !self.ends.iter().any(is_far) {
+                if let Some(rule) = &rule {
+                    let (seen, last) = (evidence(rank, self.ends.as_slice()), *index.steps().end());
+                    lists = match index.rules().next(rule, seen, step_of(rank), last) {
+                        Next::Stop => break,
+                        Next::Widen(step) => width_at(step),
+                        Next::Scan => ranked.len(),
+                    };
+                } else if doublings > 0 && self.ends.iter().any(is_far) {
+                    (lists, doublings) = (2 * rank, doublings - 1);
+                } else {
                     break;
                 }
-                (lists, doublings) = (2 * rank, doublings - 1);
             }
             let blocks = match &index.ranged {
                 None => list_of(list).part(index.blocks.get(), self.query.point.len() + TAIL),
@@ -297,7 +380,8 @@ impl Probe<'_> {
                         // A further round costs more than lists that turn out not to be needed.
                         let by_rows = 1.25 * rows as f64 / self.search.passing as f64;
                         let by_rows = (by_rows * ranked.len() as f64) as usize;
-                        let by_lists = lists * (1 + doublings.min(1));
+                        let typical = rule.map_or(0, |it| it.typical_width().min(ranked.len()));
+                        let by_lists = lists.max(typical) * (1 + doublings.min(1));
                         let end = by_lists.max(by_rows).max(rank + rank / 2 + 1);
                         let next = &ranked[rank..end.min(ranked.len())];
                         return Err(ReadError::Missing(
@@ -317,8 +401,6 @@ impl Probe<'_> {
     fn ranked_lists(&self) -> Vec<Neighbor> {
         let (index, query) = (self.index, &self.query);
         let centroids = index.centroids.get().chunks_exact(query.point.len());
-        // About how much of a list's radius its best row has in the direction of a query.
-        let reach = 3.0 / (index.space.mean.len() as f32).sqrt();
         let mut ranked = Vec::with_capacity(index.lists());
         for ((list, codes), row) in index.lists.get().iter().zip(centroids).zip(0..) {
             let dot = query.codes.dot(codes) as f32 * query.size.step * list.step;
@@ -326,12 +408,15 @@ impl Probe<'_> {
             let product = (1.0 + list.length * list.length - square) / 2.0;
             let distance = ordered(match index.metric() {
                 Metric::Cosine => -product / list.length,
-                Metric::Ip => -product - reach.min(1.0) * list.radius,
+                Metric::Ip => -product,
                 _ => square,
             });
             ranked.push(Neighbor { row, distance });
         }
         ranked.sort_unstable();
+        if index.metric() == Metric::Ip {
+            advance_wide_lists(&mut ranked, index);
+        }
         ranked
     }
 
@@ -369,6 +454,7 @@ impl Probe<'_> {
                     estimate,
                     slot: (list.first_block as usize + i) * ROWS + j,
                     list: near,
+                    rank,
                 });
                 if let Some(distance) = end {
                     let row = rank;
@@ -492,6 +578,24 @@ impl Probe<'_> {
         self.bound = self.bound.min(coarse);
         Ok(rows)
     }
+}
+
+/// Takes lists in turns by the inner product with their centroid, and by what their best row may have.
+/// The first order alone would miss long rows. By the second, every list with one long row would come before
+/// the list around the query.
+fn advance_wide_lists(ranked: &mut [Neighbor], index: &IvfIndex) {
+    // About how much of a list's radius its best row has in the direction of a query.
+    let reach = (3.0 / (index.space.mean.len() as f32).sqrt()).min(1.0);
+    let best_row = |(list, place): (&Neighbor, u32)| Neighbor {
+        row: place,
+        distance: ordered(list.distance - reach * index.lists.get()[list.row as usize].radius),
+    };
+    let mut by_best_row: Vec<_> = ranked.iter().zip(0..).map(best_row).collect();
+    by_best_row.sort_unstable();
+    for (list, place) in by_best_row.iter().zip(0..) {
+        ranked[list.row as usize].distance = list.row.min(place) as f32;
+    }
+    ranked.sort_unstable();
 }
 
 #[inline(always)]

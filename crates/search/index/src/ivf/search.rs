@@ -26,6 +26,8 @@ pub struct IvfSearch<'a> {
     pub k: usize,
     /// Number of lists that are scanned at least. `None` means [`IvfIndex::nprobe_default`].
     pub nprobe: Option<usize>,
+    /// Without `nprobe`: lists are scanned until this share of the nearest rows is likely to be found.
+    pub recall: Option<f32>,
     /// The segment rows that may be returned.
     pub allow: AllowedRows<'a>,
     /// Number of allowed rows that have a vector.

@@ -80,6 +80,7 @@ impl<'a> Indexed<'a> {
         IvfSearch {
             k: 10,
             nprobe: None,
+            recall: None,
             allow: AllowedRows::All,
             passing: self.data.len(),
             rows: None,

@@ -129,6 +129,7 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
         let search = IvfSearch {
             k: 10,
             nprobe,
+            recall: None,
             allow: AllowedRows::All,
             passing: data.len(),
             rows: None,

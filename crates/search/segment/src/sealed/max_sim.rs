@@ -264,6 +264,7 @@ impl ListSearch<'_> {
                 let search = IvfSearch {
                     k: count,
                     nprobe: nprobe(lists, self.spec),
+                    recall: None,
                     allow,
                     passing: self.passing,
                     rows: None,

@@ -7,8 +7,8 @@ use std::{
 };
 
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, IvfIndex, IvfSearch, Neighbor,
-    QueryVector, TermStatistics,
+    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, HnswEffort, IvfIndex, IvfSearch,
+    Neighbor, QueryVector, RecallTarget, TermStatistics,
 };
 use holdfast_types::Metric;
 
@@ -190,10 +190,7 @@ impl SealedSegment {
         let is_small = column.positions() < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
         let plan = self.plan_for(spec, column.positions(), passing, is_small);
         let beam = match plan {
-            Plan::Index(VectorIndex::Hnsw(graph)) => {
-                let data = column.data()?;
-                Beam::of(spec, self.len(), rows_searched, |k| graph.ef_min(&data, k))
-            }
+            Plan::Index(VectorIndex::Hnsw(_)) => Beam::of(spec, self.len(), rows_searched),
             Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
         };
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
@@ -247,22 +244,28 @@ impl SealedSegment {
         let compared = match self.plan_for(spec, vectors, passing, is_small) {
             Plan::Nothing | Plan::Flat => passing,
             Plan::Index(VectorIndex::Ivf(index)) => {
-                let lists = nprobe(index, spec).unwrap_or(index.nprobe_default());
-                // Searches often double their lists, and a filter widens them.
-                let lists = lists.saturating_mul(2 * rows / passing);
+                let lists = match (nprobe(index, spec), spec.params.recall) {
+                    (None, Some(recall)) => index.typical_lists(recall, spec.top_k, passing),
+                    // Searches often double their lists, and a filter widens them.
+                    (lists, _) => lists
+                        .unwrap_or(index.nprobe_default())
+                        .saturating_mul(2 * rows / passing),
+                };
                 let scanned = lists.saturating_mul(vectors / index.lists().max(1));
                 scanned.min(vectors) / BIT_CODES_PER_VECTOR + 4 * spec.top_k
             }
-            Plan::Index(_) => {
-                let ef = spec
-                    .params
-                    .ef
-                    .unwrap_or(SearchParams::EF_DEFAULT)
-                    .max(spec.top_k);
-                let ef = Beam::of(spec, rows, rows_searched, |_| 0).map_or(ef, |beam| beam.ef);
-                let walked = ef.saturating_mul(ROWS_PER_EF * rows / passing);
-                walked.min(passing) / CODES_PER_VECTOR
+            Plan::Index(VectorIndex::Hnsw(graph)) => {
+                let limit =
+                    Beam::of(spec, rows, rows_searched).map_or(spec.top_k, |beam| beam.limit);
+                let walked = match graph_effort(spec, limit) {
+                    HnswEffort::Recall(target) => graph.cost_of_target(target, passing),
+                    HnswEffort::Beam(ef) => {
+                        ef.max(limit).saturating_mul(ROWS_PER_EF * rows / passing)
+                    }
+                };
+                walked.min(graph.filtered_scan_cost(passing, limit)) / CODES_PER_VECTOR
             }
+            Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,
         };
         // In these cases each row is looked at, to find those that count.
         let checks_rows =
@@ -342,6 +345,14 @@ impl SealedSegment {
             true => Plan::Flat,
             false => Plan::Index(index),
         }
+    }
+}
+
+/// How far a search goes in a graph, for this number of hits.
+fn graph_effort(spec: &SearchSpec, limit: usize) -> HnswEffort {
+    match (spec.params.ef, spec.params.recall) {
+        (None, Some(recall)) => HnswEffort::Recall(RecallTarget { recall, limit }),
+        (ef, _) => HnswEffort::Beam(ef.unwrap_or(SearchParams::EF_DEFAULT)),
     }
 }
 
@@ -433,8 +444,8 @@ impl<'a> VectorSearch<'a> {
         prefetch: Prefetch<'_>,
     ) -> Result<Estimates, SegmentError> {
         let k = self.spec.top_k;
-        let (wanted, ef) = beam.map_or((k, self.ef(k)), |beam| (beam.hits_max.min(k), beam.ef));
-        let Some(found) = self.estimated(query, wanted, ef)? else {
+        let (wanted, limit) = beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit));
+        let Some(found) = self.estimated(query, wanted, graph_effort(self.spec, limit))? else {
             return self.nearest(query, k).map(Estimates::from);
         };
         if found.len() < wanted.min(self.passing) {
@@ -459,12 +470,12 @@ impl<'a> VectorSearch<'a> {
     }
 
     /// The candidates of the index for the `k` nearest rows. `None` if it gives no estimates for
-    /// this search. `ef` is the beam width for a graph.
+    /// this search.
     fn estimated(
         &self,
         query: &QueryVector,
         k: usize,
-        ef: usize,
+        effort: HnswEffort,
     ) -> Result<Option<Estimates>, SegmentError> {
         // Only exact distances tell which rows are beyond a lower bound.
         let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
@@ -474,7 +485,7 @@ impl<'a> VectorSearch<'a> {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
                 let (found, stats) =
-                    graph.estimate(&data, query, k, ef, self.allow(), self.cancel)?;
+                    graph.estimate(&data, query, k, effort, self.allow(), self.cancel)?;
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }
@@ -498,17 +509,12 @@ impl<'a> VectorSearch<'a> {
         IvfSearch {
             k,
             nprobe: nprobe(index, self.spec),
+            recall: self.spec.params.recall,
             allow: self.allow(),
             passing: self.passing,
             rows: self.column.rows(),
             within,
         }
-    }
-
-    /// The beam width for `k` hits.
-    fn ef(&self, k: usize) -> usize {
-        let ef = self.spec.params.ef;
-        ef.unwrap_or(SearchParams::EF_DEFAULT.max(k))
     }
 
     /// The `k` nearest allowed rows with a distance in the requested range.
@@ -577,7 +583,7 @@ impl<'a> VectorSearch<'a> {
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
         match index {
             VectorIndex::Hnsw(graph) => {
-                let (data, ef) = (self.column.data()?, self.ef(k));
+                let (data, effort) = (self.column.data()?, graph_effort(self.spec, k));
                 let one = |position: u32| self.read_ahead(&[position]);
                 let read_ahead = self.prefetch.map(|_| &one as &dyn Fn(u32));
                 let search = |within| {
@@ -585,7 +591,7 @@ impl<'a> VectorSearch<'a> {
                         &data,
                         query,
                         k,
-                        ef,
+                        effort,
                         self.allow(),
                         (within, read_ahead),
                         self.cancel,

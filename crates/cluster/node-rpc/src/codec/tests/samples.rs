@@ -327,6 +327,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
         .prop_map(|(ef, drop_ratio_search, exact, scoring)| SearchParams {
             ef: ef.map(|ef| ef as usize),
             nprobe: ef.map(|ef| ef as usize / 4),
+            recall: exact.then_some(drop_ratio_search),
             max_sim: holdfast_segment::MaxSimParams {
                 ann_ratio: exact.then_some(drop_ratio_search),
                 candidates: ef.map(|ef| ef as usize / 2),

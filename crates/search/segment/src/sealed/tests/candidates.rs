@@ -125,15 +125,15 @@ fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
 }
 
 #[test]
-fn segments_share_the_default_beam_unless_one_has_the_hits() {
+fn segments_share_the_hits_unless_one_has_them_all() {
     let schema = dense();
     let v = schema.field("v").unwrap();
     let segments = segments(&schema, Metric::L2);
     let ordinary = &segments[..segments.len() - 1];
     let mut shared = search_spec(v, Metric::L2, 10);
     shared.queries = (0..20).map(|seed| query_vector(v, seed)).collect();
-    let mut whole = shared.clone();
-    whole.params.ef = Some(crate::SearchParams::EF_DEFAULT);
+    let whole = shared.clone();
+    shared.params.recall = Some(0.9);
     let distances = |work: &[SearchWork]| work.iter().map(|w| w.distances).sum::<u64>();
 
     let (hits, work, _) = together(ordinary, &shared, 16 * ROWS as usize);
@@ -145,12 +145,12 @@ fn segments_share_the_default_beam_unless_one_has_the_hits() {
     let exact = exactly(ordinary, &shared);
     let pairs = hits.iter().zip(&exact);
     let right = pairs.flat_map(|(hits, exact)| hits.iter().filter(|hit| exact.contains(hit)));
-    assert!(right.count() >= 190);
+    assert!(right.count() >= 180);
 
     // The other segments of the search have nothing near.
     let alone = &segments[..1];
     let (hits, ..) = together(alone, &shared, LARGE);
-    assert_eq!(hits, alone[0].search(&whole, &Cancel::new()).unwrap());
+    assert_eq!(hits, alone[0].search(&shared, &Cancel::new()).unwrap());
 }
 
 #[test]

@@ -1,0 +1,126 @@
+//! The mean recall of recent samples, and how much stricter targets must be for searches to reach them.
+//!
+//! Two cumulative sums (CUSUM) tell a lasting difference from chance. Their unit is the square root of the
+//! share that may be missed, because the recall of single queries scatters in proportion to that.
+
+/// Means are over about this number of samples.
+const WINDOW: f32 = 200.0;
+/// After a correction, all earlier samples count as this many.
+const WINDOW_KEPT: f32 = 4.0;
+/// A recall that is this much too low is not corrected.
+const TOLERANCE: f32 = 0.003;
+/// Targets become stricter at this sum of shortfalls: after 4 samples of 0.87 for a target of 0.98.
+const SHORTFALL_MAX: f32 = 2.5;
+/// One query adds at most this, so it can't cause a correction alone.
+const SAMPLE_MAX: f32 = 1.5;
+/// A correction is partly taken back at this sum of surpluses: after 40 perfect samples for a target of 0.98.
+const SURPLUS_MAX: f32 = 4.0;
+/// A surplus is what a query misses less than this part of what it may.
+const SURPLUS_BELOW: f32 = 0.7;
+/// The steps of the factor.
+const RAISE: f32 = 2.0;
+const LOWER: f32 = 1.25;
+/// No target is raised above this, so that repeated searches still find more than others.
+const TARGET_MAX: f32 = 0.999;
+
+/// What the samples of one class of searches have shown.
+#[derive(Default)]
+pub(super) struct Correction {
+    samples: f32,
+    recall: f32,
+    variance: f32,
+    target: f32,
+    shortfall: f32,
+    surplus: f32,
+    /// Below 1 until the first correction.
+    factor: f32,
+}
+
+impl Correction {
+    /// The target to give indexes, so that searches reach `target`.
+    pub(super) fn applied_to(&self, target: f32) -> f32 {
+        (1.0 - (1.0 - target) / self.factor())
+            .min(TARGET_MAX)
+            .max(target)
+    }
+
+    /// Adds samples of one search. Returns whether targets have become stricter.
+    pub(super) fn add(&mut self, target: f32, recalls: impl IntoIterator<Item = f32>) -> bool {
+        let allowed = 1.0 - target.min(TARGET_MAX);
+        for recall in recalls {
+            self.samples = (self.samples + 1.0).min(WINDOW);
+            let difference = recall - self.recall;
+            self.recall += difference / self.samples;
+            self.variance += (difference * (recall - self.recall) - self.variance) / self.samples;
+            self.target += (target - self.target) / self.samples;
+            let (missed, unit) = (1.0 - recall, allowed.sqrt());
+            let shortfall = ((missed - allowed - TOLERANCE) / unit).min(SAMPLE_MAX);
+            self.shortfall = (self.shortfall + shortfall).max(0.0);
+            self.surplus = (self.surplus + (SURPLUS_BELOW * allowed - missed) / unit).max(0.0);
+        }
+        if self.surplus >= SURPLUS_MAX {
+            (self.factor, self.surplus) = (self.factor() / LOWER, 0.0);
+        }
+        if self.shortfall < SHORTFALL_MAX {
+            return false;
+        }
+        (self.shortfall, self.surplus) = (0.0, 0.0);
+        let can_rise = self.applied_to(target) < TARGET_MAX;
+        if can_rise {
+            (self.factor, self.samples) = (self.factor() * RAISE, self.samples.min(WINDOW_KEPT));
+        }
+        can_rise
+    }
+
+    /// Indexes are asked to miss this many times fewer hits than targets allow.
+    pub(super) fn factor(&self) -> f32 {
+        self.factor.max(1.0)
+    }
+
+    pub(super) fn recall(&self) -> f32 {
+        self.recall
+    }
+
+    /// That of [`Self::recall`].
+    pub(super) fn standard_error(&self) -> f32 {
+        (self.variance.max(0.0) / self.samples).sqrt()
+    }
+
+    /// The mean target of the same samples.
+    pub(super) fn target(&self) -> f32 {
+        self.target
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The recall after samples of queries that miss `hardness` times as much as indexes expect.
+    fn after(correction: &mut Correction, samples: usize, hardness: f32) -> f32 {
+        let recall = |it: &Correction| 1.0 - hardness * (1.0 - it.applied_to(0.98));
+        for _ in 0..samples {
+            let sample = recall(correction);
+            correction.add(0.98, [sample]);
+        }
+        recall(correction)
+    }
+
+    #[test]
+    fn hard_queries_raise_the_target_soon_and_easy_ones_lower_it_slowly() {
+        let correction = &mut Correction::default();
+        assert!(after(correction, 50, 7.0) > 0.98);
+        assert!(after(correction, 50, 0.5) > 0.995);
+        after(correction, 2_000, 0.5);
+        assert_eq!(correction.applied_to(0.98), 0.98);
+        assert!((correction.recall() - 0.99).abs() < 0.001);
+    }
+
+    #[test]
+    fn one_bad_query_changes_nothing_and_hopeless_ones_reach_a_bound() {
+        let mut correction = Correction::default();
+        assert!(!correction.add(0.98, [0.0]));
+        assert_eq!((0..100).filter(|_| correction.add(0.98, [0.5])).count(), 5);
+        assert_eq!(correction.applied_to(0.98), TARGET_MAX);
+    }
+}

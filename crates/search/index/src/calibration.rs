@@ -1,0 +1,270 @@
+//! How far a search must go for a recall (docs/design/recall.md).
+//!
+//! A search for a [`RecallTarget`] widens in steps: more slots in its beam, or more lists. After a step it
+//! judges its hits, and a rule says whether that is enough. The rules of an index are fitted to
+//! searches whose exact answers are known, and are stored in its file.
+//!
+//! | module    | what it does                                 |
+//! |-----------|----------------------------------------------|
+//! | `samples` | makes queries from the rows                  |
+//! | `fit`     | finds the cheapest rules that reach a recall |
+
+mod fit;
+mod samples;
+
+use std::{array::from_fn, borrow::Cow, sync::OnceLock};
+
+use bytes::Bytes;
+
+pub(crate) use self::{
+    fit::{Observed, Trace},
+    samples::{Sample, Samples},
+};
+use crate::{
+    error::{BuildError, DamagedIndex},
+    file::{Kind, Reader, le_bytes},
+};
+
+/// Tag of the section in the files of graphs and of clustered indexes.
+const TAG: u32 = 32;
+/// A smaller index is not calibrated, because a scan of its codes costs as little as any search.
+pub(crate) const ROWS_MIN: usize = 1_024;
+/// The numbers of hits for which rules are fitted.
+pub(crate) const LIMITS: [usize; 3] = [3, 10, 100];
+/// The shares of missed hits for which they are. Samples have too few misses to tell about less.
+const MISSED: [f32; 5] = [0.01, 0.02, 0.05, 0.1, 0.3];
+/// A search is judged by at least this many of its nearest rows.
+pub(crate) const JUDGED: usize = 10;
+/// The natural logarithm of the factor by which a step widens a search. Three steps double it.
+const STEP: f32 = std::f32::consts::LN_2 / 3.0;
+/// About how much confidence grows with the logarithm of the width.
+const CONFIDENCE_PER_WIDTH: f32 = 0.7;
+/// The part of that which is granted for the width alone. It steadies a judgement by few hits.
+const WIDTH_WEIGHT: f32 = 0.25;
+/// About how much confidence it takes to miss e times fewer hits.
+const CONFIDENCE_PER_MISSED: f32 = 0.45;
+/// The width that a recall takes grows with about this power of the number of hits.
+const WIDTH_PER_LIMIT: f32 = 0.8;
+/// Remoteness counts up to this number of deviations above that of a typical row.
+const REMOTENESS_MAX: f32 = 3.0;
+
+/// The share of the nearest rows that searches should find, on average.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RecallTarget {
+    /// Above 0, and below 1.
+    pub recall: f32,
+    /// The number of nearest rows that count.
+    pub limit: usize,
+}
+
+/// The beam width or the number of lists at a step.
+pub(crate) fn width_at(step: usize) -> usize {
+    (step as f32 * STEP).exp().round() as usize
+}
+
+/// The step that is nearest to a width.
+pub(crate) fn step_of(width: usize) -> usize {
+    ((width as f32).ln() / STEP).round() as usize
+}
+
+/// What a search can tell about its hits without knowing the exact answer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Evidence {
+    /// The larger, the fewer hits are missing.
+    confidence: f32,
+    /// The larger, the farther the query is from the rows, compared with their distances from each other.
+    remoteness: f32,
+}
+
+impl Evidence {
+    /// `coverage` says how much of the surroundings of its hits a search of this width has seen. It and
+    /// `remoteness` are ratios, in any unit.
+    pub(crate) fn new(width: usize, coverage: f32, remoteness: f32) -> Self {
+        let remoteness = remoteness.ln();
+        Self {
+            confidence: coverage.max(0.1).ln() + WIDTH_WEIGHT * (width as f32).ln(),
+            remoteness: if remoteness.is_finite() {
+                remoteness
+            } else {
+                0.0
+            },
+        }
+    }
+}
+
+/// What a search does after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    Stop,
+    /// Go on to this step.
+    Widen(usize),
+    /// Look at all rows: the width that it would take costs more.
+    Scan,
+}
+
+/// When a search has gone far enough, for one target.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Rule {
+    /// The confidence that a query like the rows needs.
+    confidence: f32,
+    /// How much more it needs for each deviation of remoteness.
+    caution: f32,
+    /// The step with which searches begin.
+    first: f32,
+    /// The step whose width costs as much as searches for the rows do on average.
+    typical: f32,
+}
+
+impl Rule {
+    pub(crate) fn first_step(&self) -> usize {
+        self.first.round() as usize
+    }
+
+    pub(crate) fn typical_width(&self) -> usize {
+        (self.typical * STEP).exp().round() as usize
+    }
+
+    fn numbers(self) -> [f32; 4] {
+        [self.confidence, self.caution, self.first, self.typical]
+    }
+
+    fn of_numbers([confidence, caution, first, typical]: [f32; 4]) -> Self {
+        Self {
+            confidence,
+            caution,
+            first,
+            typical,
+        }
+    }
+
+    fn towards(self, other: Self, part: f32) -> Self {
+        let (from, to) = (self.numbers(), other.numbers());
+        Self::of_numbers(from_fn(|i| from[i] + part * (to[i] - from[i])))
+    }
+
+    /// The rule for missing `fewer` times fewer of `more` times as many hits.
+    fn extrapolated(self, fewer: f32, more: f32) -> Self {
+        let stricter = CONFIDENCE_PER_MISSED * fewer.ln();
+        let steps = (stricter / CONFIDENCE_PER_WIDTH + WIDTH_PER_LIMIT * more.ln()) / STEP;
+        Self {
+            confidence: self.confidence + stricter + WIDTH_WEIGHT * more.ln(),
+            caution: self.caution,
+            first: self.first + steps,
+            typical: self.typical + steps,
+        }
+    }
+}
+
+/// The rules of an index.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Calibration {
+    /// The median remoteness of rows that serve as queries.
+    remoteness: f32,
+    /// Its deviation upwards.
+    deviation: f32,
+    rules: [[Rule; MISSED.len()]; LIMITS.len()],
+}
+
+impl Calibration {
+    /// For an index that is not calibrated yet: what the hardest data of `benches/recall.py` need.
+    pub(crate) fn cautious() -> Self {
+        let strictest = Rule::of_numbers([3.4, 0.0, 17.0, 21.0]);
+        let of_limit = |limit: usize| {
+            let more = (limit as f32 / JUDGED as f32).max(1.0);
+            MISSED.map(|missed| strictest.extrapolated(MISSED[0] / missed, more))
+        };
+        Self {
+            remoteness: 0.0,
+            deviation: 1.0,
+            rules: LIMITS.map(of_limit),
+        }
+    }
+
+    pub(crate) fn or_cautious(measured: Option<&Self>) -> Cow<'_, Self> {
+        measured.map_or_else(|| Cow::Owned(Self::cautious()), Cow::Borrowed)
+    }
+
+    /// The rule for finding this share of the `limit` nearest rows.
+    pub(crate) fn rule(&self, recall: f32, limit: usize) -> Rule {
+        let (missed, limit) = ((1.0 - recall).max(f32::EPSILON), limit as f32);
+        let limits = LIMITS.map(|limit| limit as f32);
+        let ((row, down), (column, right)) = (locate(&limits, limit), locate(&MISSED, missed));
+        let in_row =
+            |row: usize| self.rules[row][column].towards(self.rules[row][column + 1], right);
+        let (fewer, more) = (MISSED[0] / missed, limit / limits[LIMITS.len() - 1]);
+        let rule = in_row(row).towards(in_row(row + 1), down);
+        rule.extrapolated(fewer.max(1.0), more.max(1.0))
+    }
+
+    /// What to do after `step`, if a scan costs as much as `last_step`.
+    pub(crate) fn next(&self, rule: &Rule, seen: Evidence, step: usize, last_step: usize) -> Next {
+        let deviations = (seen.remoteness - self.remoteness) / self.deviation;
+        let needed = rule.confidence + rule.caution * deviations.clamp(0.0, REMOTENESS_MAX);
+        if seen.confidence >= needed {
+            return Next::Stop;
+        }
+        // Only a part of the expected steps, because going too far can't be undone.
+        let expected = (needed - seen.confidence) / (CONFIDENCE_PER_WIDTH * STEP);
+        let next = step.saturating_add(((0.7 * expected) as usize).max(1));
+        match next > last_step {
+            true => Next::Scan,
+            false => Next::Widen(next),
+        }
+    }
+
+    /// That of a file, if it has one.
+    pub(crate) fn read(file: &Reader) -> Result<OnceLock<Self>, DamagedIndex> {
+        const NAME: &str = "calibration";
+        if file.place(TAG, NAME).is_err() {
+            return Ok(OnceLock::new());
+        }
+        let section = file.array::<f32>(TAG, NAME, 2 + 4 * MISSED.len() * LIMITS.len())?;
+        let numbers = section.get();
+        if let Some(at) = numbers.iter().position(|x| !(-256.0..=256.0).contains(x)) {
+            return Err(section.damaged(at, "not between -256 and 256"));
+        }
+        let rules = numbers[2..].as_chunks::<4>().0;
+        Ok(OnceLock::from(Self {
+            remoteness: numbers[0],
+            deviation: numbers[1],
+            rules: from_fn(|row| from_fn(|at| Rule::of_numbers(rules[row * MISSED.len() + at]))),
+        }))
+    }
+}
+
+/// The interval of an ascending grid that is nearest to `x`, and how far into it `x` is on a logarithmic scale.
+fn locate(grid: &[f32], x: f32) -> (usize, f32) {
+    let at = grid[1..grid.len() - 1].partition_point(|&point| point < x);
+    let part = (x / grid[at]).ln() / (grid[at + 1] / grid[at]).ln();
+    (at, part.clamp(0.0, 1.0))
+}
+
+/// A new file with the calibration that `measure` finds for its bytes.
+pub(crate) fn add_to_file(
+    file: Vec<u8>,
+    kind: Kind,
+    measure: impl FnOnce(Bytes) -> Result<Calibration, BuildError>,
+) -> Result<Vec<u8>, BuildError> {
+    let file = Reader::open(file.into(), kind).map_err(|e| unreadable(&e))?;
+    let measured = measure(file.all_bytes())?;
+    let mut numbers = vec![measured.remoteness, measured.deviation];
+    numbers.extend(
+        measured
+            .rules
+            .as_flattened()
+            .iter()
+            .flat_map(|rule| rule.numbers()),
+    );
+    // First, so that it is in the head of a file that is read by ranges.
+    file.with_first_section(kind, TAG, le_bytes(&numbers))
+}
+
+/// The error for a file that was just built and does not open.
+pub(crate) fn unreadable(damage: &DamagedIndex) -> BuildError {
+    BuildError::Column {
+        problem: damage.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

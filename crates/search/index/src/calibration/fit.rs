@@ -1,0 +1,208 @@
+//! Finds the cheapest rules with which the sample queries reach each recall, by replaying their searches.
+
+use std::ops::RangeInclusive;
+
+use super::{
+    CONFIDENCE_PER_WIDTH, Calibration, Evidence, JUDGED, LIMITS, MISSED, Next, Rule, STEP,
+    samples::{Family, Sample},
+    step_of, width_at,
+};
+
+/// The values of [`Rule::caution`] that are tried. None is zero, because real queries may be more remote
+/// than any sample.
+const CAUTIONS: [f32; 4] = [0.15, 0.35, 0.6, 0.9];
+/// With the first confidence every search stops at once, and with the second none does.
+const CONFIDENCES: (f32, f32) = (-5.0, 11.0);
+/// Number of times that this range is halved.
+const BISECTIONS: usize = 10;
+/// Means of two rows may miss this many times as much. Meeting the target for them would double the cost
+/// of all queries.
+const PAIR_TOLERANCE: f32 = 2.5;
+/// The cost of queries like the rows counts this many times as much as that of others.
+const ROW_WEIGHT: f32 = 3.0;
+/// Smaller differences in remoteness are noise.
+const DEVIATION_MIN: f32 = 0.03;
+
+/// A search after one step.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Observed {
+    pub(crate) evidence: Evidence,
+    /// How many of the nearest rows it has.
+    pub(crate) found: usize,
+}
+
+/// The search for one sample and limit.
+pub(crate) struct Trace {
+    family: Family,
+    pub(crate) limit: usize,
+    /// From the first step on. They may end once all rows are found.
+    pub(crate) steps: Vec<Observed>,
+}
+
+impl Trace {
+    /// One without steps for each limit of a sample.
+    pub(crate) fn all_of(sample: &Sample) -> Vec<Self> {
+        let limits = LIMITS.into_iter().filter(|&limit| limit <= sample.limit);
+        limits
+            .map(|limit| Self {
+                family: sample.family,
+                limit,
+                steps: Vec::new(),
+            })
+            .collect()
+    }
+
+    fn after(&self, steps: usize) -> Observed {
+        let known = steps.min(self.steps.len() - 1);
+        let mut observed = self.steps[known];
+        observed.evidence.confidence += (steps - known) as f32 * STEP * CONFIDENCE_PER_WIDTH;
+        observed
+    }
+}
+
+impl Calibration {
+    /// The rules for searches that can take these `steps`, the last of which costs as much as a scan.
+    /// `is_beam` says whether a width is that of a beam: it must hold the hits, and a scan after it starts anew.
+    pub(crate) fn fit(traces: &[Trace], steps: RangeInclusive<usize>, is_beam: bool) -> Self {
+        let of_limit = |limit| traces.iter().filter(move |trace| trace.limit == limit);
+        let rows = of_limit(JUDGED).filter(|trace| trace.family == Family::Row);
+        let last_steps = rows.filter_map(|trace| trace.steps.last());
+        let mut remoteness: Vec<f32> = last_steps.map(|it| it.evidence.remoteness).collect();
+        let mut fitted = Self::cautious();
+        if remoteness.is_empty() {
+            return fitted;
+        }
+        fitted.remoteness = quantile(&mut remoteness, 0.5);
+        fitted.deviation = (quantile(&mut remoteness, 0.84) - fitted.remoteness).max(DEVIATION_MIN);
+        for (at, limit) in LIMITS.into_iter().enumerate() {
+            let replay = Replay {
+                calibration: &fitted,
+                traces: of_limit(limit).collect(),
+                steps: steps.clone(),
+                is_beam,
+            };
+            if replay.traces.iter().any(|it| it.family == Family::Row) {
+                let first = if is_beam { step_of(limit) } else { 0 };
+                fitted.rules[at] = replay.cheapest_rules(first.max(*steps.start()));
+            }
+        }
+        fitted
+    }
+}
+
+/// The searches for one limit.
+struct Replay<'a> {
+    calibration: &'a Calibration,
+    traces: Vec<&'a Trace>,
+    steps: RangeInclusive<usize>,
+    is_beam: bool,
+}
+
+impl Replay<'_> {
+    fn cheapest_rules(&self, first: usize) -> [Rule; MISSED.len()] {
+        let rule = |caution| Rule {
+            caution,
+            first: first as f32,
+            ..Rule::default()
+        };
+        // One caution for all targets: a choice for each would fit the chance in the samples.
+        let cost_with = |caution| {
+            let cost = |missed| {
+                let rule = self.loosest(rule(caution), missed);
+                let cost = |family| mean(&self.costs(&rule, family)).ln();
+                ROW_WEIGHT * cost(Family::Row) + cost(Family::Mean) + cost(Family::Noisy)
+            };
+            (cost(MISSED[1]) + cost(MISSED[2]), caution)
+        };
+        let tried = CAUTIONS.into_iter().filter(|_| self.is_beam).map(cost_with);
+        let caution = tried
+            .min_by(|a, b| a.0.total_cmp(&b.0))
+            .map_or(0.0, |it| it.1);
+        MISSED.map(|missed| {
+            let mut rule = self.loosest(rule(caution), missed);
+            // Steps after which hardly a search stops are not worth judging.
+            let early = quantile(&mut self.costs(&rule, Family::Row), 0.25);
+            rule.first = step_of(early as usize).min(*self.steps.end()).max(first) as f32;
+            rule = self.loosest(rule, missed);
+            rule.typical = mean(&self.costs(&rule, Family::Row)).ln() / STEP;
+            rule
+        })
+    }
+
+    /// `rule` with the lowest confidence at which no family misses too much.
+    fn loosest(&self, mut rule: Rule, missed: f32) -> Rule {
+        let (mut low, mut high) = CONFIDENCES;
+        for _ in 0..BISECTIONS {
+            rule.confidence = f32::midpoint(low, high);
+            let is_enough = self.missed(&rule, Family::Mean, 1.0) <= missed
+                && self.missed(&rule, Family::Row, 1.0) <= missed
+                && self.missed(&rule, Family::Noisy, 0.0) <= missed
+                && self.missed(&rule, Family::Pair, 0.0) <= PAIR_TOLERANCE * missed;
+            *(if is_enough { &mut high } else { &mut low }) = rule.confidence;
+        }
+        // If the first step is enough for the samples, it need not be for queries with less evidence.
+        let at_first = |trace: &Trace| trace.after(rule.first_step() - self.steps.start());
+        let rows = self
+            .of(Family::Row)
+            .map(|trace| at_first(trace).evidence.confidence);
+        let least = quantile(&mut rows.collect::<Vec<_>>(), 0.05) - rule.caution;
+        Rule {
+            confidence: high.max(least),
+            ..rule
+        }
+    }
+
+    /// The mean share of hits that a family misses, plus this number of its standard errors.
+    fn missed(&self, rule: &Rule, family: Family, errors: f32) -> f32 {
+        let (mut count, mut sum, mut squares) = (0.0_f32, 0.0, 0.0);
+        for trace in self.of(family) {
+            let found = self.run(rule, trace).1.unwrap_or(trace.limit);
+            let missed = 1.0 - found as f32 / trace.limit as f32;
+            (count, sum, squares) = (count + 1.0, sum + missed, squares + missed * missed);
+        }
+        let count = count.max(1.0);
+        (sum + errors * (squares - sum * sum / count).max(0.0).sqrt()) / count
+    }
+
+    /// What each search of a family costs, as a width.
+    fn costs(&self, rule: &Rule, family: Family) -> Vec<f32> {
+        let scan = width_at(*self.steps.end());
+        let cost = |trace| match self.run(rule, trace) {
+            (step, Some(_)) => width_at(step),
+            (step, None) if self.is_beam => width_at(step) + scan,
+            (_, None) => scan,
+        };
+        self.of(family).map(|trace| cost(trace) as f32).collect()
+    }
+
+    /// The last step of a search, and the hits that it has found; `None` if it ends with a scan.
+    fn run(&self, rule: &Rule, trace: &Trace) -> (usize, Option<usize>) {
+        let (mut step, last) = (rule.first_step(), *self.steps.end());
+        while step <= last {
+            let observed = trace.after(step - self.steps.start());
+            match self.calibration.next(rule, observed.evidence, step, last) {
+                Next::Stop => return (step, Some(observed.found)),
+                Next::Widen(next) => step = next,
+                Next::Scan => break,
+            }
+        }
+        (step, None)
+    }
+
+    fn of(&self, family: Family) -> impl Iterator<Item = &Trace> {
+        self.traces
+            .iter()
+            .copied()
+            .filter(move |trace| trace.family == family)
+    }
+}
+
+fn mean(values: &[f32]) -> f32 {
+    values.iter().sum::<f32>() / values.len() as f32
+}
+
+/// `values` is not empty.
+fn quantile(values: &mut [f32], share: f32) -> f32 {
+    let at = (values.len() as f32 * share) as usize;
+    *values.select_nth_unstable_by(at, f32::total_cmp).1
+}

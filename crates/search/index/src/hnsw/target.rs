@@ -1,0 +1,133 @@
+//! Walks that go on until they reach a recall target, unless a scan is cheaper.
+
+use std::borrow::Cow;
+
+use super::{
+    evidence::Judge,
+    index::HnswIndex,
+    search::Search,
+    walk::{Candidate, NodeDistance},
+    widening::Widening,
+};
+use crate::{
+    allow::AllowedRows,
+    calibration::{Calibration, JUDGED, Next, RecallTarget, step_of, width_at},
+    search::Cancelled,
+};
+
+/// A scan compares the codes of this number of rows in the time that a slot of the beam costs.
+pub(super) const ROWS_PER_SLOT: usize = 36;
+/// In a wider beam, making room for a node takes longer than finding it.
+const WIDTH_MAX: usize = 8_192;
+/// Minimum beam width in a range with a lower bound. That may be a page of an iterator, and no later page
+/// returns what it misses.
+const RANGE_WIDTH_MIN: usize = 64;
+
+/// How far a search in a graph goes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum HnswEffort {
+    /// With this beam width.
+    Beam(usize),
+    /// As far as this takes.
+    Recall(RecallTarget),
+}
+
+/// The step that costs as much as a scan of this many rows.
+pub(super) fn last_step(scanned: usize) -> usize {
+    step_of((scanned / ROWS_PER_SLOT).min(WIDTH_MAX))
+}
+
+impl HnswIndex {
+    /// About how many rows a scan of codes compares in the time of a search, if `allowed` rows pass its filter.
+    #[must_use]
+    pub fn cost_of_target(&self, target: RecallTarget, allowed: usize) -> usize {
+        let rule = self
+            .rules()
+            .rule(target.recall, self.depth(target.limit, allowed));
+        let walk = rule.typical_width().saturating_mul(ROWS_PER_SLOT);
+        walk.min(self.filtered_scan_cost(allowed, target.limit))
+    }
+
+    /// The beam width for a target in a range with a lower bound, where walks can't judge their hits.
+    pub(super) fn width_in_range(&self, target: RecallTarget) -> usize {
+        let typical = self
+            .rules()
+            .rule(target.recall, target.limit)
+            .typical_width();
+        match step_of(typical) >= last_step(self.len()) {
+            true => self.len(),
+            false => (2 * typical).max(RANGE_WIDTH_MIN),
+        }
+    }
+
+    /// Among how many of the nearest rows `hits` allowed ones are expected.
+    fn depth(&self, hits: usize, allowed: usize) -> usize {
+        hits.saturating_mul(self.len()) / allowed.max(1)
+    }
+
+    fn rules(&self) -> Cow<'_, Calibration> {
+        Calibration::or_cautious(self.calibration.get())
+    }
+}
+
+impl Search<'_> {
+    /// The nearest allowed nodes, at least `extra` more than the hits. `None` if a scan is the better choice.
+    pub(super) fn walk_to_target<D: NodeDistance>(
+        &self,
+        target: RecallTarget,
+        extra: usize,
+        query: &[f32],
+        distance: &D,
+    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
+        let (index, allowed, rules) = (self.index, self.allowed(), self.index.rules());
+        let (wanted, limit) = (self.k + extra, target.limit.clamp(1, self.k));
+        let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
+        let last = last_step(match is_filtered {
+            true => index.filtered_scan_cost(allowed, self.k),
+            false => allowed,
+        });
+        let expected = rules.rule(target.recall, index.depth(limit, allowed));
+        let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
+        if step.max(step_of(expected.typical_width())) >= last {
+            return Ok(None);
+        }
+        let by_blocks = self.tuning.blocks_serve && extra == 0;
+        let mut walk = Widening::new(index, query, distance, by_blocks);
+        let (mut judge, mut hits) = (Judge::new(index, query), Vec::new());
+        let found = loop {
+            let beam = walk.widen(width_at(step).max(wanted), self.cancel)?;
+            hits.clear();
+            hits.extend(
+                beam.iter()
+                    .copied()
+                    .filter(|c| !is_filtered || self.allows(c.node)),
+            );
+            let next = if hits.len() < wanted {
+                Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
+            } else {
+                // A filter may pass far fewer rows near this query than elsewhere.
+                let depth = beam
+                    .iter()
+                    .take_while(|c| c.node != hits[limit - 1].node)
+                    .count()
+                    + 1;
+                judge.look_at(beam);
+                let rule = rules.rule(target.recall, depth);
+                rules.next(&rule, judge.evidence(&hits, limit), step, last)
+            };
+            match next {
+                Next::Widen(next) if next <= last => step = next,
+                Next::Widen(_) | Next::Scan => break None,
+                Next::Stop => {
+                    if is_filtered {
+                        let refused = beam.iter().filter(|c| !self.allows(c.node));
+                        refused.for_each(|c| self.note_detour(c.node));
+                    }
+                    break Some(hits);
+                }
+            }
+        };
+        self.distances.update(|count| count + walk.estimates());
+        Ok(found)
+    }
+}

@@ -1,0 +1,204 @@
+//! Walks whose beam can be widened when they have ended, without repeating their work.
+//!
+//! They remember the nodes for which the beam had no room. They know no filter: the nearest rows that
+//! pass one are among more of the nearest rows.
+
+use super::{
+    block_walk::{EstimateQuery, width_for},
+    blocks::Blocks,
+    index::HnswIndex,
+    pool::Pool,
+    visited::Visited,
+    walk::{Candidate, NodeDistance, Queue},
+};
+use crate::{
+    kernel::{
+        lookup::{Bounds, ROWS},
+        ones, prefetch, prefetch_line,
+    },
+    search::{Cancel, Cancelled},
+};
+
+/// A walk in progress.
+pub(super) struct Widening<'a, D> {
+    pool: Pool,
+    /// Nearest first, whenever the walk has ended.
+    found: Vec<Candidate>,
+    way: Way<'a, D>,
+}
+
+enum Way<'a, D> {
+    Links(OverLinks<'a, D>),
+    Blocks(OverBlocks<'a, D>),
+}
+
+impl<'a, D: NodeDistance> Widening<'a, D> {
+    /// Walks over blocks if the index has them and `by_blocks` is set. `query` is the result of
+    /// [`crate::rows::float_query`].
+    pub(super) fn new(
+        index: &'a HnswIndex,
+        query: &[f32],
+        distance: &'a D,
+        by_blocks: bool,
+    ) -> Self {
+        let start = index.start(distance);
+        let way = match index.neighbours().zip(index.codes()) {
+            Some((neighbours, codes)) if by_blocks => Way::Blocks(OverBlocks {
+                blocks: neighbours.blocks(),
+                query: neighbours.query(query, codes.mean.get(), index.metric()),
+                distance,
+                start: Some(start),
+                visited: Visited::take(index.len()),
+                estimated: Vec::with_capacity(64),
+            }),
+            _ => Way::Links(OverLinks {
+                queue: Queue::new(index.base(), start, distance),
+                compared: Vec::with_capacity(1024),
+            }),
+        };
+        Self {
+            pool: Pool::new(1),
+            found: Vec::with_capacity(64),
+            way,
+        }
+    }
+
+    /// Goes on with a wider beam, and returns it, nearest first.
+    pub(super) fn widen(
+        &mut self,
+        width: usize,
+        cancel: &Cancel,
+    ) -> Result<&[Candidate], Cancelled> {
+        let (pool, found) = (&mut self.pool, &mut self.found);
+        match &mut self.way {
+            Way::Links(walk) => {
+                walk.run(pool, width, cancel)?;
+                found.clear();
+                found.extend(pool.nodes_from(0));
+            }
+            Way::Blocks(walk) => {
+                walk.run(pool, width_for(width), found, cancel)?;
+                found.sort();
+            }
+        }
+        Ok(&found[..width.min(found.len())])
+    }
+
+    /// Number of estimates from blocks so far.
+    pub(super) fn estimates(&self) -> u64 {
+        match &self.way {
+            Way::Links(_) => 0,
+            Way::Blocks(walk) => (walk.estimated.len() * ROWS) as u64,
+        }
+    }
+}
+
+struct OverLinks<'a, D> {
+    queue: Queue<'a, D>,
+    compared: Vec<Candidate>,
+}
+
+impl<D: NodeDistance> OverLinks<'_, D> {
+    fn run(&mut self, pool: &mut Pool, width: usize, cancel: &Cancel) -> Result<(), Cancelled> {
+        let reached = pool.widen(width);
+        for &candidate in self.compared.iter().rev() {
+            if pool.admits(candidate.distance) & (candidate.distance > reached) {
+                pool.insert(candidate);
+            }
+        }
+        loop {
+            cancel.check()?;
+            let chosen = pool.choose();
+            if chosen.is_none() && self.queue.is_empty() {
+                return Ok(());
+            }
+            self.queue.advance(
+                chosen,
+                pool.peek(),
+                |_| false,
+                |candidate| {
+                    self.compared.push(candidate);
+                    if pool.admits(candidate.distance) {
+                        pool.insert(candidate);
+                    }
+                },
+            );
+        }
+    }
+}
+
+struct OverBlocks<'a, D> {
+    blocks: Blocks<'a>,
+    query: EstimateQuery,
+    distance: &'a D,
+    /// Until it is expanded.
+    start: Option<u32>,
+    visited: Visited,
+    /// The nodes of each block so far, and their estimates.
+    estimated: Vec<(&'a [u32], [f32; ROWS])>,
+}
+
+impl<D: NodeDistance> OverBlocks<'_, D> {
+    /// Like [`super::block_walk::walk_blocks`]. Adds the nodes that it expands to `found`.
+    fn run(
+        &mut self,
+        pool: &mut Pool,
+        width: usize,
+        found: &mut Vec<Candidate>,
+        cancel: &Cancel,
+    ) -> Result<(), Cancelled> {
+        pool.widen(width);
+        for (nodes, estimates) in self.estimated.iter().rev() {
+            let below = pool.farthest();
+            let nearer = (0..ROWS).fold(0, |bits, i| bits | u32::from(estimates[i] < below) << i);
+            self.offer(pool, nodes, estimates, nearer);
+        }
+        let (blocks, mut estimates) = (self.blocks, [0.0; ROWS]);
+        let mut chosen = self.start.take().filter(|&node| self.visited.insert(node));
+        while let Some(node) = chosen.or_else(|| self.choose(pool)) {
+            cancel.check()?;
+            chosen = self.choose(pool);
+            if let Some(next) = chosen {
+                self.distance.prefetch(next);
+                prefetch(blocks.of(next));
+            }
+            let distance = self.distance.distance(node);
+            found.push(Candidate { distance, node });
+            for block in blocks.of(node).chunks_exact(blocks.stride) {
+                let bounds = Bounds {
+                    base: distance * self.query.scale,
+                    below: pool.farthest(),
+                };
+                let nearer = self.query.lookup.estimate(block, bounds, &mut estimates);
+                let nodes = &block[blocks.stride - ROWS..];
+                self.offer(pool, nodes, &estimates, nearer);
+                self.estimated.push((nodes, estimates));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the nodes of a block that have a bit in `nearer`, unless they were expanded.
+    #[inline(always)]
+    fn offer(&self, pool: &mut Pool, nodes: &[u32], estimates: &[f32; ROWS], mut nearer: u32) {
+        for i in ones(nearer) {
+            nearer ^= u32::from(self.visited.contains(nodes[i])) << i;
+        }
+        for i in ones(nearer) {
+            let (distance, node) = (estimates[i], nodes[i]);
+            prefetch_line(&self.blocks.offsets[node as usize]);
+            pool.insert(Candidate { distance, node });
+        }
+    }
+
+    #[inline(always)]
+    fn choose(&mut self, pool: &mut Pool) -> Option<u32> {
+        loop {
+            let node = pool.choose()?;
+            if self.visited.insert(node) {
+                return Some(node);
+            }
+            pool.remove_chosen();
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Calibrates a clustered index: scans all lists for sample queries, and sees which of them had the hits.
+
+use std::{borrow::Cow, ops::RangeInclusive};
+
+use super::{index::IvfIndex, probe, search::IvfSearch};
+use crate::{
+    allow::AllowedRows,
+    calibration::{
+        self, Calibration, Evidence, JUDGED, LIMITS, Observed, ROWS_MIN, Rule, Sample, Samples,
+        Trace, step_of, width_at,
+    },
+    error::BuildError,
+    file::Kind,
+    flat::Rescore,
+    kernel::with_distance,
+    search::{Cancel, Cancelled, DistanceRange, Neighbor},
+    vectors::VectorData,
+};
+
+/// Fewer lists say nothing about how the hits are spread.
+const LISTS_MIN: usize = 4;
+/// Number of samples for a very large index. That keeps a calibration below a tenth of the build.
+const SAMPLES_MAX: usize = 256;
+/// Besides its scan, a sample costs as much as a scan of this many rows.
+const SAMPLE_COST_ROWS: usize = 40_000;
+
+/// Adds its calibration to a clustered index that was just built over `data`.
+///
+/// # Errors
+/// [`BuildError::Cancelled`].
+///
+/// # Panics
+/// If `data` does not fit the index ([`IvfIndex::fits`]).
+pub fn calibrate_ivf(
+    file: Vec<u8>,
+    data: &VectorData<'_>,
+    cancel: &Cancel,
+) -> Result<Vec<u8>, BuildError> {
+    if data.len() < ROWS_MIN {
+        return Ok(file);
+    }
+    calibration::add_to_file(file, Kind::Ivf, |bytes| {
+        let index = IvfIndex::open(bytes).map_err(|e| calibration::unreadable(&e))?;
+        Ok(index.measure(data, cancel)?)
+    })
+}
+
+/// The evidence of a search that has scanned this number of lists: the earlier the best rows came, the fewer are
+/// still to come. `best` has the ranks of their lists in place of rows.
+pub(super) fn evidence(scanned: usize, best: &[Neighbor]) -> Evidence {
+    let ranks: f32 = best.iter().map(|end| end.row as f32 + 1.0).sum();
+    Evidence::new(scanned, (scanned * best.len()) as f32 / ranks, 1.0)
+}
+
+impl IvfIndex {
+    /// Whether searches for a recall follow cautious rules, until [`Self::calibrate`] has run. Never if the
+    /// index is read by ranges: that would fetch all of it.
+    #[must_use]
+    pub fn needs_calibration(&self) -> bool {
+        self.calibration.get().is_none() && self.len() >= ROWS_MIN && self.ranged.is_none()
+    }
+
+    /// Calibrates an index whose file has no calibration. Searches may go on meanwhile.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    ///
+    /// # Panics
+    /// If `data` does not fit the index ([`Self::fits`]).
+    pub fn calibrate(&self, data: &VectorData<'_>, cancel: &Cancel) -> Result<(), Cancelled> {
+        if self.needs_calibration() {
+            let measured = self.measure(data, cancel)?;
+            self.calibration.get_or_init(|| measured);
+        }
+        Ok(())
+    }
+
+    /// About how many lists a search for `k` of `passing` rows scans to reach a recall.
+    #[must_use]
+    pub fn typical_lists(&self, recall: f32, k: usize, passing: usize) -> usize {
+        self.rule(recall, k, passing)
+            .typical_width()
+            .min(self.lists())
+    }
+
+    pub(super) fn rule(&self, recall: f32, k: usize, passing: usize) -> Rule {
+        // More hits do not need lists in proportion, and show by themselves when they need more.
+        let depth = k.saturating_mul(self.len()) / passing.max(1);
+        self.rules()
+            .rule(recall, depth.min(LIMITS[LIMITS.len() - 1]))
+    }
+
+    pub(super) fn rules(&self) -> Cow<'_, Calibration> {
+        Calibration::or_cautious(self.calibration.get())
+    }
+
+    /// The steps that a search can take.
+    pub(super) fn steps(&self) -> RangeInclusive<usize> {
+        step_of(LISTS_MIN)..=step_of(self.lists().max(LISTS_MIN))
+    }
+
+    fn measure(&self, data: &VectorData<'_>, cancel: &Cancel) -> Result<Calibration, Cancelled> {
+        assert!(self.fits(data), "the vectors are not those of the index");
+        let count = SAMPLES_MAX * self.len() / (self.len() + SAMPLE_COST_ROWS);
+        let mut traces = Vec::new();
+        for sample in Samples::of(data)
+            .into_iter()
+            .flatten()
+            .take(count.max(Samples::BATCH))
+        {
+            traces.extend(self.trace(&sample, data, cancel)?);
+        }
+        Ok(Calibration::fit(&traces, self.steps(), false))
+    }
+
+    fn trace(
+        &self,
+        sample: &Sample,
+        data: &VectorData<'_>,
+        cancel: &Cancel,
+    ) -> Result<Vec<Trace>, Cancelled> {
+        let (k, within) = (sample.limit + 1, &DistanceRange::ALL);
+        let search = IvfSearch {
+            k,
+            nprobe: None,
+            recall: None,
+            allow: AllowedRows::All,
+            passing: self.len(),
+            rows: None,
+            within,
+        };
+        let Some(scanned) = probe::scan_all(self, &sample.query, &search, cancel)? else {
+            return Ok(Vec::new());
+        };
+        let others = scanned.iter().filter(|it| Some(it.row) != sample.own_row);
+        let mut others: Vec<_> = others.collect();
+        others.sort_unstable_by(|a, b| a.end.total_cmp(&b.end));
+        let bound = others.get(sample.limit).map_or(f32::INFINITY, |it| it.end);
+        let mut possible: Vec<_> = others.iter().filter(|it| it.start <= bound).collect();
+        let starts = possible.iter().map(|it| Neighbor {
+            row: it.row,
+            distance: it.start,
+        });
+        let mut starts: Vec<_> = starts.collect();
+        starts.sort_unstable();
+        let rescore = Rescore {
+            data,
+            candidates: &starts,
+            k,
+            within,
+            cancel,
+        };
+        let exact = with_distance(data, &sample.query, self.metric(), rescore)?;
+        possible.sort_unstable_by_key(|it| it.row);
+        let rank_of =
+            |hit: &Neighbor| possible[possible.partition_point(|it| it.row < hit.row)].rank;
+        let ranks: Vec<u32> = exact.iter().map(rank_of).collect();
+
+        let mut traces = Trace::all_of(sample);
+        for lists in self.steps().map(width_at) {
+            let so_far = others
+                .iter()
+                .filter(|it| (it.rank as usize) < lists)
+                .take(sample.limit);
+            let best: Vec<_> = so_far
+                .map(|it| Neighbor {
+                    row: it.rank,
+                    distance: it.end,
+                })
+                .collect();
+            for trace in &mut traces {
+                let missed = ranks
+                    .iter()
+                    .take(trace.limit)
+                    .filter(|&&rank| rank as usize >= lists);
+                trace.steps.push(Observed {
+                    evidence: evidence(lists, &best[..trace.limit.max(JUDGED).min(best.len())]),
+                    found: trace.limit - missed.count(),
+                });
+            }
+        }
+        Ok(traces)
+    }
+}
