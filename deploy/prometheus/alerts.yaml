@@ -49,6 +49,16 @@ groups:
           summary: "One read in a hundred takes {{ $value | humanizeDuration }}."
           runbook: docs/runbook.md#reads-are-slow
 
+      - alert: HoldfastRecallLow
+        expr: |
+          holdfast_collection_recall{effort="target"} < holdfast_collection_recall_target - 2 * holdfast_collection_recall_error - 0.01
+            and increase(holdfast_collection_recall_samples_total[1h]) > 10
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Searches in {{ $labels.collection }} find {{ $value | humanizePercentage }} of the nearest rows, which is below their target."
+          runbook: docs/runbook.md#recall-is-low
+
       - alert: HoldfastMemoryFull
         expr: |
           sum by (instance) (holdfast_runtime_memory_bytes) / sum by (instance) (holdfast_runtime_memory_budget_bytes) > 0.9

@@ -28,8 +28,8 @@ def test_a_search_says_what_it_did_in_each_segment(client, name):
 
     def explain(text):
         asked = {"filter": text, "limit": 3, "output_fields": ["v"]}
-        hits = client.search(name, [vectors[7]], search_params={"params": {"explain": True}}, **asked)[0]
-        plain = client.search(name, [vectors[7]], **asked)[0]
+        hits = client.search(name, [vectors[7]], search_params={"params": {"ef": 64, "explain": True}}, **asked)[0]
+        plain = client.search(name, [vectors[7]], search_params={"params": {"ef": 64}}, **asked)[0]
         assert [(h["id"], h["entity"]["v"]) for h in hits] == [(h["id"], h["entity"]["v"]) for h in plain]
         assert "$explain" not in plain[0]["entity"]
         assert hits[1]["entity"]["$explain"] is None
@@ -65,4 +65,4 @@ def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort
         hits = client.search(name, [vectors[7]], search_params={"params": params | {"explain": True}})[0]
         return hits[0]["entity"]["$explain"][0]["distances"]
 
-    assert distances(**{effort: 200}) > 1.5 * distances()
+    assert distances(**{effort: 200}) > 1.5 * distances(ef=64)
