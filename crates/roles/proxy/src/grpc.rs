@@ -39,6 +39,7 @@ macro_rules! service {
                     let handler: call::Handler = |proxy, caller, request| {
                         let request: $request = call::typed(request);
                         Box::pin(async move {
+                            $(let proxy = &proxy.$part;)?
                             let reply: Reply<$answer> = $function(proxy, caller, request).await?.into();
                             Ok(reply.erase())
                         })
