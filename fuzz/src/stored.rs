@@ -81,6 +81,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             mixed: Vec::new(),
             times: Vec::new(),
             created: Timestamp(300),
+            retired_at: None,
         }],
         delete_logs: vec![DeleteLogEntry {
             object: object(paths::delete_log(SHARD, Lsn(21), Lsn(30), Epoch(3), 0)),

@@ -458,6 +458,7 @@ fn alone(config: &Config) -> Members {
         weight: 1.0,
         leaving: false,
         version: VERSION.into(),
+        memory_budget: 0,
     };
     Members::from_watch(watch::channel([me].into()).1)
 }

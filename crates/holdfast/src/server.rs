@@ -181,6 +181,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
             weight: config.weight,
             leaving: false,
             version: VERSION.into(),
+            memory_budget: holdfast_settings::machine::memory_budget(config.memory_budget),
         };
         let process = Process {
             site: Site::new(&config, cluster, serves)?,

@@ -113,6 +113,7 @@ impl SegmentWriter<'_> {
                     clustering_run: None,
                     times: stats.times,
                     created: Timestamp::from_unix_ms(self.clock.unix_ms()),
+                    retired_at: None,
                 };
                 stored.entries.push(entry.in_partitions(partitions));
             }

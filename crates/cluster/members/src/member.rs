@@ -48,6 +48,8 @@ pub struct Member {
     pub leaving: bool,
     /// Version of the server program.
     pub version: Arc<str>,
+    /// Its memory budget in bytes; 0 if that is not known.
+    pub memory_budget: u64,
 }
 
 impl Member {
@@ -82,6 +84,7 @@ impl Member {
             version: self.version.to_string(),
             // A process writes only its own entry.
             format_level: FormatLevel::NEWEST.number(),
+            memory_budget: self.memory_budget,
         };
         envelope::seal(&self.key(), &message.encode_to_vec())
     }
@@ -115,6 +118,7 @@ impl Member {
             leaving,
             version,
             format_level: _,
+            memory_budget,
         } = message;
         if !(weight.is_finite() && weight > 0.0) {
             return Err(damaged(format!(
@@ -132,6 +136,7 @@ impl Member {
             weight,
             leaving,
             version: version.into(),
+            memory_budget,
         })
     }
 }
@@ -149,6 +154,7 @@ pub(crate) fn example(node: &str, incarnation: u64) -> Member {
         weight: 1.5,
         leaving: false,
         version: "0.0.0".into(),
+        memory_budget: 0,
     }
 }
 

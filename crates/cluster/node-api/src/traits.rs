@@ -21,6 +21,11 @@ pub trait Topology: Send + Sync {
     fn nodes(&self) -> Vec<Arc<str>> {
         Vec::new()
     }
+
+    /// The memory budget of each query-node, or 0 if it is not known. Empty in a standalone server.
+    fn memory_budgets(&self) -> Vec<u64> {
+        Vec::new()
+    }
 }
 
 include!(concat!(env!("OUT_DIR"), "/traits.rs"));

@@ -14,6 +14,9 @@ pub struct IndexJob {
     pub segment: SegmentId,
     /// The index definition in the catalog.
     pub index: IndexId,
+    /// The encoded `IndexKind` to build, which replaces a file of another kind. `None` means that of
+    /// the definition.
+    pub kind: Option<String>,
 }
 
 /// A request to merge segments of one shard and partition.
@@ -31,6 +34,9 @@ pub struct CompactionJob {
     /// With more than 1, the rows are divided into this many segments by the clustering key. Rows of
     /// several partitions are divided by those, into segments with at most one in this many of them.
     pub parts: u32,
+    /// Whether a source with many deleted rows that can't be dropped yet stays for reads of the past,
+    /// so that these are not copied.
+    pub retires_sources: bool,
 }
 
 /// The outcome of a job.

@@ -321,6 +321,13 @@ impl RouterState {
 }
 
 impl Topology for QueryRouter {
+    fn memory_budgets(&self) -> Vec<u64> {
+        let members = self.0.members.now();
+        available_query_nodes(&members)
+            .map(|node| node.memory_budget)
+            .collect()
+    }
+
     fn nodes(&self) -> Vec<Arc<str>> {
         let members = self.0.members.now();
         available_query_nodes(&members)

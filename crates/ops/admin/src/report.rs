@@ -207,6 +207,7 @@ impl From<MemberReport> for Member {
             weight: report.weight,
             leaving: report.leaving,
             version: report.version.into(),
+            memory_budget: 0,
         }
     }
 }

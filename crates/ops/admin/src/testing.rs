@@ -127,6 +127,7 @@ pub fn member(node: &str, zone: &str, roles: &[MemberRole]) -> Member {
         weight: 1.0,
         leaving: false,
         version: "0.1.0".into(),
+        memory_budget: 0,
     }
 }
 

@@ -156,6 +156,9 @@ impl Location {
         if manifests.iter().flatten().any(Manifest::has_mixed_segments) {
             snapshot.require_level(FormatLevel::V2, &restoring)?;
         }
+        if manifests.iter().flatten().any(Manifest::has_replacements) {
+            snapshot.require_level(FormatLevel::V3, &restoring)?;
+        }
         let level = snapshot.format_level();
         let source = Source {
             meta,
@@ -388,6 +391,8 @@ impl NewIds {
             partition: *self.partitions.get(&old.partition)?,
             indexes: indexes.collect(),
             deletes_lsn: covered,
+            // If an export has a retired segment, rows of it were live at its moment.
+            retired_at: None,
             ..old.clone()
         };
         Some(entry.in_partitions(mixed))

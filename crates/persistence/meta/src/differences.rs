@@ -29,6 +29,12 @@ pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMet
             found.push(format!("field {} altered", field.name));
         }
     }
+    for index in &after.indexes {
+        let mut old = before.indexes.iter();
+        if old.any(|old| old.id == index.id && old.kind != index.kind) {
+            found.push(format!("index {} replaced", index.name));
+        }
+    }
     let keys: BTreeSet<&String> = before
         .properties
         .keys()

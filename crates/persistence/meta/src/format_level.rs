@@ -78,6 +78,8 @@ impl FormatLevel {
                 "the property auto_id.reserved",
                 "purging the history of a collection",
                 "a replica on every query-node",
+                "replacing an index, and a choice of AUTOINDEX for each segment",
+                "merges that do not copy replaced rows",
                 "repairs of the oldest base of the history",
                 "repeated full backups to a write-once bucket",
                 "backups that leave out a damaged collection",
@@ -90,6 +92,9 @@ impl FormatLevel {
     pub fn needed_by(collection: &CollectionMeta) -> Self {
         let replicas = collection.properties.get(LoadSpec::REPLICAS_PROPERTY);
         if replicas.is_some_and(|value| value == LoadSpec::ON_ALL_NODES_VALUE) {
+            return Self::V3;
+        }
+        if collection.indexes.iter().any(|it| it.original.is_some()) {
             return Self::V3;
         }
         let mut types = collection

@@ -33,6 +33,7 @@ pub mod envelope;
 pub mod epoch;
 pub mod format_level;
 pub mod groups;
+mod index_kinds;
 pub mod keys;
 pub mod limits;
 pub mod model;

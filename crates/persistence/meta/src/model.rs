@@ -259,6 +259,8 @@ pub struct IndexMeta {
     pub name: String,
     /// What is built for it.
     pub kind: IndexKind,
+    /// The kind with which it was created, if that was replaced.
+    pub original: Option<IndexKind>,
     /// The parameters as the client gave them, in the same order, to be shown again.
     pub asked: Vec<(String, String)>,
     /// How vectors are compared; `None` for scalar fields.

@@ -24,6 +24,8 @@ const FORMAT_VERSION: u32 = 1;
 const SHARING_VERSION: u32 = 2;
 /// The version of a manifest with mixed segments, whose rows a reader of the others would miss.
 const MIXED_VERSION: u32 = 3;
+/// The version of a manifest that [has replacements](Manifest::has_replacements).
+const REPLACING_VERSION: u32 = 4;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +40,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
+        _ if manifest.has_replacements() => REPLACING_VERSION,
         _ if manifest.has_mixed_segments() => MIXED_VERSION,
         true => FORMAT_VERSION,
         false => SHARING_VERSION,
@@ -51,8 +54,8 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     let version = match envelope::claimed_version(bytes) {
-        Some(version @ (FORMAT_VERSION | SHARING_VERSION)) => version,
-        _ => MIXED_VERSION,
+        Some(version @ (FORMAT_VERSION | SHARING_VERSION | MIXED_VERSION)) => version,
+        _ => REPLACING_VERSION,
     };
     let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
@@ -61,7 +64,7 @@ pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     if version == FORMAT_VERSION {
         manifest.check_ancestors(&BTreeSet::new())?;
     }
-    if version != MIXED_VERSION && manifest.has_mixed_segments() {
+    if version < MIXED_VERSION && manifest.has_mixed_segments() {
         return Err(format!("version {version} has no mixed segments"));
     }
     Ok(manifest)
@@ -217,6 +220,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         indexes,
         level,
         clustering_run,
+        retired_at,
         times,
         created,
     } = segment;
@@ -238,6 +242,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         indexes: indexes.iter().map(index_to_wire).collect(),
         level: *level,
         clustering_run: clustering_run.map(|id| id.0),
+        retired_at: retired_at.map(|ts| ts.0),
         times: times.iter().map(deciles_to_wire).collect(),
         created: created.0,
     }
@@ -260,6 +265,7 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         indexes,
         level,
         clustering_run,
+        retired_at,
         times,
         created,
     } = message;
@@ -281,6 +287,7 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         indexes: all(indexes, index_from_wire)?,
         level,
         clustering_run: clustering_run.map(SegmentId),
+        retired_at: retired_at.map(Timestamp),
         times: all(times, deciles_from_wire)?,
         created: Timestamp(created),
     })

@@ -89,6 +89,9 @@ pub struct SegmentEntry {
     pub times: Vec<TimeDeciles>,
     /// When it was written.
     pub created: Timestamp,
+    /// Set if a merge has moved its live rows away: when the last of the others was deleted. Only
+    /// earlier reads need it. Its files may be named after the segment that it was before.
+    pub retired_at: Option<Timestamp>,
 }
 
 /// One file of a segment.
@@ -107,8 +110,7 @@ pub struct IndexEntry {
     pub index: IndexId,
     /// The indexed field.
     pub field: FieldId,
-    /// Index type as its builder named it. For people and statistics only: readers follow the
-    /// header of the file.
+    /// The label of its kind, for `IndexMeta::kind_of_file`.
     pub kind: String,
     /// The build that produced it. Unique in the cluster.
     pub build: u64,
@@ -202,6 +204,20 @@ impl Manifest {
         self.segments.iter().any(SegmentEntry::is_mixed)
     }
 
+    /// Whether it has a retired segment, or an index file of another kind than that with which the
+    /// index was created. Both need format level 3.
+    #[must_use]
+    pub fn has_replacements(&self) -> bool {
+        self.segments.iter().any(|segment| {
+            segment.retired_at.is_some() || segment.indexes.iter().any(|it| it.kind.contains('('))
+        })
+    }
+
+    /// The segments that are not retired.
+    pub fn active_segments(&self) -> impl Iterator<Item = &SegmentEntry> {
+        self.segments.iter().filter(|it| it.retired_at.is_none())
+    }
+
     /// The segment with this id.
     #[must_use]
     pub fn segment(&self, id: SegmentId) -> Option<&SegmentEntry> {
@@ -264,6 +280,12 @@ impl SegmentEntry {
             _ => rows.into_iter().collect(),
         };
         self
+    }
+
+    /// Whether a read at this timestamp can leave it out.
+    #[must_use]
+    pub fn is_retired_by(&self, at: Timestamp) -> bool {
+        self.retired_at.is_some_and(|retired| retired <= at)
     }
 
     /// Replaces its Deletes file by one that marks this many rows.

@@ -276,6 +276,7 @@ mod tests {
                 drop_deleted_before: Timestamp::ZERO,
                 expired_before: None,
                 parts: 1,
+                retires_sources: false,
             },
             partition: PartitionId(3),
         }

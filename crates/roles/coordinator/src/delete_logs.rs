@@ -1,4 +1,5 @@
-//! Has a worker fold the delete logs of a shard into its segments, when they are many or old.
+//! Has a worker fold the delete logs of a shard into its segments, when they are many or old, or
+//! when it is churning: only folding shows which segments have lost their rows.
 //!
 //! The loop that schedules merges does this while the shard has none, because a merge is abandoned
 //! if the deletes of its sources are folded meanwhile.
@@ -26,18 +27,33 @@ pub(crate) enum Folding {
 }
 
 impl CoordinatorService {
-    /// Folds the delete logs of a manifest, if they need it.
-    pub(crate) async fn fold_delete_logs(&self, manifest: &Manifest) -> Folding {
+    /// Folds the delete logs of a manifest, if they need it. Rows that were deleted up to `droppable`
+    /// may be dropped.
+    pub(crate) async fn fold_delete_logs(
+        &self,
+        manifest: &Manifest,
+        droppable: Timestamp,
+    ) -> Folding {
         // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
-        let is_allowed = self.parts.catalog.snapshot().format_level() >= FormatLevel::V2;
+        let level = self.parts.catalog.snapshot().format_level();
+        let is_allowed = level >= FormatLevel::V2;
         let (shard, clock) = (manifest.shard, &self.parts.clock);
         let old = self
             .restore
             .start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
-        if !is_allowed || !merge_plans::needs_folding(manifest, old) {
+        let churn = merge_plans::churn(manifest, droppable).filter(|_| level >= FormatLevel::V3);
+        if let Some(last) = churn {
+            let mut all = self.churn.lock();
+            let known = all.entry(shard.collection).or_insert(last);
+            *known = last.max(*known);
+        }
+        let is_merging = self.compactions.lock().is_merging(shard);
+        // Churn alone does not hold up small merges while a large one runs.
+        let is_due = merge_plans::needs_folding(manifest, old) || (churn.is_some() && !is_merging);
+        if !is_allowed || !is_due {
             return Folding::Skipped;
         }
-        if self.compactions.lock().is_merging(shard) {
+        if is_merging {
             return Folding::Postponed;
         }
         let must_wait = self
@@ -51,6 +67,7 @@ impl CoordinatorService {
                 drop_deleted_before: Timestamp::ZERO,
                 expired_before: None,
                 parts: 1,
+                retires_sources: false,
             };
             let failure = match self.parts.worker.compact(job).await {
                 Ok(compacted) if compacted.outcome == JobOutcome::Done => {

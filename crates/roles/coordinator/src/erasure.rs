@@ -35,6 +35,7 @@ impl CoordinatorService {
             drop_deleted_before: limits.drop_deleted_before,
             expired_before: limits.expired_before,
             parts: 1,
+            retires_sources: false,
         };
         due.map(job).collect()
     }
@@ -74,6 +75,7 @@ mod tests {
                 drop_deleted_before: Timestamp(droppable),
                 expired_before: expired.map(|ts| Timestamp(ts).into()),
                 has_default_expired: false,
+                is_churning: false,
                 size_max: SegmentSize { rows: 1, bytes: 1 },
             };
             is_due(&entry, limits, Timestamp(old))

@@ -6,6 +6,7 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use holdfast_meta::{IndexMeta, SegmentIndex};
 use holdfast_node_api::{
     coordinator::{CollectionName, IndexProgress},
     worker::{IndexJob, JobOutcome},
@@ -25,6 +26,8 @@ const SMALL_ROWS: u64 = 20_000;
 struct MissingIndex {
     job: IndexJob,
     is_small: bool,
+    /// Whether the segment has another file for the index, which serves meanwhile.
+    is_rebuild: bool,
 }
 
 /// The builds in progress, and whether each is small.
@@ -40,7 +43,7 @@ struct Queue {
 impl Queue {
     fn new<'m>(ready: impl IntoIterator<Item = &'m MissingIndex>) -> Self {
         let mut queue = Self::default();
-        for (place, MissingIndex { job, is_small }) in ready.into_iter().enumerate() {
+        for (place, MissingIndex { job, is_small, .. }) in ready.into_iter().enumerate() {
             match is_small {
                 true => queue.small.push_back((place, job.clone())),
                 false => queue.large.push_back((place, job.clone())),
@@ -118,6 +121,11 @@ impl CoordinatorService {
     async fn find_missing_indexes(&self, missing: &mut MissingIndexes) {
         let snapshot = self.parts.catalog.snapshot();
         let mut complete = true;
+        self.auto_index.lock().retain(|id| {
+            snapshot
+                .collection(id)
+                .is_some_and(|meta| !meta.indexes.is_empty())
+        });
         for meta in self.index_work.take_maintained(&snapshot) {
             missing.remove(&meta.id);
             if meta.segment_indexes().next().is_none() {
@@ -126,13 +134,18 @@ impl CoordinatorService {
             match self.manifests_of(&meta).await {
                 Ok(manifests) => {
                     self.index_work.looked_at(meta.id, &manifests);
-                    let jobs = index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
+                    let mut jobs =
+                        index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
+                    self.choose_kinds(&meta, &manifests, &mut jobs);
                     if !jobs.is_empty() {
                         let segments = manifests.iter().flat_map(|m| &m.segments);
-                        let small = segments.filter(|s| s.rows <= SMALL_ROWS);
-                        let small: HashSet<SegmentId> = small.map(|s| s.id).collect();
+                        let segments: HashMap<_, _> = segments.map(|s| (s.id, s)).collect();
                         let sized = |job: IndexJob| MissingIndex {
-                            is_small: small.contains(&job.segment),
+                            is_small: segments[&job.segment].rows <= SMALL_ROWS,
+                            is_rebuild: segments[&job.segment]
+                                .indexes
+                                .iter()
+                                .any(|it| it.index == job.index),
                             job,
                         };
                         missing.insert(meta.id, jobs.into_iter().map(sized).collect());
@@ -159,7 +172,7 @@ impl CoordinatorService {
         }
     }
 
-    /// Missing indexes that can be built now, those of loaded collections first.
+    /// Missing indexes that can be built now, those of loaded collections first, and rebuilds last.
     fn index_jobs_ready<'m>(
         &self,
         missing: &'m MissingIndexes,
@@ -187,7 +200,9 @@ impl CoordinatorService {
                 && !failures.must_wait(key, now)
                 && !merging.contains(&job.segment)
         });
-        ready.collect()
+        let mut ready: Vec<_> = ready.collect();
+        ready.sort_by_key(|missing| missing.is_rebuild);
+        ready
     }
 
     /// Runs a job, and returns it and whether the index was built.
@@ -246,14 +261,21 @@ impl CoordinatorService {
         let manifests = self.manifests_of(&meta).await?;
         let (until, rows_min) = (until.map(Timestamp), self.options.index_rows_min);
         let failures = self.index_failures.lock();
-        let progress = |index| {
+        let progress = |index: &IndexMeta| {
             let mut progress =
                 index_jobs::progress(&meta.schema, index, &manifests, &fresh, until, rows_min);
             progress.failure = manifests
                 .iter()
                 .flat_map(|m| &m.segments)
+                .filter(|s| !index_jobs::has_index(SegmentIndex::Defined(index), s))
                 .find_map(|s| failures.reportable((s.id, index.id)))
                 .map(str::to_owned);
+            if let Some(served_by) = &mut progress.served_by
+                && index.is_automatic()
+                && let Some(reason) = self.auto_index.lock().reason(meta.id)
+            {
+                *served_by = format!("{served_by}, because {reason}");
+            }
             progress
         };
         Ok(meta.indexes.iter().map(progress).collect())
@@ -281,8 +303,10 @@ mod tests {
                 },
                 segment: SegmentId(segment),
                 index: IndexId(2),
+                kind: None,
             },
             is_small: segment >= 4 && segment != 6,
+            is_rebuild: false,
         };
         let mut queue = Queue::new(&[1, 2, 3, 4, 5, 6].map(missing));
         let mut start = |running: &mut RunningJobs| -> Vec<i64> {

@@ -9,7 +9,7 @@ use holdfast_types::{CollectionSchema, FileRole, Timestamp};
 
 /// Whether the segment needs an index file. It does not if a search compares all rows anyway, or if
 /// the segment is older than the field and has no vectors of it.
-fn needs_file(
+pub(crate) fn needs_file(
     schema: &CollectionSchema,
     index: SegmentIndex<'_>,
     segment: &SegmentEntry,
@@ -21,18 +21,8 @@ fn needs_file(
     let SegmentIndex::Defined(index) = index else {
         return segment.rows >= rows_min;
     };
-    match index.kind {
-        IndexKind::Flat | IndexKind::BinFlat => return false,
-        IndexKind::Hnsw { .. }
-        | IndexKind::Ivf { .. }
-        | IndexKind::SparseInverted
-        | IndexKind::SparseBm25(_)
-        | IndexKind::MinHashLsh(_)
-        | IndexKind::RTree
-        | IndexKind::Inverted
-        | IndexKind::Bitmap
-        | IndexKind::Ngram { .. }
-        | IndexKind::StlSort => {}
+    if !index.kind.has_files() {
+        return false;
     }
     let is_vector = index.metric.is_some();
     let has_vectors = || {
@@ -46,8 +36,44 @@ fn needs_file(
     size >= rows_min && (!is_vector || has_vectors())
 }
 
-fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool {
-    segment.indexes.iter().any(|i| i.index == index.id())
+/// The kind of the file that a segment has for an index.
+pub(crate) fn built_kind(index: &IndexMeta, segment: &SegmentEntry) -> Option<IndexKind> {
+    let file = segment.indexes.iter().find(|it| it.index == index.id)?;
+    index.kind_of_file(&file.kind).ok()
+}
+
+/// Whether the segment has a file for the index, and not one from before that was replaced.
+pub(crate) fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool {
+    match index {
+        SegmentIndex::Defined(index) => {
+            built_kind(index, segment).is_some_and(|kind| index.accepts(&kind))
+        }
+        SegmentIndex::Text(_) => segment.indexes.iter().any(|it| it.index == index.id()),
+    }
+}
+
+/// The kinds of an index's files, that with the most rows first. `None` if all are of the kind of the
+/// definition.
+fn served_by(index: &IndexMeta, manifests: &[Arc<Manifest>]) -> Option<String> {
+    let mut kinds: Vec<(IndexKind, u64)> = Vec::new();
+    for segment in manifests.iter().flat_map(|m| &m.segments) {
+        let Some(kind) = built_kind(index, segment).filter(|_| segment.live_rows() > 0) else {
+            continue;
+        };
+        match kinds.iter_mut().find(|(known, _)| *known == kind) {
+            Some((_, rows)) => *rows += segment.rows,
+            None => kinds.push((kind, segment.rows)),
+        }
+    }
+    let defined = index.kind.to_string();
+    if !index.kind.has_files() || kinds.iter().all(|(kind, _)| kind.to_string() == defined) {
+        return None;
+    }
+    kinds.sort_by_key(|(_, rows)| std::cmp::Reverse(*rows));
+    let parts = kinds
+        .iter()
+        .map(|(kind, rows)| format!("{kind} for {rows} rows"));
+    Some(parts.collect::<Vec<_>>().join(", "))
 }
 
 /// The missing index files, those of the oldest segments first.
@@ -66,6 +92,10 @@ pub(crate) fn missing(
                 shard: manifest.shard,
                 segment: segment.id,
                 index: index.id(),
+                kind: match index {
+                    SegmentIndex::Defined(index) => Some(index.kind.encode()),
+                    SegmentIndex::Text(_) => None,
+                },
             }));
         }
     }
@@ -90,6 +120,7 @@ pub(crate) fn progress(
         total_rows: fresh_rows,
         pending_rows: 0,
         failure: None,
+        served_by: served_by(index, manifests),
     };
     let counted = manifests
         .iter()

@@ -9,7 +9,6 @@
 //! | `vector` | index types of vectors, with their parameters and metrics |
 //! | `vector_array` | the metrics and parameters for arrays of vectors    |
 //! | `faiss`  | the factory strings of the index type `FAISS`             |
-//! | `auto`   | what `AUTOINDEX` builds for dense vectors                 |
 //! | `scalar` | index types of scalars, arrays and JSON paths             |
 //! | `json`   | the path and the cast of an index on JSON                 |
 //! | `ngram`  | index types for patterns                                  |
@@ -21,7 +20,6 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, Metric};
 
 use crate::properties::{MMAP, WARMUP, check_bool, check_field};
 
-pub(crate) mod auto;
 mod faiss;
 mod json;
 mod ngram;
@@ -36,6 +34,8 @@ pub(crate) const INDEX_TYPE: &str = "index_type";
 pub(crate) const METRIC_TYPE: &str = "metric_type";
 /// A JSON object with build parameters.
 const PARAMS: &str = "params";
+/// Lets a request replace the index that its field has. It is not stored.
+const REPLACE: &str = "replace";
 const OFFSET_CACHE: &str = "indexoffsetcache.enabled";
 pub(crate) const AUTOINDEX: &str = "AUTOINDEX";
 pub(crate) const JSON_PATH: &str = "json_path";
@@ -104,6 +104,31 @@ pub(crate) fn resolve(
 pub(crate) fn add_default_path(asked: &mut Vec<(String, String)>, name: &str) {
     if flatten(asked).is_ok_and(|params| !params.contains_key(JSON_PATH)) {
         asked.push((JSON_PATH.to_owned(), name.to_owned()));
+    }
+}
+
+/// Removes the parameter `replace`, and returns its value.
+pub(crate) fn take_replace(asked: &mut Vec<(String, String)>) -> Result<bool, Failure> {
+    let Some(value) = flatten(asked)?.remove(REPLACE) else {
+        return Ok(false);
+    };
+    let value = value.to_ascii_lowercase().parse::<bool>();
+    let value = value.map_err(|e| Failure::invalid(format!("invalid {REPLACE} value: {e}")))?;
+    asked.retain(|(key, _)| key != REPLACE);
+    for (_, text) in asked.iter_mut().filter(|(key, _)| key == PARAMS) {
+        if let Ok(serde_json::Value::Object(mut object)) = serde_json::from_str(text) {
+            object.remove(REPLACE);
+            *text = serde_json::Value::Object(object).to_string();
+        }
+    }
+    Ok(value)
+}
+
+/// Adds the metric of the index that is replaced, if the client left it out.
+pub(crate) fn add_default_metric(asked: &mut Vec<(String, String)>, metric: Metric) {
+    if flatten(asked).is_ok_and(|params| params.get(METRIC_TYPE).is_none_or(String::is_empty)) {
+        asked.retain(|(key, _)| key != METRIC_TYPE);
+        asked.push((METRIC_TYPE.to_owned(), metric.to_string()));
     }
 }
 

@@ -10,7 +10,7 @@ use holdfast_types::{
 use crate::{
     CoordinatorService,
     collections::{alter, with_client_name},
-    index_params::{self, JSON_CAST_TYPE, auto},
+    index_params::{self, JSON_CAST_TYPE},
 };
 
 impl CoordinatorService {
@@ -24,20 +24,25 @@ impl CoordinatorService {
         let Some(tried) = with_index(&meta, create, IndexId(0), Timestamp::ZERO, level)? else {
             return self.parts.catalog.confirm(meta.id).await;
         };
-        let sizes =
-            match level >= FormatLevel::V2 && tried.indexes.last().is_some_and(auto::is_open) {
-                true => Some(self.sizes_of(&meta, indexed_field(&meta, create)?).await?),
-                false => None,
-            };
+        let choice = match tried.indexes.get(meta.indexes.len()) {
+            Some(added) if level >= FormatLevel::V2 && added.is_automatic() => {
+                self.first_choice(&tried, added.id, level).await?
+            }
+            _ => None,
+        };
         let id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
             let Some(mut new) = with_index(old, create, id, created, level)? else {
                 return Ok(old.clone());
             };
-            if let (Some(sizes), Some(index)) = (sizes, new.indexes.last_mut()) {
-                let dim = old.schema.field_by_id(index.field).and_then(|f| f.dim);
-                auto::choose(index, dim.unwrap_or(0), sizes);
+            if let (Some((kind, reason)), Some(index)) =
+                (&choice, new.indexes.get_mut(old.indexes.len()))
+            {
+                index.kind = kind.clone();
+                index
+                    .asked
+                    .push((IndexMeta::SERVED_BY.to_owned(), reason.clone()));
             }
             Ok(new)
         });
@@ -47,25 +52,21 @@ impl CoordinatorService {
         if let Some(index) = changed.indexes.iter().find(|i| i.id == id) {
             tracing::info!(collection = %meta.id, index = %id, name = index.name, kind = ?index.kind, "index created");
         }
+        for index in &changed.indexes {
+            if meta
+                .indexes
+                .iter()
+                .any(|old| old.id == index.id && old != index)
+            {
+                tracing::info!(collection = %meta.id, index = %index.id, name = index.name, kind = ?index.kind, "index replaced");
+                self.index_failures
+                    .lock()
+                    .retain(|(_, failed)| failed != index.id);
+                self.reconcile_work.announce(meta.id);
+            }
+        }
         self.index_work.announce(meta.id);
         Ok(())
-    }
-
-    async fn sizes_of(
-        &self,
-        meta: &CollectionMeta,
-        field: &FieldSchema,
-    ) -> Result<auto::Sizes, Failure> {
-        let manifests = self.manifests_of(meta).await?;
-        let segments = manifests.iter().flat_map(|manifest| &manifest.segments);
-        let rows = segments.map(|segment| holdfast_scan::indexed_vectors(field, segment));
-        Ok(auto::Sizes {
-            rows: rows.clone().sum(),
-            segment_rows_max: rows.max().unwrap_or(0),
-            budget: self.parts.budget.total(),
-            nodes: self.parts.queries.nodes().len() as u64,
-            builder: self.parts.graph_builder,
-        })
     }
 
     pub(crate) async fn alter_index(
@@ -148,7 +149,7 @@ fn is_in_use(meta: &CollectionMeta, index: &IndexMeta) -> bool {
     index.metric.is_some() && is_served
 }
 
-/// Adds an index to the collection; `None` if it exists already.
+/// Adds an index to the collection, or replaces one; `None` if it exists already.
 pub(crate) fn with_index(
     meta: &CollectionMeta,
     create: &CreateIndexRequest,
@@ -158,6 +159,10 @@ pub(crate) fn with_index(
 ) -> Result<Option<CollectionMeta>, Failure> {
     let field = indexed_field(meta, create)?;
     let mut asked = Pair::tuples(&create.params);
+    let replaces = index_params::take_replace(&mut asked)?;
+    if replaces && let Some(metric) = meta.indexes_on(field.id).find_map(|index| index.metric) {
+        index_params::add_default_metric(&mut asked, metric);
+    }
     if field.data_type == DataType::Json {
         index_params::add_default_path(&mut asked, &create.field);
     }
@@ -172,17 +177,39 @@ pub(crate) fn with_index(
         |i: &IndexMeta| i.field == field.id && place(&i.json_path) == place(&resolved.json_path);
     let distinct =
         || Failure::invalid("CreateIndex failed: at most one distinct index is allowed per field");
-    if let Some(existing) = meta.indexes.iter().find(|i| on_same(i)) {
+    if let Some(at) = meta.indexes.iter().position(on_same) {
+        let existing = &meta.indexes[at];
         if !create.index.is_empty() && existing.name != create.index {
             return Err(Failure::invalid(
                 "CreateIndex failed: creating multiple indexes on same field is not supported",
             ));
         }
+        let answers_alike = existing.metric == resolved.metric
+            && cast(existing.json_path.as_ref()) == cast(resolved.json_path.as_ref());
         // The kinds may differ: they depend on the format level and on the size of the collection too.
-        let is_same = existing.metric == resolved.metric
-            && cast(existing.json_path.as_ref()) == cast(resolved.json_path.as_ref())
-            && index_params::same_request(&existing.asked, &resolved.asked);
-        return if is_same { Ok(None) } else { Err(distinct()) };
+        let is_same = answers_alike && index_params::same_request(&existing.asked, &resolved.asked);
+        if !replaces {
+            return if is_same { Ok(None) } else { Err(distinct()) };
+        }
+        if is_same && existing.accepts(&resolved.kind) {
+            return Ok(None);
+        }
+        if !answers_alike {
+            return Err(Failure::invalid(format!(
+                "index {} can't serve until one with another metric_type or json_cast_type is built: \
+                 drop it, and create the new one",
+                existing.name
+            )));
+        }
+        level.require(FormatLevel::V3, "replacing an index")?;
+        let mut new = meta.clone();
+        new.indexes[at] = IndexMeta {
+            asked: resolved.asked,
+            // Reads of earlier moments must not take the new constants of BM25 or MinHash.
+            created,
+            ..existing.with_kind(resolved.kind)
+        };
+        return Ok(Some(new));
     }
     let name = match create.index.as_str() {
         "" => default_name(),
@@ -201,6 +228,7 @@ pub(crate) fn with_index(
         metric: resolved.metric,
         json_path: resolved.json_path,
         created,
+        original: None,
     });
     Ok(Some(new))
 }

@@ -18,6 +18,7 @@
 //! | `partitions`   | DDL of partitions                                                 |
 //! | `indexes`      | DDL of indexes                                                    |
 //! | `index_params` | a client's index parameters, and the index built for them         |
+//! | `auto_index`   | what `AUTOINDEX` builds for each segment                          |
 //! | `index_jobs`   | missing indexes, and the progress of builds                       |
 //! | `index_builds` | the loop that schedules index builds                              |
 //! | `load`         | load and release                                                  |
@@ -40,6 +41,7 @@
 //!
 //! **Invariant:** only the catalog says what exists; manifests follow it.
 
+mod auto_index;
 mod collections;
 mod compactions;
 mod dead_rows;

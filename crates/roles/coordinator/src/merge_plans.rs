@@ -5,13 +5,17 @@
 //! and so are others of its shard and partition. A plan never leaves work that would produce the
 //! same plan again: dead rows count only once they are old enough to be dropped for good.
 //!
+//! A collection is **churning** while its rows are replaced so quickly that these rules would copy
+//! each several times. Its segments then wait until half of their rows are dead, so a merge copies at
+//! most one row for each that was replaced. The dead rows stay behind in retired segments.
+//!
 //! [`large`] merges the segments that are not small. [`mixed`] says which partitions of a partition
 //! key count as one.
 
 use std::collections::{BTreeMap, HashSet};
 
 use holdfast_node_api::worker::CompactionJob;
-use holdfast_segment::{SegmentSize, growing::DEAD_ROWS_MIN};
+use holdfast_segment::{RetiredSource, SegmentSize, growing::DEAD_ROWS_MIN};
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp, TtlCutoff};
 
@@ -36,6 +40,13 @@ const SPARSE_BYTES_MAX: u64 = i32::MAX as u64;
 /// The output of a BM25 function takes at most about this much for each byte of its texts.
 const OUTPUT_PER_TEXT: u64 = 4;
 
+/// A shard is churning if recent delete logs have this many keys, and one for every
+/// [`CHURN_DIVISOR`] rows.
+const CHURN_DELETES_MIN: u64 = 4_096;
+const CHURN_DIVISOR: u64 = 10;
+/// Small segments stop waiting for their rows to die at this many times the usual number.
+const CHURN_SEGMENTS_FACTOR: usize = 3;
+
 /// Why a plan is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -59,6 +70,8 @@ pub(crate) struct Limits {
     pub(crate) has_default_expired: bool,
     /// What the memory of workers allows for a merged segment.
     pub(crate) size_max: SegmentSize,
+    /// Whether the merges are planned for a churning collection.
+    pub(crate) is_churning: bool,
 }
 
 impl Limits {
@@ -115,6 +128,7 @@ pub(crate) fn plan(
         drop_deleted_before: limits.drop_deleted_before,
         expired_before: limits.expired_before,
         parts: 1,
+        retires_sources: limits.is_churning,
     };
     let mut jobs = Vec::new();
     let many_pending_deletes = has_many_pending_deletes(manifest, options, mode, limits);
@@ -126,21 +140,23 @@ pub(crate) fn plan(
         let must_rewrite = lacks_output
             || match mode {
                 Mode::Forced => is_unfinished(entry, manifest, options, limits),
+                _ if entry.retired_at.is_some() => entry.is_retired_by(limits.drop_deleted_before),
                 Mode::Automatic | Mode::Requested => {
-                    has_many_dead_rows(entry, options, limits)
+                    (!limits.is_churning && has_many_dead_rows(entry, options, limits))
                         || is_expired(entry, options, limits)
                         || (many_pending_deletes && has_pending_deletes(entry, manifest))
                 }
             };
+        let is_half_dead = limits.is_churning && are_half_dead([entry], options);
         // Merged with live rows, these would be indexed. They wait until they can be dropped.
         if entry.live_rows() == 0 && entry.rows >= DEAD_ROWS_MIN as u64 {
-            jobs.extend(must_rewrite.then(|| job(vec![entry.id])));
+            jobs.extend((must_rewrite || is_half_dead).then(|| job(vec![entry.id])));
             continue;
         }
         // A merge with others would widen its range of the clustering key.
         let divisor = if entry.clustering_run.is_some() { 4 } else { 2 };
         let small = mode == Mode::Forced || live_bytes < bytes_max / divisor;
-        if must_rewrite || small {
+        if must_rewrite || is_half_dead || small {
             let of_partition = partitions.entry(ranges.of(entry)).or_default();
             of_partition.push(Candidate {
                 entry,
@@ -162,9 +178,20 @@ pub(crate) fn plan(
             is_complete,
         } in pack(candidates, bytes_max, limits.size_max.rows, mode)
         {
-            // Of segments above a quarter of the maximum, enough would never fit into one.
-            let size_min = if is_complete { 2 } else { group_size_min };
-            if group.len() >= size_min || group.iter().any(|c| c.must_rewrite) {
+            let entries = || group.iter().map(|c| c.entry);
+            let size_min =
+                if limits.is_churning && dead_fraction(entries()) > options.dead_fraction_max {
+                    group_size_min.saturating_mul(CHURN_SEGMENTS_FACTOR)
+                } else if is_complete {
+                    // Of segments above a quarter of the maximum, enough would never fit into one.
+                    2
+                } else {
+                    group_size_min
+                };
+            if group.len() >= size_min
+                || (limits.is_churning && are_half_dead(entries(), options))
+                || group.iter().any(|c| c.must_rewrite)
+            {
                 if is_cut {
                     tracing::info!(
                         shard = %manifest.shard,
@@ -184,6 +211,42 @@ pub(crate) fn plan(
 pub(crate) fn needs_folding(manifest: &Manifest, old: Timestamp) -> bool {
     let logs = &manifest.delete_logs;
     logs.len() > DELETE_LOGS_MAX || logs.first().is_some_and(|log| log.min_ts <= old)
+}
+
+/// The timestamp of a shard's last delete, if so many are later than `droppable` that it is churning.
+pub(crate) fn churn(manifest: &Manifest, droppable: Timestamp) -> Option<Timestamp> {
+    let last = manifest.delete_logs.last()?.max_ts;
+    let recent = manifest
+        .delete_logs
+        .iter()
+        .filter(|log| log.max_ts > droppable);
+    let deletes = recent.map(|log| log.count).fold(0, u64::saturating_add);
+    let rows = manifest
+        .segments
+        .iter()
+        .map(SegmentEntry::live_rows)
+        .fold(0, u64::saturating_add);
+    (deletes >= CHURN_DELETES_MIN.max(rows / CHURN_DIVISOR)).then_some(last)
+}
+
+/// The fraction of these segments' rows that a merge leaves behind if it retires its sources.
+fn dead_fraction<'e>(entries: impl IntoIterator<Item = &'e SegmentEntry>) -> f64 {
+    let (mut dead, mut rows) = (0, 0);
+    for entry in entries {
+        rows += entry.rows;
+        if entry.retired_at.is_none() && RetiredSource::pays_off(entry.deleted_rows, entry.rows) {
+            dead += entry.deleted_rows;
+        }
+    }
+    fraction(dead, rows)
+}
+
+fn are_half_dead<'e>(
+    entries: impl IntoIterator<Item = &'e SegmentEntry>,
+    options: &Options,
+) -> bool {
+    let dead = dead_fraction(entries);
+    dead >= 0.5 && dead > options.dead_fraction_max
 }
 
 /// Segments that are merged together.
@@ -340,7 +403,7 @@ fn has_many_pending_deletes(
     let old = manifest.delete_logs.iter();
     let old = old.filter(|l| l.max_ts <= limits.drop_deleted_before);
     let deletes = old.map(|l| l.count).fold(0, u64::saturating_add);
-    let rows = manifest.segments.iter().map(|s| s.rows);
+    let rows = manifest.active_segments().map(|s| s.rows);
     let rows = rows.fold(0, u64::saturating_add);
     fraction(deletes, rows) > options.dead_fraction_max
 }

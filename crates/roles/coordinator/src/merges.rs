@@ -111,6 +111,9 @@ impl CoordinatorService {
             }
         };
         let snapshot = self.parts.catalog.snapshot();
+        self.churn
+            .lock()
+            .retain(|id, last| *last > dead_rows.droppable(*id));
         let mut seen = HashSet::new();
         let mut looked_at = HashSet::new();
         let mut metas = self.merge_work.take_maintained(&snapshot).into_iter();
@@ -132,7 +135,10 @@ impl CoordinatorService {
             let is_automatic = properties::merges_automatically(&meta.properties);
             let mut ready = Vec::new();
             for manifest in manifests.iter().filter(|_| is_automatic) {
-                match self.fold_delete_logs(manifest).await {
+                match self
+                    .fold_delete_logs(manifest, dead_rows.droppable(meta.id))
+                    .await
+                {
                     Folding::Skipped => ready.push(Arc::clone(manifest)),
                     Folding::Postponed => self.merge_work.postpone([meta.id]),
                     Folding::Done => {
@@ -324,7 +330,7 @@ impl CoordinatorService {
             let mut segments = manifest.segments.iter();
             if !segments.any(|s| unindexed.contains(&s.id) && large::is_full(s, options, limits)) {
                 jobs.extend(planned);
-            } else if manifest.segments.len() >= LONG_MANIFEST_SEGMENTS {
+            } else if manifest.active_segments().count() >= LONG_MANIFEST_SEGMENTS {
                 busy.extend(unindexed);
                 jobs.extend(mixed::plan(manifest, options, limits, &key, &busy));
                 if let Some(goal) = &goal {
@@ -381,6 +387,7 @@ impl CoordinatorService {
         let now = expired_before.and_then(|cutoff| cutoff.field);
         Limits {
             drop_deleted_before: dead_rows.droppable(meta.id),
+            is_churning: mode == Mode::Automatic && self.churn.lock().contains_key(&meta.id),
             expired_before,
             has_default_expired: default
                 .zip(now)

@@ -42,6 +42,9 @@ pub struct Options {
     pub iterator_age_max: Duration,
     /// Segments with fewer rows get no index, because comparing all rows is as fast.
     pub index_rows_min: u64,
+    /// The memory for indexes on each query-node, by which `AUTOINDEX` chooses. With 0, as much as the
+    /// node's `memory_budget`.
+    pub index_memory_bytes: u64,
     /// Maximum concurrent index builds, unless there are more workers: each can build one.
     pub index_builds_max: Reloadable<usize>,
     /// Initial backoff before a failed job is retried. It doubles with each failure.
@@ -74,6 +77,7 @@ impl Default for Options {
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
             index_rows_min: 1_024,
+            index_memory_bytes: 0,
             index_builds_max: Reloadable::from(1),
             retry_min: Duration::from_secs(1),
             retry_max: Duration::from_secs(300),

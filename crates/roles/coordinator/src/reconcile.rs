@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::StreamExt;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, SegmentIndex};
 use holdfast_runtime::Shutdown;
 use holdfast_storage::{CommitError, Manifest, ManifestEvent, NextManifest};
-use holdfast_types::{Coded, CollectionId, Failure, PartitionId, ShardId, Timestamp};
+use holdfast_types::{Coded, CollectionId, Failure, IndexId, PartitionId, ShardId, Timestamp};
 
 use crate::CoordinatorService;
 
@@ -186,9 +186,17 @@ impl CoordinatorService {
     }
 }
 
+/// Whether an index exists, and was not replaced by one without files.
+fn has_files(meta: &CollectionMeta, index: IndexId) -> bool {
+    meta.segment_index(index).is_some_and(|index| match index {
+        SegmentIndex::Defined(index) => index.kind.has_files(),
+        SegmentIndex::Text(_) => true,
+    })
+}
+
 fn names_unknown_index(manifest: &Manifest, meta: &CollectionMeta) -> bool {
     let mut named = manifest.segments.iter().flat_map(|s| &s.indexes);
-    named.any(|entry| meta.segment_index(entry.index).is_none())
+    named.any(|entry| !has_files(meta, entry.index))
 }
 
 fn without_unknown_indexes(
@@ -201,9 +209,7 @@ fn without_unknown_indexes(
     }
     let mut next = manifest.next(created);
     for segment in &mut next.segments {
-        segment
-            .indexes
-            .retain(|entry| meta.segment_index(entry.index).is_some());
+        segment.indexes.retain(|entry| has_files(meta, entry.index));
     }
     Some(next)
 }

@@ -1,6 +1,6 @@
 //! The coordinator's components and its loops.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use holdfast_access::Access;
 use holdfast_backup::OpenLocation;
@@ -16,7 +16,8 @@ use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
-    compactions::Compactions, failures::Failures, options::Options, restores, worklist::Worklist,
+    auto_index::AutoIndex, compactions::Compactions, failures::Failures, options::Options,
+    restores, worklist::Worklist,
 };
 
 /// How long the reading of a manifest waits for an object store that is down.
@@ -79,6 +80,9 @@ pub struct CoordinatorService {
     pub(crate) merge_failures: Mutex<Failures<(CollectionId, SegmentId)>>,
     pub(crate) fold_failures: Mutex<Failures<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
+    pub(crate) auto_index: Mutex<AutoIndex>,
+    /// For collections that lose rows quickly, the timestamp of the last delete that was folded.
+    pub(crate) churn: Mutex<HashMap<CollectionId, Timestamp>>,
     /// Backups, restores and the recovery window.
     pub restore: Arc<RestoreService>,
 }
@@ -115,6 +119,8 @@ impl CoordinatorService {
             merge_failures: Mutex::new(Failures::new(min, max)),
             fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
+            auto_index: Mutex::default(),
+            churn: Mutex::default(),
             parts,
             options,
         });

@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_meta::{CollectionMeta, IndexKind};
+use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
 use holdfast_scan::IndexFiles;
-use holdfast_segment::SealedSegment;
+use holdfast_segment::{IndexBuild, SealedSegment};
 use holdfast_storage::{Manifest, Prefetcher, SegmentEntry, Store};
 use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::{
     opening::Purpose,
     room::{Share, room_bytes},
-    view::{Extent, OpenSegment},
+    view::{Extent, FilePin, OpenSegment},
 };
 
 /// Number of segments whose files are fetched concurrently.
@@ -74,12 +74,11 @@ impl Loader {
         if *extent == Extent::Whole || pinned_bytes(entry, meta, extent) <= room {
             return None;
         }
-        let is_graph = |id: IndexId| {
-            let mut indexes = meta.indexes.iter();
-            indexes.any(|index| index.id == id && matches!(index.kind, IndexKind::Hnsw { .. }))
-        };
         let mut smaller = entry.clone();
-        smaller.indexes.retain(|index| !is_graph(index.index));
+        smaller.indexes.retain(|index| {
+            let build = holdfast_scan::build_of_file(index, meta);
+            !matches!(build, Ok(Some(IndexBuild::Hnsw { .. })))
+        });
         Some(smaller)
     }
 
@@ -131,7 +130,7 @@ impl Loader {
         entry: &SegmentEntry,
         version: ManifestVersion,
         meta: &CollectionMeta,
-        pin: Share,
+        mut pin: Share,
     ) -> Result<OpenSegment, Failure> {
         let has = &open.entry.indexes;
         let wanted = with_new_indexes(open, entry);
@@ -146,13 +145,18 @@ impl Loader {
             segment = Arc::new(segment.without_index(id));
         }
         let segment = self.add_indexes(segment, &wanted, meta).await?;
+        let mut pins = open.pins.clone();
+        pins.retain(|(of, _)| {
+            of.is_none_or(|of| entry.indexes.iter().any(|i| (i.index, i.build) == of))
+        });
+        pins.extend(pins_of_indexes(&wanted, &mut pin));
         Ok(OpenSegment {
             entry: entry.clone(),
             version,
             schema_version: open.schema_version,
             segment,
             extent: Extent::Whole,
-            pins: open.pins.iter().cloned().chain([Arc::new(pin)]).collect(),
+            pins,
         })
     }
 
@@ -186,7 +190,7 @@ impl Loader {
         version: ManifestVersion,
         extent: Extent,
         meta: Arc<CollectionMeta>,
-        pin: Share,
+        mut pin: Share,
         purpose: Purpose,
     ) -> Result<OpenSegment, Failure> {
         let (store, pool) = (&*self.store, &*self.pool);
@@ -220,13 +224,15 @@ impl Loader {
                 segment
             }
         };
+        let mut pins = pins_of_indexes(&entry, &mut pin);
+        pins.push((None, Arc::new(pin)));
         Ok(OpenSegment {
             entry,
             version,
             schema_version: meta.schema.version,
             segment,
             extent,
-            pins: vec![Arc::new(pin)],
+            pins,
         })
     }
 
@@ -240,6 +246,19 @@ impl Loader {
             mib => self.room.acquire_many(mib).await.ok(),
         }
     }
+}
+
+/// Takes the room of each index file out of `pin`, so that it is freed when that file is replaced.
+fn pins_of_indexes(entry: &SegmentEntry, pin: &mut Share) -> Vec<FilePin> {
+    let indexes = entry.indexes.iter();
+    indexes
+        .map(|it| {
+            (
+                Some((it.index, it.build)),
+                Arc::new(pin.split(it.object.size)),
+            )
+        })
+        .collect()
 }
 
 /// Bytes that the cache can't evict while a segment is open.

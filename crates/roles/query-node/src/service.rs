@@ -273,7 +273,8 @@ impl Node {
     ) -> Result<Part, Failure> {
         let (shard, view) = self.shard_view(shards, meta, requested).await?;
         view.check_read(at)?;
-        let left = view.share(share, partitions);
+        let mut left = view.share(share, partitions);
+        left.retain(|place| !view.entries()[*place].is_retired_by(at));
         Ok(Part {
             shard: Arc::clone(shard),
             view,
@@ -494,7 +495,8 @@ impl QueryNode for QueryNodeService {
             let wanted = wanted.filter(|wanted| wanted.policy.is_sync && !was_idle);
             let awaited = wanted.iter().flat_map(|wanted| &wanted.entries);
             let awaited: HashSet<SegmentId> = awaited.map(|entry| entry.id).collect();
-            let entries = view.entries().iter().filter(|e| {
+            let entries = view.entries().iter().filter(|e| e.retired_at.is_none());
+            let entries = entries.filter(|e| {
                 open.contains_key(&e.id) || (is_assigned(e.id) && !awaited.contains(&e.id))
             });
             loaded.extend(entries.map(|entry| {

@@ -56,6 +56,9 @@ impl Extent {
     }
 }
 
+/// Room in the cache: for one build of an index, or else for the other files of a segment.
+pub(crate) type FilePin = (Option<(IndexId, u64)>, Arc<Share>);
+
 /// One open segment.
 #[derive(Debug)]
 pub(crate) struct OpenSegment {
@@ -67,7 +70,7 @@ pub(crate) struct OpenSegment {
     pub(crate) segment: Arc<SealedSegment>,
     pub(crate) extent: Extent,
     /// The room of its files in the cache.
-    pub(crate) pins: Vec<Arc<Share>>,
+    pub(crate) pins: Vec<FilePin>,
 }
 
 impl OpenSegment {
@@ -78,11 +81,12 @@ impl OpenSegment {
         self.extent == Extent::Whole
             || (self.extent.covers(extent)
                 && self.schema_version >= view.schema_version
-                && entry.indexes.iter().all(|index| has(index.build)))
+                && (self.version > view.version
+                    || entry.indexes.iter().all(|index| has(index.build))))
     }
 
     pub(crate) fn pinned_bytes(&self) -> u64 {
-        self.pins.iter().map(|pin| pin.bytes()).sum()
+        self.pins.iter().map(|(_, pin)| pin.bytes()).sum()
     }
 
     /// Whether it has the index files that `entry` lists.

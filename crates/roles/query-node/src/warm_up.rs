@@ -129,7 +129,7 @@ impl Node {
         let is_assigned = assignment.predicate();
         let load = meta.load.as_ref();
         let is_loaded = |entry: &SegmentEntry| load.is_none_or(|l| l.serves(entry.partition));
-        let entries = view.entries().iter();
+        let entries = view.entries().iter().filter(|it| it.retired_at.is_none());
         let entries = entries.filter(|entry| is_loaded(entry) && is_assigned(entry.id));
         Some(Wanted {
             policy,

@@ -150,6 +150,9 @@ impl Flusher {
         entry: &SegmentEntry,
         deletes: &Deletes,
     ) -> Result<Option<SegmentEntry>, Failure> {
+        if entry.is_retired_by(deletes.all.at) {
+            return Ok(None);
+        }
         let (mut past, pool) = (entry.clone(), &self.channel.node.components.pool);
         if deletes.may_change(entry)
             && let Some(PastDeletes { file, rows }) =

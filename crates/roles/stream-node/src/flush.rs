@@ -159,16 +159,16 @@ impl Flusher {
         let manifest = attempt
             .commit(self.manifests(), shard.id, Box::pin(commit))
             .await?;
+        let (rows, bytes) = entries
+            .iter()
+            .fold((0, 0), |(r, b), e| (r + e.rows, b + e.bytes));
         if let Some(manifest) = &manifest {
             self.recent
-                .add(manifest, key_files, self.clock().monotonic());
+                .add(manifest, bytes, key_files, self.clock().monotonic());
         }
         let version = manifest.map_or(ManifestVersion(0), |m| m.version);
         shard.learn(version, cut.lsn, self.clock().monotonic())?;
         self.checkpoint().await;
-        let (rows, bytes) = entries
-            .iter()
-            .fold((0, 0), |(r, b), e| (r + e.rows, b + e.bytes));
         let took = self.clock().monotonic().saturating_sub(started);
         metrics::flush_done(rows, bytes, took.as_secs_f64());
         tracing::info!(

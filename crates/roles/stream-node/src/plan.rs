@@ -159,6 +159,7 @@ mod tests {
             weight: 1.0,
             leaving: false,
             version: "".into(),
+            memory_budget: 0,
         };
         zones.iter().enumerate().map(member).collect()
     }

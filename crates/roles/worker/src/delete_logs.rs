@@ -105,6 +105,9 @@ impl WorkerService {
         entry: &SegmentEntry,
         all: &Arc<Vec<Delete>>,
     ) -> Result<Option<PastDeletes>, Failure> {
+        if entry.retired_at.is_some() {
+            return Ok(None);
+        }
         let pool = &self.parts.pool;
         let first = all.partition_point(|delete| delete.key < entry.pk_min);
         let end = all.partition_point(|delete| delete.key <= entry.pk_max);

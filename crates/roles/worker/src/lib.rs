@@ -13,6 +13,7 @@
 //! | `options`     | the settings                      |
 
 mod delete_logs;
+mod kinds;
 mod memory;
 mod merges;
 mod options;

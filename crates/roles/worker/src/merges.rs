@@ -8,20 +8,20 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_meta::{CollectionMeta, FormatLevel, IndexKind, KeyPartitions, partition_key};
+use holdfast_meta::{CollectionMeta, FormatLevel, KeyPartitions, partition_key};
 use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
-use holdfast_segment::{Merge, SealedSegment, SegmentFiles};
+use holdfast_segment::{Merge, RetiredSource, SealedSegment, SegmentFiles};
 use holdfast_storage::{
     FileEntry, Manifest, NextManifest, SegmentEntry, Store, Uncommitted, paths,
 };
-use holdfast_types::{Failure, Lsn, PartitionId, Pk, ShardId, Timestamp};
+use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
 use self::parts::{Merging, Part};
 use crate::{
-    delete_logs, memory,
+    delete_logs, kinds, memory,
     service::{Components, OBSOLETE, WorkerService, no_longer_listed, obsolete_or},
 };
 
@@ -103,6 +103,16 @@ impl WorkerService {
         let Some(sources) = sources.filter(|s| !s.is_empty()) else {
             return Ok(OBSOLETE);
         };
+        let meta = match self.parts.catalog.snapshot().format_level() >= FormatLevel::V3 {
+            true => kinds::of_merge(&meta, &sources),
+            false => meta,
+        };
+        let may_retire = |source: &SegmentEntry| {
+            job.retires_sources
+                && source.retired_at.is_none()
+                && memory::of_missing_outputs(&meta.schema, source) == 0
+        };
+        let may_retire: Vec<bool> = sources.iter().map(may_retire).collect();
         let partition = sources[0].partition;
         let is_mixed = (sources.iter()).any(|s| s.is_mixed() || s.partition != partition);
         let mixing = is_mixed.then(|| self.mixing(&meta, &sources)).transpose()?;
@@ -128,7 +138,8 @@ impl WorkerService {
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
         let choosing = pool.run(move || {
-            let rows = Merge::new(&segments, drop_before, &schema, expired, &flag)?;
+            let mut rows = Merge::new(&segments, drop_before, &schema, expired, &flag)?;
+            let retired = rows.retire_sources(|source| may_retire[source]);
             let (rows, partitions) = match mixing {
                 Some(mixing) => mixing.divide(rows, count as usize)?,
                 None => (rows.divided(count as usize)?, Vec::new()),
@@ -138,9 +149,9 @@ impl WorkerService {
                 sources: segments,
                 memory,
             };
-            Ok::<_, Failure>((Arc::new(merging), partitions))
+            Ok::<_, Failure>((Arc::new(merging), partitions, retired))
         });
-        let (merging, partitions) = choosing.await??;
+        let (merging, partitions, retired) = choosing.await??;
         let dropped = merging.rows.dropped();
         let parts = self.build_parts(&meta, &sources, merging).await?;
         let clustering_run = match (&parts[..], &sources[..]) {
@@ -167,9 +178,17 @@ impl WorkerService {
             };
             targets.push(target.in_partitions(partitions.next().unwrap_or_default()));
         }
+        let mut added = targets.clone();
+        for retired in retired {
+            let source = &sources[retired.source];
+            added.push(
+                self.store_retired(&attempt, &manifest, source, retired)
+                    .await?,
+            );
+        }
         let created = self.now();
         let commit = manifests.update(job.shard, |current| {
-            with_merged_segments(current, &sources, &targets, dropped, created)
+            with_merged_segments(current, &sources, &added, dropped, created)
         });
         match attempt.commit(manifests, job.shard, Box::pin(commit)).await {
             Ok(manifest) => {
@@ -177,7 +196,7 @@ impl WorkerService {
                 counter!("holdfast_worker_compactions_total").increment(1);
                 histogram!("holdfast_worker_compaction_seconds").record(took.as_secs_f64());
                 let rows: u64 = targets.iter().map(|t| t.rows).sum();
-                tracing::info!(shard = %job.shard, version = manifest.map_or(0, |m| m.version.0), sources = sources.len(), targets = targets.len(), rows, ?took, "segments merged");
+                tracing::info!(shard = %job.shard, version = manifest.map_or(0, |m| m.version.0), sources = sources.len(), targets = targets.len(), retired = added.len() - targets.len(), rows, ?took, "segments merged");
                 Ok(Compacted {
                     outcome: JobOutcome::Done,
                     target: targets.first().map(|t| t.id),
@@ -225,7 +244,7 @@ impl WorkerService {
 
     /// Opens a segment with its graphs, which make it cheap to build that of the merged segment. If one can't be
     /// read, it opens the segment without them: a merge needs no index, and replaces the damaged one.
-    async fn open_source(
+    pub(crate) async fn open_source(
         &self,
         store: &Store,
         entry: &SegmentEntry,
@@ -235,7 +254,10 @@ impl WorkerService {
         let mut with_graphs = entry.clone();
         with_graphs.indexes.retain(|index| {
             let definition = meta.indexes.iter().find(|i| i.id == index.index);
-            definition.is_some_and(|i| matches!(i.kind, IndexKind::Hnsw { .. }))
+            definition.is_some_and(|i| {
+                i.kind_of_file(&index.kind)
+                    .is_ok_and(|kind| kind.has_same_links(&i.kind))
+            })
         });
         let opened = match holdfast_scan::index_files(store, &with_graphs, meta).await {
             Ok(graphs) => holdfast_scan::open_segment(store, pool, entry, meta, graphs).await,
@@ -248,6 +270,30 @@ impl WorkerService {
             }
             opened => opened,
         }
+    }
+
+    /// Stores the Deletes file of a retired source, and returns its entry. That has a new id, because
+    /// query-nodes keep the deletes of an open segment across versions.
+    async fn store_retired(
+        &self,
+        attempt: &Uncommitted,
+        manifest: &Manifest,
+        source: &SegmentEntry,
+        retired: RetiredSource,
+    ) -> Result<SegmentEntry, Failure> {
+        let id = SegmentId(self.parts.catalog.allocate_ids(1).await?);
+        let path = paths::segment_file(manifest.shard, id, self.parts.epoch, 0, FileRole::Deletes);
+        let mut entry = SegmentEntry {
+            id,
+            deletes_lsn: manifest.covers_lsn,
+            indexes: Vec::new(),
+            clustering_run: None,
+            created: self.now(),
+            retired_at: Some(retired.last_delete),
+            ..source.clone()
+        };
+        entry.set_deletes(attempt.put(&path, retired.deletes).await?, source.rows);
+        Ok(entry)
     }
 
     /// Stores a new segment with its indexes, and returns its entry for the manifest.
@@ -298,6 +344,7 @@ impl WorkerService {
             clustering_run: None,
             times: stats.times,
             created: self.now(),
+            retired_at: None,
         })
     }
 }

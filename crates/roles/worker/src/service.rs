@@ -4,19 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_meta::{Catalog, CollectionMeta, SegmentIndex};
+use holdfast_meta::{Catalog, CollectionMeta, IndexKind, SegmentIndex};
 use holdfast_node_api::{
     Worker,
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
-use holdfast_segment::{GraphOptions, IndexBuild};
+use holdfast_segment::{GraphOptions, IndexBuild, MergeSource};
 use holdfast_storage::{IndexEntry, Manifest, Manifests, NextManifest, Store, Uncommitted, paths};
 use holdfast_types::{Code, CollectionId, Epoch, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
 
-use crate::{Options, memory, progress};
+use crate::{Options, kinds, memory, progress};
 
 /// How long a job waits for memory before it is deferred.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
@@ -87,14 +87,17 @@ impl WorkerService {
 }
 
 impl WorkerService {
-    /// Resolves when the collection, or this index of it, has been dropped.
+    /// Resolves when the collection, or this index of it, has been dropped or replaced.
     async fn dropped(&self, collection: CollectionId, index: Option<IndexId>) {
         let catalog = &self.parts.catalog;
+        let label =
+            |meta: &CollectionMeta| meta.segment_index(index?).map(holdfast_scan::index_label);
+        let first = self.meta(collection).and_then(|meta| label(&meta));
         loop {
             let snapshot = catalog.snapshot();
             let exists = snapshot
                 .collection(collection)
-                .is_some_and(|meta| index.is_none_or(|index| meta.segment_index(index).is_some()));
+                .is_some_and(|meta| label(meta) == first);
             if !exists {
                 return;
             }
@@ -119,7 +122,7 @@ impl WorkerService {
         Ok(IndexEntry {
             index: definition.id(),
             field: definition.field(),
-            kind: holdfast_scan::index_kind_name(definition).to_owned(),
+            kind: holdfast_scan::index_label(definition),
             build: number,
             object: attempt.put(&path, bytes).await?,
         })
@@ -136,6 +139,8 @@ impl WorkerService {
         let Some(meta) = self.meta(job.shard.collection) else {
             return Ok(JobOutcome::Obsolete);
         };
+        let kind = job.kind.as_deref().map(IndexKind::decode).transpose()?;
+        let meta = kinds::of_build(meta, job.index, kind);
         let Some(definition) = meta.segment_index(job.index) else {
             return Ok(JobOutcome::Obsolete);
         };
@@ -148,7 +153,12 @@ impl WorkerService {
         let Some(entry) = manifest.segment(job.segment).cloned() else {
             return Ok(JobOutcome::Obsolete);
         };
-        if entry.indexes.iter().any(|i| i.index == job.index) {
+        let label = holdfast_scan::index_label(definition);
+        if entry
+            .indexes
+            .iter()
+            .any(|i| i.index == job.index && i.kind == label)
+        {
             return Ok(JobOutcome::Done);
         }
         let Some(field) = meta.schema.field_by_id(definition.field()) else {
@@ -159,7 +169,16 @@ impl WorkerService {
         let memory = self.reserve(memory).await?;
         // The index covers dead rows as well, and searches filter them out. So no deletes need to
         // be applied here.
-        let segment = holdfast_scan::open_any_size(store, pool, &entry, &meta).await?;
+        let mut source = entry.clone();
+        source.indexes.retain(|file| file.index == job.index);
+        let segment = match self.open_source(store, &source, &meta).await {
+            Ok(segment) => segment,
+            Err(failure) => {
+                let uncached = holdfast_scan::uncached_after(store, failure)?;
+                self.open_source(&uncached, &source, &meta).await?
+            }
+        };
+        let index = job.index;
         let (field, rows) = (definition.field(), entry.rows);
         let graph_builder = matches!(build, IndexBuild::Hnsw { .. }).then(|| builder.name());
         let options = self.graph_options();
@@ -168,7 +187,22 @@ impl WorkerService {
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
         let building = pool.run_parallel(move || {
-            let built = holdfast_segment::build_index(&segment, field, &build, &options, &flag)?;
+            // A graph that only gets another layout keeps its links.
+            let has_graph = segment.indexes().next().is_some();
+            let same_rows: Option<Vec<_>> = has_graph.then(|| (0..rows as u32).map(Some).collect());
+            let source = same_rows.as_deref().map(|new_rows| MergeSource {
+                segment: &segment,
+                new_rows,
+            });
+            let built = holdfast_segment::build_merged_index(
+                &segment,
+                index,
+                field,
+                &build,
+                &options,
+                source.as_slice(),
+                &flag,
+            )?;
             holdfast_scan::check_intact(&segment)?;
             Ok::<_, Failure>((built, memory))
         });
@@ -203,7 +237,7 @@ impl Worker for WorkerService {
         tokio::select! {
             built = self.build(job) => built,
             () = self.dropped(shard.collection, Some(index)) => {
-                tracing::info!(%shard, %segment, %index, "build ended, because the index was dropped");
+                tracing::info!(%shard, %segment, %index, "build ended, because the index was dropped or replaced");
                 Ok(JobOutcome::Obsolete)
             }
         }

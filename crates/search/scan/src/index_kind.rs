@@ -1,8 +1,9 @@
 //! How a segment builds an index of the catalog, and what a manifest calls it.
 
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind};
-use holdfast_meta::{IndexKind, SegmentIndex};
+use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
 use holdfast_segment::{IndexBuild, JsonCast, Prefilter};
+use holdfast_storage::IndexEntry;
 use holdfast_types::{CollectionSchema, DataType, Failure};
 
 /// How a segment builds an index; `None` for kinds without a file (FLAT, BIN_FLAT).
@@ -81,23 +82,29 @@ pub fn index_build(
     }
 }
 
-/// The name of an index's kind, as users know it.
+/// How a file of a segment was built; `None` if its index was dropped.
+///
+/// # Errors
+/// The catalog holds an invalid definition, or the manifest an invalid kind.
+pub fn build_of_file(
+    file: &IndexEntry,
+    meta: &CollectionMeta,
+) -> Result<Option<IndexBuild>, Failure> {
+    match meta.segment_index(file.index) {
+        None => Ok(None),
+        Some(SegmentIndex::Text(_)) => Ok(Some(IndexBuild::Text)),
+        Some(SegmentIndex::Defined(index)) => {
+            let built = index.with_kind(index.kind_of_file(&file.kind)?);
+            index_build(SegmentIndex::Defined(&built), &meta.schema)
+        }
+    }
+}
+
+/// What a manifest calls the file that [`index_build`] describes.
 #[must_use]
-pub fn index_kind_name(index: SegmentIndex<'_>) -> &'static str {
-    let SegmentIndex::Defined(index) = index else {
-        return "TEXT";
-    };
-    match index.kind {
-        IndexKind::Flat => "FLAT",
-        IndexKind::BinFlat => "BIN_FLAT",
-        IndexKind::MinHashLsh(_) => "MINHASH_LSH",
-        IndexKind::Hnsw { .. } => "HNSW",
-        IndexKind::Ivf { .. } => "IVF_RABITQ",
-        IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
-        IndexKind::RTree => "RTREE",
-        IndexKind::Inverted => "INVERTED",
-        IndexKind::Bitmap => "BITMAP",
-        IndexKind::StlSort => "STL_SORT",
-        IndexKind::Ngram { .. } => "NGRAM",
+pub fn index_label(index: SegmentIndex<'_>) -> String {
+    match index {
+        SegmentIndex::Text(_) => "TEXT".to_owned(),
+        SegmentIndex::Defined(index) => index.label_of(&index.kind),
     }
 }

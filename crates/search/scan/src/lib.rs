@@ -33,7 +33,7 @@ pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;
-pub use index_kind::{index_build, index_kind_name};
+pub use index_kind::{build_of_file, index_build, index_label};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,
     open_any_size, open_segment, uncached_after,

@@ -11,7 +11,7 @@ use holdfast_storage::{
 };
 use holdfast_types::{Code, Failure, FileRole, Lsn};
 
-use crate::index_build;
+use crate::build_of_file;
 
 /// Mapped files whose hashes were not as the manifest lists them, with what it lists.
 #[derive(Debug, Default)]
@@ -205,10 +205,7 @@ pub async fn index_files(
 ) -> Result<IndexFiles, Failure> {
     let mut indexes = IndexFiles::default();
     for index in &entry.indexes {
-        let Some(definition) = meta.segment_index(index.index) else {
-            continue;
-        };
-        let Some(build) = index_build(definition, &meta.schema)? else {
+        let Some(build) = build_of_file(index, meta)? else {
             continue;
         };
         let bytes = indexes.mapped.map(store, &index.object, Readers::Checking);

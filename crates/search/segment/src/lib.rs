@@ -88,9 +88,9 @@ pub use gather::gather;
 pub use grouping::{GroupCast, json_at};
 pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;
-pub use merge::Merge;
 #[cfg(test)]
 use merge::tests::{Merged, merge};
+pub use merge::{Merge, RetiredSource};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
 pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use prefilter::Prefilter;

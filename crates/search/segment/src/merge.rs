@@ -3,13 +3,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use holdfast_index::Cancel;
 use holdfast_types::{CollectionSchema, PartitionId, Pk, Timestamp, TtlCutoff};
 
 use crate::{
-    Scratch, SealedSegment, SegmentError, SegmentFiles,
+    Scratch, SealedSegment, SegmentError, SegmentFiles, file,
     filter::ranges,
-    functions, table,
+    functions,
+    growing::DEAD_ROWS_MIN,
+    table,
     vectors::VectorColumn,
     write::{self, Source, SourceRow},
 };
@@ -23,6 +26,25 @@ pub struct Merge {
     /// The rows of each new segment, sorted by key, then timestamp. None is empty.
     parts: Vec<Vec<SourceRow>>,
     dropped: Option<Timestamp>,
+}
+
+/// A source of a merge that keeps its deleted rows, for reads of the past.
+#[derive(Debug)]
+pub struct RetiredSource {
+    /// Its position among the sources.
+    pub source: usize,
+    /// Its new Deletes file, by which its other rows were never visible.
+    pub deletes: Bytes,
+    /// No read from this timestamp on sees a row of it.
+    pub last_delete: Timestamp,
+}
+
+impl RetiredSource {
+    /// Whether so many rows of a segment are dead that keeping its files is better than copying them.
+    #[must_use]
+    pub fn pays_off(dead: u64, rows: u64) -> bool {
+        rows >= DEAD_ROWS_MIN as u64 && dead >= rows / 8
+    }
 }
 
 impl Merge {
@@ -94,6 +116,38 @@ impl Merge {
             parts: Vec::from_iter(Some(source_rows).filter(|rows| !rows.is_empty())),
             dropped,
         })
+    }
+
+    /// Leaves deleted rows in those sources that have many, and that `may_retire`. Call it before the
+    /// rows are divided.
+    pub fn retire_sources(&mut self, may_retire: impl Fn(usize) -> bool) -> Vec<RetiredSource> {
+        let mut dead = vec![Vec::new(); self.lengths.len()];
+        for row in self.parts.iter().flatten() {
+            dead[row.source as usize].extend(row.deleted.map(|ts| (row.row, ts)));
+        }
+        let (mut retired, mut is_retired) = (Vec::new(), vec![false; dead.len()]);
+        for (source, (dead, &rows)) in dead.into_iter().zip(&self.lengths).enumerate() {
+            if !may_retire(source) || !RetiredSource::pays_off(dead.len() as u64, rows as u64) {
+                continue;
+            }
+            let mut deletes: Vec<_> = (0..rows as u32).map(|row| (row, Timestamp::ZERO)).collect();
+            let mut last_delete = Timestamp::ZERO;
+            for (row, ts) in dead {
+                deletes[row as usize].1 = ts;
+                last_delete = last_delete.max(ts);
+            }
+            is_retired[source] = true;
+            retired.push(RetiredSource {
+                source,
+                deletes: file::deletes::write(&deletes),
+                last_delete,
+            });
+        }
+        for rows in &mut self.parts {
+            rows.retain(|row| row.deleted.is_none() || !is_retired[row.source as usize]);
+        }
+        self.parts.retain(|rows| !rows.is_empty());
+        retired
     }
 
     /// Divides the rows into up to `count` segments of equal length, with ascending ranges of the

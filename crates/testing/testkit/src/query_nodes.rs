@@ -97,6 +97,7 @@ impl QueryNodes {
             weight: 1.0,
             leaving: false,
             version: "".into(),
+            memory_budget: 0,
         };
         let shutdown = Shutdown::new();
         let membership = Membership {

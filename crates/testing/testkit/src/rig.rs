@@ -136,6 +136,7 @@ impl Settings {
                     metric,
                     json_path: None,
                     created: now,
+                    original: None,
                 };
                 meta.indexes = vec![
                     definition(
@@ -593,6 +594,7 @@ impl Nodes {
                     drop_deleted_before,
                     expired_before: None,
                     parts: 1,
+                    retires_sources: false,
                 };
                 self.worker.compact(job).await?;
             }
@@ -612,6 +614,7 @@ impl Nodes {
                 drop_deleted_before: Timestamp::ZERO,
                 expired_before: None,
                 parts: 1,
+                retires_sources: false,
             };
             self.worker.compact(job).await?;
         }
@@ -630,6 +633,7 @@ impl Nodes {
                         shard: manifest.shard,
                         segment: segment.id,
                         index: index.id,
+                        kind: None,
                     };
                     self.worker.build_index(job).await?;
                 }

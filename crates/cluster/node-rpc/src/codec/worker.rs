@@ -14,12 +14,14 @@ impl WireMessage for IndexJob {
             shard,
             segment,
             index,
+            kind,
         } = self;
         Ok(pb::IndexJob {
             collection: shard.collection.0,
             shard: shard.index,
             segment: segment.0,
             index: index.0,
+            kind,
         })
     }
 
@@ -29,6 +31,7 @@ impl WireMessage for IndexJob {
             shard,
             segment,
             index,
+            kind,
         } = wire;
         Ok(Self {
             shard: ShardId {
@@ -37,6 +40,7 @@ impl WireMessage for IndexJob {
             },
             segment: SegmentId(segment),
             index: IndexId(index),
+            kind,
         })
     }
 }
@@ -51,6 +55,7 @@ impl WireMessage for CompactionJob {
             drop_deleted_before,
             expired_before,
             parts,
+            retires_sources,
         } = self;
         Ok(pb::CompactionJob {
             collection: shard.collection.0,
@@ -60,6 +65,7 @@ impl WireMessage for CompactionJob {
             expired_before: ttl::written(expired_before),
             ttl_field: ttl::field(expired_before),
             parts,
+            retires_sources,
         })
     }
 
@@ -71,6 +77,7 @@ impl WireMessage for CompactionJob {
             drop_deleted_before,
             expired_before,
             parts,
+            retires_sources,
             ttl_field,
         } = wire;
         Ok(Self {
@@ -82,6 +89,7 @@ impl WireMessage for CompactionJob {
             drop_deleted_before: Timestamp(drop_deleted_before),
             expired_before: ttl::from_wire(expired_before, ttl_field),
             parts,
+            retires_sources,
         })
     }
 }

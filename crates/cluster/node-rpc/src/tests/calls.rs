@@ -85,6 +85,7 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
         shard,
         segment: SegmentId(3),
         index: IndexId(4),
+        kind: None,
     };
     let merge = CompactionJob {
         shard,
@@ -92,6 +93,7 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
         drop_deleted_before: Timestamp(9),
         expired_before: Some(Timestamp(8).into()),
         parts: 0,
+        retires_sources: false,
     };
     vec![
         debug(&worker.build_index(build).await),

@@ -81,6 +81,7 @@ async fn a_node_catches_up_with_its_caller_before_it_starts() {
         shard: shard(create(&early, "new").await),
         segment: SegmentId(1),
         index: IndexId(1),
+        kind: None,
     };
     let worker = remote.worker(&process.address());
     let (outcome, ()) = tokio::join!(in_time(worker.build_index(job)), async {
@@ -100,6 +101,7 @@ async fn a_caller_catches_up_with_its_node_even_after_a_failed_call() {
         drop_deleted_before: Timestamp(1),
         expired_before: None,
         parts: 1,
+        retires_sources: false,
     };
     let worker = remote.worker(&process.address());
     let before = early.snapshot().revision();

@@ -57,6 +57,7 @@ fn job() -> IndexJob {
         },
         segment: SegmentId(1),
         index: IndexId(1),
+        kind: None,
     }
 }
 

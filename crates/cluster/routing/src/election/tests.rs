@@ -77,6 +77,7 @@ impl World {
             weight: 1.0,
             leaving: false,
             version: "".into(),
+            memory_budget: 0,
         };
         let (list, members) = watch::channel([member("a"), member("b")].into());
         Self {

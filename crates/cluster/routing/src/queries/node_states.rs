@@ -269,6 +269,7 @@ mod tests {
             weight: 1.0,
             leaving: false,
             version: "".into(),
+            memory_budget: 0,
         }
     }
 

@@ -179,6 +179,7 @@ fn members(nodes: std::ops::Range<usize>) -> Arc<[Member]> {
         weight: 1.0,
         leaving: false,
         version: "".into(),
+        memory_budget: 0,
     };
     nodes.map(member).collect()
 }

@@ -289,6 +289,7 @@ impl World {
             weight: 1.0,
             leaving: false,
             version: "".into(),
+            memory_budget: 0,
         };
         let (members_now, members) = watch::channel([member("a"), member("b")].into());
         let (owners_now, owners) = watch::channel(Arc::default());

@@ -100,6 +100,7 @@ async fn time_without_owner() -> Duration {
         weight: 1.0,
         leaving: false,
         version: "".into(),
+        memory_budget: 0,
     };
     // The list of members never changes: only the log-nodes notice that the owner has ended.
     let (_list, members) = watch::channel(names.map(member).to_vec().into());

@@ -100,6 +100,7 @@ impl World {
             mixed: Vec::new(),
             times: Vec::new(),
             created: Timestamp(5),
+            retired_at: None,
         }
     }
 

@@ -173,6 +173,7 @@ impl Process {
             mixed: Vec::new(),
             times: Vec::new(),
             created: now,
+            retired_at: None,
         };
         let manifests = &self.target.manifests;
         let committed = manifests.update(shard(meta), |before| {

@@ -535,6 +535,7 @@ async fn an_update_raises_the_timestamp_only_when_asked_to() {
             metric: None,
             json_path: None,
             created: at(11),
+            original: None,
         });
         Ok(c)
     };

@@ -167,8 +167,10 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
         metric,
         json_path,
         created,
+        original,
     } = index;
-    let kind = match kind {
+    let replaced_by = original.as_ref().map(|_| kind.encode());
+    let kind = match original.as_ref().unwrap_or(kind) {
         IndexKind::Flat => Kind::Flat(pb::Flat {}),
         IndexKind::Hnsw {
             m,
@@ -206,6 +208,7 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
         field: field.0,
         name: name.clone(),
         kind: Some(kind),
+        replaced_by,
         asked: pairs_to_wire(asked.iter().map(|(k, v)| (k, v))),
         metric: metric
             .map_or(pb::Metric::Unset, |metric| match metric {
@@ -246,6 +249,7 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
         metric,
         json_path,
         created,
+        replaced_by,
     } = wire;
     let kind = match kind {
         None => return Err(InvalidField::new("kind", "absent or not known")),
@@ -303,11 +307,17 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
             Ok(JsonPathMeta { path, cast })
         })
         .transpose()?;
+    let (kind, original) = match replaced_by.as_deref().map(IndexKind::decode) {
+        None => (kind, None),
+        Some(Ok(newer)) => (newer, Some(kind)),
+        Some(Err(failure)) => return Err(InvalidField::new("replaced_by", failure.message)),
+    };
     Ok(IndexMeta {
         id: IndexId(positive("id", id)?),
         field: FieldId(positive("field", field)?),
         name,
         kind,
+        original,
         asked: pairs_from_wire(asked),
         metric: metric_from_wire(metric)?,
         json_path,

@@ -92,6 +92,7 @@ pub(crate) fn full_collection() -> CollectionMeta {
             cast: DataType::Double,
         }),
         created: Timestamp(6),
+        original: None,
     };
     CollectionMeta {
         id: CollectionId(1_000),

@@ -76,6 +76,22 @@ fn a_manifest_with_a_mixed_segment_has_the_bytes_of_version_3() {
 }
 
 #[test]
+fn a_manifest_with_replacements_has_the_bytes_of_version_4() {
+    let golden = include_bytes!("golden/manifest-4.bin");
+    let mut retired = manifest();
+    for segment in &mut retired.segments {
+        segment.retired_at = Some(Timestamp(77));
+    }
+    assert_eq!(hex(&encode_manifest(&retired)), hex(golden));
+    assert_eq!(decode_manifest(&Bytes::from_static(golden)), Ok(retired));
+    let mut rebuilt = manifest();
+    for index in rebuilt.segments.iter_mut().flat_map(|it| &mut it.indexes) {
+        index.kind = "IVF_RABITQ(0,false)".to_owned();
+    }
+    assert_eq!(encode_manifest(&rebuilt)[4], 4);
+}
+
+#[test]
 fn the_partitions_of_a_mixed_segment_are_checked() {
     let check = |change: fn(&mut wire::Segment), problem: &str| {
         let change = |message: &mut wire::Manifest| {

@@ -94,7 +94,8 @@ impl Manifest {
             match object.path.name() {
                 ObjectName::SegmentFile {
                     segment: id, role, ..
-                } if (is_shared || id == segment.id) && role == *expected => {}
+                } if (is_shared || id == segment.id || segment.retired_at.is_some())
+                    && role == *expected => {}
                 _ => return Err(format!("{} is not its file {expected:?}", object.path)),
             }
         }

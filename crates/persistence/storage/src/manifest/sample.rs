@@ -50,6 +50,7 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         mixed: Vec::new(),
         times: Vec::new(),
         created: Timestamp(300),
+        retired_at: None,
     }
 }
 

@@ -23,6 +23,7 @@ fn index(id: i64, field: FieldId, kind: IndexKind) -> IndexMeta {
         metric,
         json_path: None,
         created: Timestamp::ZERO,
+        original: None,
     }
 }
 

@@ -18,7 +18,7 @@ use crate::properties::check_bool;
 const M_DEFAULT: u32 = 16;
 const EF_CONSTRUCTION_DEFAULT: u32 = 200;
 /// How a graph is laid out: `compact`, or `fast`, which takes several times the memory.
-pub(super) const LAYOUT: &str = "layout";
+const LAYOUT: &str = "layout";
 /// How other engines store the vectors of an index, or those that refine its distances.
 const QUANTIZERS: [&str; 7] = ["sq4u", "sq6", "sq8", "fp16", "bf16", "fp32", "flat"];
 pub(super) const INT_MAX: i64 = i32::MAX as i64;

@@ -105,6 +105,7 @@ pub(crate) fn plan(
                     drop_deleted_before: limits.drop_deleted_before,
                     expired_before: limits.expired_before,
                     parts,
+                    retires_sources: limits.is_churning,
                 });
             }
         }

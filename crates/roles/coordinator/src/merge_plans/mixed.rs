@@ -141,6 +141,7 @@ pub(crate) fn plan(
             drop_deleted_before: limits.drop_deleted_before,
             expired_before: limits.expired_before,
             parts: (size.ceil() as u32).max(2),
+            retires_sources: limits.is_churning,
         });
     }
     jobs

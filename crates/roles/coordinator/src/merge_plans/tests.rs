@@ -33,6 +33,7 @@ pub(super) const LATE: Limits = Limits {
     drop_deleted_before: Timestamp::MAX,
     expired_before: None,
     has_default_expired: false,
+    is_churning: false,
     size_max: SegmentSize {
         rows: u64::MAX,
         bytes: u64::MAX,
@@ -380,4 +381,42 @@ fn a_segment_of_dead_rows_is_never_merged_with_live_ones() {
     };
     assert_eq!(plans_at(&manifest, Mode::Requested, early), [[2, 3]]);
     assert_eq!(plans(&manifest, Mode::Requested), [vec![1], vec![2, 3]]);
+}
+
+#[test]
+fn churning_segments_wait_until_half_of_their_rows_are_dead() {
+    let churning = Limits {
+        is_churning: true,
+        ..LATE
+    };
+    let merged = |megabytes: &[u64], deleted_rows| {
+        let mut manifest = sized(megabytes);
+        for entry in &mut manifest.segments {
+            entry.deleted_rows = deleted_rows;
+        }
+        plans_at(&manifest, Mode::Automatic, churning)
+            .concat()
+            .len()
+    };
+    assert_eq!(merged(&[200], 999), 0);
+    assert_eq!(merged(&[200], 1_000), 1);
+    assert_eq!(merged(&[1; 11], 999), 0);
+    assert_eq!(merged(&[1; 12], 999), 12);
+    assert_eq!(merged(&[1; 2], 1_000), 2);
+    assert_eq!(merged(&[1; 4], 100), 4, "these are mostly new rows");
+}
+
+#[test]
+fn a_retired_segment_stays_until_its_last_row_may_be_dropped() {
+    let mut manifest = sized(&[1]);
+    manifest.segments[0].deleted_rows = 2_000;
+    manifest.segments[0].retired_at = Some(Timestamp(10));
+    for (is_churning, droppable, merges) in [(true, 9, 0), (false, 9, 0), (true, 10, 1)] {
+        let limits = Limits {
+            drop_deleted_before: Timestamp(droppable),
+            is_churning,
+            ..LATE
+        };
+        assert_eq!(plans_at(&manifest, Mode::Automatic, limits).len(), merges);
+    }
 }

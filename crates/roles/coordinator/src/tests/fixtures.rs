@@ -77,6 +77,7 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         mixed: Vec::new(),
         times: Vec::new(),
         created: Timestamp::from_unix_ms(3_000),
+        retired_at: None,
     }
 }
 

@@ -51,7 +51,7 @@ async fn autoindex_chooses_by_the_flushed_rows_and_is_still_made_once() {
     assert!(matches!(index.kind, IndexKind::Ivf { .. }), "{index:?}");
     let (key, reason) = index.asked.last().unwrap();
     assert_eq!(key, "served_by");
-    assert!(reason.starts_with("a graph of 100000000 "), "{reason}");
+    assert!(reason.starts_with("loaded indexes take "), "{reason}");
 }
 
 #[tokio::test]

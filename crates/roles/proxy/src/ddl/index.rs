@@ -1,7 +1,7 @@
 //! Indexes: create, describe with their progress, alter, drop.
 
 use holdfast_expr::name_of_path;
-use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, IndexMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{CreateIndexRequest, IndexProgress, Pair};
 use holdfast_proto::{
     kv::{self, Params},
@@ -183,7 +183,7 @@ fn description(
     IndexDescription {
         index_name: index.name.clone(),
         index_id: index.id.0,
-        params: params(index),
+        params: params(index, progress.served_by.as_deref()),
         field_name: field_name(meta, index),
         indexed_rows: count(progress.indexed_rows),
         total_rows: count(progress.total_rows),
@@ -218,58 +218,28 @@ fn state_of(progress: &IndexProgress) -> IndexState {
 }
 
 /// The parameters that the client gave, completed with those that the server chose.
-fn params(index: &IndexMeta) -> Vec<KeyValuePair> {
+fn params(index: &IndexMeta, served_by: Option<&str>) -> Vec<KeyValuePair> {
     let stored = index.asked.iter().map(|(k, v)| (k.as_str(), v.as_str()));
     let (reason, asked): (Vec<_>, Vec<_>) = stored.partition(|(k, _)| *k == IndexMeta::SERVED_BY);
     let mut shown = kv::to_wire(asked);
     if kv::get(&shown, INDEX_TYPE).is_none() {
-        shown.push(kv::pair(INDEX_TYPE, name_of(&index.kind)));
+        shown.push(kv::pair(INDEX_TYPE, index.kind.name()));
     }
     if let Some(metric) = index.metric
         && kv::get(&shown, METRIC_TYPE).is_none()
     {
         shown.push(kv::pair(METRIC_TYPE, metric.to_string()));
     }
-    let built = name_of(&index.kind);
-    if kv::get(&shown, INDEX_TYPE) != Some(built) {
-        let mut served_by = match index.kind {
-            IndexKind::Hnsw {
-                m,
-                ef_construction,
-                fast,
-            } => {
-                let layout = if fast { "fast" } else { "compact" };
-                format!("{built} (M {m}, efConstruction {ef_construction}, layout {layout})")
-            }
-            IndexKind::Ivf { nlist, refine } => {
-                let nlist = nlist.map_or("by rows".to_owned(), |n| n.to_string());
-                format!("{built} (nlist {nlist}, refine {refine})")
-            }
-            _ => built.to_owned(),
-        };
+    if let Some(served_by) = served_by {
+        shown.push(kv::pair(IndexMeta::SERVED_BY, served_by));
+    } else if kv::get(&shown, INDEX_TYPE) != Some(index.kind.name()) {
+        let mut served_by = index.kind.to_string();
         if let Some((_, reason)) = reason.first() {
             served_by = format!("{served_by}, because {reason}");
         }
         shown.push(kv::pair(IndexMeta::SERVED_BY, served_by));
     }
     shown
-}
-
-/// The name of this kind of index in the public API.
-fn name_of(kind: &IndexKind) -> &'static str {
-    match kind {
-        IndexKind::Flat => "FLAT",
-        IndexKind::Hnsw { .. } => "HNSW",
-        IndexKind::Ivf { .. } => "IVF_RABITQ",
-        IndexKind::SparseInverted | IndexKind::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
-        IndexKind::BinFlat => "BIN_FLAT",
-        IndexKind::MinHashLsh(_) => "MINHASH_LSH",
-        IndexKind::RTree => "RTREE",
-        IndexKind::Inverted => "INVERTED",
-        IndexKind::Bitmap => "BITMAP",
-        IndexKind::StlSort => "STL_SORT",
-        IndexKind::Ngram { .. } => "NGRAM",
-    }
 }
 
 /// Describes indexes: their parameters and their progress.

@@ -105,6 +105,7 @@ fn member(role: MemberRole) -> Member {
         weight: 1.0,
         leaving: false,
         version: "".into(),
+        memory_budget: 0,
     }
 }
 

@@ -127,6 +127,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         mixed: Vec::new(),
         times: Vec::new(),
         created: Timestamp(1),
+        retired_at: None,
     };
     let next = NextManifest::empty(Timestamp(1));
     let manifest = Manifest {

@@ -75,7 +75,7 @@ impl Flusher {
         let sorting = components.pool.run(move || written(&deletes, &segments));
         let written = sorting.await??;
         let mut lookups = Vec::new();
-        for segment in &before.segments {
+        for segment in before.active_segments() {
             let object = keys_object(segment)?;
             let within = written.partition_point(|(key, _)| *key < segment.pk_min)
                 ..written.partition_point(|(key, _)| *key <= segment.pk_max);

@@ -2,11 +2,12 @@
 //!
 //! A search compares every row in memory. Flushing ends that, but small segments cost merges. So a
 //! shard is flushed early only if its rows slow searches down noticeably, and if either its inserts
-//! have paused or it is being searched. A bulk load that nobody searches fills whole segments.
+//! have paused or it is being searched. A bulk load that nobody searches is flushed in growing steps
+//! until it fills whole segments, so that workers index its first rows while the others arrive.
 
 use std::{collections::HashMap, time::Duration};
 
-use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
+use holdfast_meta::{CollectionMeta, SegmentIndex};
 use holdfast_types::ShardId;
 
 use super::Flusher;
@@ -20,6 +21,10 @@ const SEGMENT_ROWS_MIN: u64 = 5_000;
 /// Comparing this many bytes of rows costs about a quarter of the search of an indexed segment. So
 /// the more segments a shard has, the more rows in memory go unnoticed.
 const BYTES_PER_SEGMENT: u64 = 1 << 20;
+/// The first step of a bulk load is this many times the smallest early flush.
+const FIRST_STEP: u64 = 4;
+/// Each step is this many times the one before. Segments that differ so much are not merged.
+const STEP_GROWTH: u64 = 3;
 /// Shards that are flushed early in one round, so that full ones do not wait for thousands.
 const ROUND_MAX: usize = 16;
 
@@ -34,6 +39,8 @@ pub struct FreshRows {
     pub partitions: u64,
     /// Number of segments that the shard has already.
     pub flushed_segments: u64,
+    /// What the last flush wrote, if that was recent.
+    pub last_flush_bytes: u64,
     /// Time since the last of them was inserted.
     pub since_insert: Duration,
     /// Time since the last flush.
@@ -51,9 +58,12 @@ impl FreshRows {
             true => self.since_flush.max(self.since_insert),
             false => self.since_insert,
         };
-        self.bytes >= options.early_flush_bytes.max(unnoticed)
-            && self.live_rows >= self.partitions.max(1) * SEGMENT_ROWS_MIN
-            && waited >= options.early_flush_delay
+        let are_many = |times: u64| {
+            self.bytes / times >= options.early_flush_bytes.max(unnoticed)
+                && self.live_rows / times >= self.partitions.max(1) * SEGMENT_ROWS_MIN
+        };
+        (are_many(1) && waited >= options.early_flush_delay)
+            || (are_many(FIRST_STEP) && self.bytes / STEP_GROWTH >= self.last_flush_bytes)
     }
 }
 
@@ -113,9 +123,10 @@ impl Flusher {
             bytes: segments().map(|s| s.bytes()).sum(),
             live_rows: rows.saturating_sub(deleted),
             partitions: shard.partitions().len() as u64,
-            flushed_segments: last.map_or(0, |(_, segments)| segments),
+            flushed_segments: last.map_or(0, |(_, segments, _)| segments),
+            last_flush_bytes: last.map_or(0, |(.., bytes)| bytes),
             since_insert: Duration::ZERO,
-            since_flush: last.map_or(Duration::MAX, |(at, _)| now.saturating_sub(at)),
+            since_flush: last.map_or(Duration::MAX, |(at, ..)| now.saturating_sub(at)),
             is_searched: segments().any(|s| s.is_searched()),
         };
         (rows, fresh)
@@ -126,15 +137,32 @@ impl Flusher {
 fn has_search_index(meta: &CollectionMeta) -> bool {
     meta.segment_indexes().any(|index| match index {
         SegmentIndex::Text(_) => true,
-        SegmentIndex::Defined(index) => {
-            index.metric.is_some() && !matches!(index.kind, IndexKind::Flat | IndexKind::BinFlat)
-        }
+        SegmentIndex::Defined(index) => index.metric.is_some() && index.kind.has_files(),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bulk_load_is_flushed_in_growing_steps() {
+        let is_due = |mib: u64, last_mib: u64| {
+            let fresh = FreshRows {
+                bytes: mib << 20,
+                live_rows: mib * 700,
+                partitions: 1,
+                flushed_segments: 1,
+                last_flush_bytes: last_mib << 20,
+                since_insert: Duration::ZERO,
+                since_flush: Duration::ZERO,
+                is_searched: false,
+            };
+            fresh.are_due(&Options::default())
+        };
+        assert!(!is_due(31, 0) && is_due(32, 0));
+        assert!(!is_due(95, 32) && is_due(96, 32));
+    }
 
     #[test]
     fn rows_are_due_when_they_are_many_and_their_inserts_pause_or_they_are_searched() {
@@ -161,6 +189,7 @@ mod tests {
                 live_rows: 10_000,
                 partitions: 2,
                 flushed_segments: 8,
+                last_flush_bytes: 0,
                 since_insert: LONG,
                 since_flush: LONG,
                 is_searched: false,

@@ -76,7 +76,7 @@ impl Flusher {
         }
         let manifest = self.manifests().load(shard.id, unflushed.version).await?;
         let mut flushed = vec![Flushed::default(); others.len()];
-        for segment in &manifest.segments {
+        for segment in manifest.active_segments() {
             for at in self.positions_in(segment, &others).await? {
                 let is_inside = segment.partition == partition;
                 flushed[at].add(is_inside, (segment.min_ts, segment.max_ts));

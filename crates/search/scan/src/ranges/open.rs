@@ -11,7 +11,7 @@ use holdfast_storage::{FileEntry, IndexEntry, ObjectInfo, SegmentEntry, Store};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FileRole, Metric};
 
 use super::{BucketFile, in_rounds};
-use crate::{index_build, index_files, open::map_file, open_segment};
+use crate::{build_of_file, index_files, open::map_file, open_segment};
 
 /// How the files of a segment are read.
 #[derive(Default)]
@@ -32,10 +32,7 @@ impl<'a> Division<'a> {
         let is_wanted = |field: FieldId| fields.is_none_or(|fields| fields.contains(&field));
         let mut division = Self::default();
         for index in entry.indexes.iter().filter(|index| is_wanted(index.field)) {
-            let Some(definition) = meta.segment_index(index.index) else {
-                continue;
-            };
-            match index_build(definition, &meta.schema)? {
+            match build_of_file(index, meta)? {
                 Some(IndexBuild::Ivf { metric, .. }) => division.clustered.push((index, metric)),
                 Some(_) => division.whole_indexes.push(index),
                 None => {}

@@ -16,6 +16,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Definition, 6, reload, calls: &["ReleaseCollection", "AlterIndex", "DropIndex"]),
     operation!(Definition, 2, load_partitions, calls: &["LoadPartitions"]),
     operation!(Definition, 5, create_scalar_index, calls: &["CreateIndex"]),
+    operation!(Definition, 5, replace_index),
     operation!(Definition, 2, prewarm, calls: &["Prewarm"]),
     operation!(Definition, 10, change_replicas, applies: Layout::has_cluster),
     operation!(Definition, 4, move_segment, applies: Layout::has_cluster, calls: &["LoadBalance"]),
@@ -83,15 +84,29 @@ async fn load_partitions(cx: Context) -> Done {
         .await?)
 }
 
+async fn replace_index(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, cx.table()?);
+    let index_type = cx.pick(["FLAT", "HNSW", "IVF_RABITQ", "AUTOINDEX"])?;
+    client.note(format_args!("of {table} by {index_type}"));
+    let (field_name, index_name) = ("vector".to_owned(), VECTOR_INDEX.to_owned());
+    let extra_params = vec![
+        pair("index_type", index_type),
+        pair("metric_type", "L2"),
+        pair("replace", "true"),
+    ];
+    let request = request!(CreateIndexRequest for table { field_name, index_name, extra_params });
+    Ok(client.change("CreateIndex", request).await?)
+}
+
 async fn create_scalar_index(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.table()?);
     let added = cx.fields(&table).into_iter().map(rows::field_name);
     let field_name = cx.pick(added.chain(["key", "serial"].map(String::from)))?;
     client.note(format_args!("{field_name} of {table}"));
-    let extra_params = vec![pair(
-        "index_type",
-        cx.pick(["INVERTED", "STL_SORT", "BITMAP"])?,
-    )];
+    let extra_params = vec![
+        pair("index_type", cx.pick(["INVERTED", "STL_SORT", "BITMAP"])?),
+        pair("replace", "true"),
+    ];
     Ok(client
         .change(
             "CreateIndex",

@@ -482,6 +482,7 @@ async fn many_small_segments_become_one_and_indexes_are_served() {
         shard: manifest.shard,
         segment: manifest.segments[0].id,
         index: rig.meta().indexes[0].id,
+        kind: None,
     };
     rig.worker.build_index(job).await.unwrap();
     assert_eq!(

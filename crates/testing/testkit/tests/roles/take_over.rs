@@ -250,6 +250,7 @@ fn member((n, name): (usize, &str)) -> Member {
         weight: 1.0,
         leaving: false,
         version: "".into(),
+        memory_budget: 0,
     }
 }
 

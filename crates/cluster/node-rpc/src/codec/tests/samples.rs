@@ -615,6 +615,7 @@ pub(crate) fn compaction_job() -> impl Strategy<Value = CompactionJob> {
             sources,
             drop_deleted_before,
             expired_before,
+            retires_sources: false,
         },
     )
 }

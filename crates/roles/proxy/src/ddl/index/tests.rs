@@ -1,6 +1,6 @@
 //! Tests of `index`.
 
-use holdfast_meta::JsonPathMeta;
+use holdfast_meta::{IndexKind, JsonPathMeta};
 use holdfast_types::{DataType, FieldId, IndexId, Metric, Timestamp};
 
 use super::*;
@@ -23,6 +23,7 @@ fn index(id: i64, field: i64, name: &str) -> IndexMeta {
         metric: Some(Metric::Cosine),
         json_path: None,
         created: Timestamp(1),
+        original: None,
     }
 }
 
@@ -34,6 +35,7 @@ fn progress(id: i64, indexed_rows: u64, pending_rows: u64) -> IndexProgress {
         total_rows,
         pending_rows,
         failure: None,
+        served_by: None,
     }
 }
 
@@ -91,7 +93,7 @@ fn an_index_is_finished_when_no_row_lacks_it() {
 #[test]
 fn parameters_are_shown_as_given_and_completed() {
     let text = |index: &IndexMeta| -> Vec<String> {
-        params(index)
+        params(index, None)
             .into_iter()
             .map(|p| format!("{}={}", p.key, p.value))
             .collect()

@@ -73,6 +73,7 @@ async fn a_merge_does_not_bring_back_rows_whose_deletes_were_folded_meanwhile() 
         drop_deleted_before: Timestamp::ZERO,
         expired_before: None,
         parts: 1,
+        retires_sources: false,
     });
     // It has read the manifest when it first waits.
     assert!(futures::poll!(&mut merge).is_pending());

@@ -1,0 +1,282 @@
+//! The names of index kinds, and which kind an index file has.
+//!
+//! The files of one index differ while it is replaced, and where `AUTOINDEX` chooses. So a manifest
+//! has a label for each: a plain name for the kind with which the index was created, and otherwise
+//! the encoded kind. A label thus means the same with every version of the definition.
+
+use std::fmt;
+
+use holdfast_types::{Bm25Params, Code, Failure, MinHashParams};
+
+use crate::{IndexKind, IndexMeta};
+
+impl IndexKind {
+    /// What `AUTOINDEX` builds for dense vectors if memory is short.
+    pub const AUTO_LISTS: Self = Self::Ivf {
+        nlist: None,
+        refine: false,
+    };
+    /// What it usually builds.
+    pub const AUTO_COMPACT: Self = Self::Hnsw {
+        m: 16,
+        ef_construction: 200,
+        fast: false,
+    };
+    /// What it builds if there is memory to spare.
+    pub const AUTO_FAST: Self = Self::Hnsw {
+        m: 16,
+        ef_construction: 200,
+        fast: true,
+    };
+
+    /// Its name in the public API.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Flat => "FLAT",
+            Self::Hnsw { .. } => "HNSW",
+            Self::Ivf { .. } => "IVF_RABITQ",
+            Self::SparseInverted | Self::SparseBm25(_) => "SPARSE_INVERTED_INDEX",
+            Self::BinFlat => "BIN_FLAT",
+            Self::MinHashLsh(_) => "MINHASH_LSH",
+            Self::RTree => "RTREE",
+            Self::Inverted => "INVERTED",
+            Self::Bitmap => "BITMAP",
+            Self::StlSort => "STL_SORT",
+            Self::Ngram { .. } => "NGRAM",
+        }
+    }
+
+    /// Whether segments have a file for it.
+    #[must_use]
+    pub fn has_files(&self) -> bool {
+        !matches!(self, Self::Flat | Self::BinFlat)
+    }
+
+    /// Whether both are graphs that differ at most in their layouts.
+    #[must_use]
+    pub fn has_same_links(&self, other: &Self) -> bool {
+        let params = |kind: &Self| match *kind {
+            Self::Hnsw {
+                m, ef_construction, ..
+            } => Some((m, ef_construction)),
+            _ => None,
+        };
+        params(self).is_some() && params(self) == params(other)
+    }
+
+    /// Its name with all parameters, as it is stored.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let params = match self {
+            Self::Hnsw {
+                m,
+                ef_construction,
+                fast,
+            } => format!("{m},{ef_construction},{fast}"),
+            Self::Ivf { nlist, refine } => format!("{},{refine}", nlist.unwrap_or(0)),
+            Self::SparseBm25(Bm25Params { k1, b }) => format!("{k1},{b}"),
+            Self::MinHashLsh(params) => format!("{},{}", params.element_bits, params.bands),
+            Self::Ngram { min_gram, max_gram } => format!("{min_gram},{max_gram}"),
+            Self::Flat
+            | Self::SparseInverted
+            | Self::BinFlat
+            | Self::RTree
+            | Self::Inverted
+            | Self::Bitmap
+            | Self::StlSort => String::new(),
+        };
+        format!("{}({params})", self.name())
+    }
+
+    /// The inverse of [`Self::encode`].
+    ///
+    /// # Errors
+    /// `Corrupt` for any other text.
+    pub fn decode(text: &str) -> Result<Self, Failure> {
+        let unknown = || Failure::new(Code::Corrupt, format!("{text:?} is not a kind of index"));
+        Self::parse(text).ok_or_else(unknown)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (name, params) = text.strip_suffix(')')?.split_once('(')?;
+        let params: Vec<&str> = params.split_terminator(',').collect();
+        let positive = |text: &str| text.parse::<u32>().ok().filter(|number| *number > 0);
+        Some(match (name, &params[..]) {
+            ("FLAT", []) => Self::Flat,
+            ("HNSW", &[m, ef_construction, fast]) => Self::Hnsw {
+                m: positive(m)?,
+                ef_construction: positive(ef_construction)?,
+                fast: fast.parse().ok()?,
+            },
+            ("IVF_RABITQ", &[nlist, refine]) => Self::Ivf {
+                nlist: Some(nlist.parse::<u32>().ok()?).filter(|lists| *lists > 0),
+                refine: refine.parse().ok()?,
+            },
+            ("SPARSE_INVERTED_INDEX", []) => Self::SparseInverted,
+            ("SPARSE_INVERTED_INDEX", &[k1, b]) => {
+                let params = Bm25Params {
+                    k1: k1.parse().ok()?,
+                    b: b.parse().ok()?,
+                };
+                params.check().ok()?;
+                Self::SparseBm25(params)
+            }
+            ("BIN_FLAT", []) => Self::BinFlat,
+            ("MINHASH_LSH", &[element_bits, bands]) => Self::MinHashLsh(MinHashParams {
+                element_bits: positive(element_bits)?,
+                bands: positive(bands)?,
+            }),
+            ("RTREE", []) => Self::RTree,
+            ("INVERTED", []) => Self::Inverted,
+            ("BITMAP", []) => Self::Bitmap,
+            ("STL_SORT", []) => Self::StlSort,
+            ("NGRAM", &[min, max]) if positive(min) <= positive(max) => Self::Ngram {
+                min_gram: positive(min)?,
+                max_gram: positive(max)?,
+            },
+            _ => return None,
+        })
+    }
+}
+
+/// As a description of the index shows it.
+impl fmt::Display for IndexKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        match *self {
+            Self::Hnsw {
+                m,
+                ef_construction,
+                fast,
+            } => {
+                let layout = if fast { "fast" } else { "compact" };
+                write!(
+                    f,
+                    " (M {m}, efConstruction {ef_construction}, layout {layout})"
+                )
+            }
+            Self::Ivf { nlist, refine } => {
+                let nlist = nlist.map_or("by rows".to_owned(), |n| n.to_string());
+                write!(f, " (nlist {nlist}, refine {refine})")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl IndexMeta {
+    /// Whether the client left the choice of a dense index to the server: `AUTOINDEX` without a layout.
+    #[must_use]
+    pub fn is_automatic(&self) -> bool {
+        let get = |key: &str| {
+            self.asked
+                .iter()
+                .find(|(k, _)| k == key)
+                .map(|(_, v)| v.as_str())
+        };
+        // No parameter of `AUTOINDEX` is free text, so these words can mean nothing else.
+        let is_nested = |word: &str| get("params").is_some_and(|json| json.contains(word));
+        matches!(self.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. })
+            && get("index_type").map_or_else(|| is_nested("\"AUTOINDEX\""), |it| it == "AUTOINDEX")
+            && get("layout").is_none()
+            && !is_nested("\"layout\"")
+    }
+
+    /// The kind with which it was created.
+    #[must_use]
+    pub fn first_kind(&self) -> &IndexKind {
+        self.original.as_ref().unwrap_or(&self.kind)
+    }
+
+    /// The label of a file of this kind.
+    #[must_use]
+    pub fn label_of(&self, kind: &IndexKind) -> String {
+        match kind == self.first_kind() {
+            true => kind.name().to_owned(),
+            false => kind.encode(),
+        }
+    }
+
+    /// The kind of the file with this label.
+    ///
+    /// # Errors
+    /// As [`IndexKind::decode`].
+    pub fn kind_of_file(&self, label: &str) -> Result<IndexKind, Failure> {
+        match label.contains('(') {
+            true => IndexKind::decode(label),
+            false => Ok(self.first_kind().clone()),
+        }
+    }
+
+    /// Whether a file of this kind is what the client asked for.
+    #[must_use]
+    pub fn accepts(&self, kind: &IndexKind) -> bool {
+        let choices = [
+            IndexKind::AUTO_LISTS,
+            IndexKind::AUTO_COMPACT,
+            IndexKind::AUTO_FAST,
+        ];
+        // The constants of BM25 apply to searches, and are not in the file.
+        *kind == self.kind
+            || matches!(kind, IndexKind::SparseBm25(_))
+            || (choices.contains(kind) && self.is_automatic())
+    }
+
+    /// The same index with another kind.
+    #[must_use]
+    pub fn with_kind(&self, kind: IndexKind) -> Self {
+        Self {
+            original: Some(self.first_kind().clone()).filter(|first| *first != kind),
+            kind,
+            ..self.clone()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_kinds_keep_their_meaning() {
+        let minhash = MinHashParams {
+            element_bits: 32,
+            bands: 8,
+        };
+        let ngram = IndexKind::Ngram {
+            min_gram: 2,
+            max_gram: 3,
+        };
+        for (kind, text) in [
+            (IndexKind::Flat, "FLAT()"),
+            (IndexKind::AUTO_FAST, "HNSW(16,200,true)"),
+            (IndexKind::AUTO_LISTS, "IVF_RABITQ(0,false)"),
+            (IndexKind::SparseInverted, "SPARSE_INVERTED_INDEX()"),
+            (
+                IndexKind::SparseBm25(Bm25Params::default()),
+                "SPARSE_INVERTED_INDEX(1.2,0.75)",
+            ),
+            (IndexKind::BinFlat, "BIN_FLAT()"),
+            (IndexKind::MinHashLsh(minhash), "MINHASH_LSH(32,8)"),
+            (IndexKind::RTree, "RTREE()"),
+            (IndexKind::Inverted, "INVERTED()"),
+            (IndexKind::Bitmap, "BITMAP()"),
+            (IndexKind::StlSort, "STL_SORT()"),
+            (ngram, "NGRAM(2,3)"),
+        ] {
+            assert_eq!(kind.encode(), text);
+            assert_eq!(IndexKind::decode(text).unwrap(), kind);
+        }
+        for text in [
+            "",
+            "HNSW",
+            "HNSW(16)",
+            "NGRAM(3,2)",
+            "NGRAM(0,2)",
+            "OTHER()",
+        ] {
+            assert_eq!(IndexKind::decode(text).unwrap_err().code, Code::Corrupt);
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Divides the memory for indexes among collections and their segments. Does no I/O.
+//!
+//! Every file can have lists. Graphs may fill the memory, and fast layouts half of it. Where that
+//! is too little for all, collections get equal shares, and pass on what they do not need. A file
+//! moves up only if it would fit into half as much, so small changes move none back and forth. Shares
+//! depend on what collections need and not on what they have, so one choice never changes another.
+
+use std::collections::HashMap;
+
+use holdfast_meta::IndexKind;
+use holdfast_types::CollectionId;
+
+/// Graphs may always take the memory divided by this, so that small collections keep theirs beside an
+/// index that is too large by itself.
+const GRAPHS_DIVISOR: u64 = 8;
+
+/// The kinds to choose from, by ascending size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    Lists,
+    Compact,
+    Fast,
+}
+
+impl Tier {
+    const ALL: [Self; 3] = [Self::Lists, Self::Compact, Self::Fast];
+
+    pub(super) fn of(kind: &IndexKind) -> Option<Self> {
+        Self::ALL.into_iter().find(|tier| tier.kind() == *kind)
+    }
+
+    pub(super) fn kind(self) -> IndexKind {
+        match self {
+            Self::Lists => IndexKind::AUTO_LISTS,
+            Self::Compact => IndexKind::AUTO_COMPACT,
+            Self::Fast => IndexKind::AUTO_FAST,
+        }
+    }
+}
+
+/// One index of one segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct File {
+    /// In all replicas together.
+    pub(super) vectors: u64,
+    pub(super) dim: u64,
+    /// `None` if it has to be built anyway.
+    pub(super) has: Option<Tier>,
+    /// What it gets if there is enough memory.
+    pub(super) highest: Tier,
+}
+
+impl File {
+    /// The bytes that a tier adds to the one below.
+    fn extra(&self, tier: Tier) -> u64 {
+        let codes = self.dim.next_multiple_of(64);
+        let lists = codes / 8 + 24;
+        let each = match tier {
+            _ if tier > self.highest => 0,
+            Tier::Lists => lists,
+            // Links and 8-bit codes.
+            Tier::Compact => 120 + codes - lists,
+            // The 1-bit codes of 32 neighbours, with 12 more bytes for each.
+            Tier::Fast => 4 * codes.max(256) + 32 * 12,
+        };
+        self.vectors * each
+    }
+}
+
+/// The bytes that each tier adds to the indexes of a collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Demand([u64; 3]);
+
+impl Demand {
+    /// `fixed` are the bytes of indexes whose kind the client has chosen.
+    pub(super) fn of(files: &[File], fixed: u64) -> Self {
+        let [lists, compact, fast] =
+            Tier::ALL.map(|tier| files.iter().map(|it| it.extra(tier)).sum::<u64>());
+        Self([fixed + lists, compact, fast])
+    }
+}
+
+/// The demands of all loaded collections.
+#[derive(Default)]
+pub(super) struct Demands {
+    each: HashMap<CollectionId, Demand>,
+    total: Demand,
+}
+
+impl Demands {
+    pub(super) fn set(&mut self, collection: CollectionId, demand: Demand) {
+        let old = match demand == Demand::default() {
+            true => self.each.remove(&collection),
+            false => self.each.insert(collection, demand),
+        };
+        for (tier, total) in self.total.0.iter_mut().enumerate() {
+            *total = *total + demand.0[tier] - old.unwrap_or_default().0[tier];
+        }
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(CollectionId) -> bool) {
+        let gone: Vec<_> = self.each.keys().copied().filter(|id| !keep(*id)).collect();
+        for id in gone {
+            self.set(id, Demand::default());
+        }
+    }
+
+    /// The bytes of all indexes if none had lists or the fast layout by choice.
+    pub(super) fn with_graphs(&self) -> u64 {
+        self.total.0[0] + self.total.0[1]
+    }
+
+    /// The tier of each file of a collection whose demand was set to `own`.
+    pub(super) fn choose(&self, files: &[File], own: Demand, memory: u64) -> Vec<Tier> {
+        let mut tiers = vec![Tier::Lists; files.len()];
+        for (below, tier) in [(Tier::Lists, Tier::Compact), (Tier::Compact, Tier::Fast)] {
+            let [to_keep, to_gain] =
+                [memory, memory / 2].map(|memory| self.share(own, tier, memory));
+            let mut order: Vec<_> = files.iter().zip(&mut tiers).collect();
+            // Those that have it come first. Lists suit the largest segments best.
+            order.sort_by_key(|(file, _)| (file.has < Some(tier), file.vectors));
+            let mut used = 0;
+            for (file, chosen) in order {
+                let limit = if file.has.unwrap_or(Tier::Compact) >= tier {
+                    to_keep
+                } else {
+                    to_gain
+                };
+                if *chosen == below && file.highest >= tier && used + file.extra(tier) <= limit {
+                    used += file.extra(tier);
+                    *chosen = tier;
+                }
+            }
+        }
+        tiers
+    }
+
+    /// The bytes that a collection may spend on a tier.
+    fn share(&self, own: Demand, tier: Tier, memory: u64) -> u64 {
+        let mut room = match tier {
+            Tier::Lists => u64::MAX,
+            Tier::Compact => memory
+                .saturating_sub(self.total.0[0])
+                .max(memory / GRAPHS_DIVISOR),
+            Tier::Fast => (memory / 2).saturating_sub(self.with_graphs()),
+        };
+        let (own, total) = (own.0[tier as usize], self.total.0[tier as usize]);
+        if total <= room || own <= room / self.each.len().max(1) as u64 {
+            return own;
+        }
+        let mut all: Vec<u64> = self.each.values().map(|it| it.0[tier as usize]).collect();
+        all.sort_unstable();
+        for (served, demand) in all.iter().enumerate() {
+            let equal = room / (all.len() - served) as u64;
+            if *demand > equal {
+                return equal;
+            }
+            room -= demand;
+        }
+        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        Tier::{Compact, Fast, Lists},
+        *,
+    };
+
+    /// It takes 120 MB with lists, 888 MB with a compact graph, and 4,344 MB with a fast one.
+    const MILLION: File = File {
+        vectors: 1_000_000,
+        dim: 768,
+        has: None,
+        highest: Fast,
+    };
+
+    /// Builds what is chosen, and checks that this is final.
+    fn settle(demands: &mut Demands, id: i64, files: &mut [File], megabytes: u64) -> Vec<Tier> {
+        let (own, memory) = (Demand::of(files, 0), megabytes * 1_000_000);
+        demands.set(CollectionId(id), own);
+        let tiers = demands.choose(files, own, memory);
+        for (file, tier) in files.iter_mut().zip(&tiers) {
+            file.has = Some(*tier);
+        }
+        assert_eq!(demands.choose(files, own, memory), tiers);
+        tiers
+    }
+
+    #[test]
+    fn files_move_down_one_by_one_and_come_back_at_twice_the_memory() {
+        let (mut demands, mut files) = (Demands::default(), [MILLION; 2]);
+        for (megabytes, expected) in [
+            (35_000, [Fast, Fast]),
+            (18_000, [Fast, Fast]),
+            (17_000, [Fast, Compact]),
+            (34_000, [Fast, Compact]),
+            (1_800, [Compact, Compact]),
+            (1_700, [Compact, Lists]),
+            (1_000, [Lists, Lists]),
+            (2_000, [Lists, Lists]),
+            (3_600, [Compact, Compact]),
+        ] {
+            assert_eq!(
+                settle(&mut demands, 1, &mut files, megabytes),
+                expected,
+                "{megabytes}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_large_collection_gives_way_to_a_small_one() {
+        let mut demands = Demands::default();
+        let (mut large, mut small) = ([MILLION; 3], [MILLION]);
+        assert_eq!(settle(&mut demands, 1, &mut large, 3_000), [Compact; 3]);
+        assert_eq!(settle(&mut demands, 2, &mut small, 3_000), [Compact]);
+        assert_eq!(
+            settle(&mut demands, 1, &mut large, 3_000),
+            [Compact, Compact, Lists]
+        );
+        demands.retain(|id| id == CollectionId(2));
+        assert_eq!(demands.with_graphs(), 888_000_000);
+    }
+}
