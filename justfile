@@ -130,7 +130,7 @@ bench-scale-out *flags:
 # Measure searches of fresh rows, of ten times the rows and beyond memory, as root: just bench-growth --rows 200000
 bench-growth *flags:
     cargo build --release --bin holdfast
-    .venv/bin/python benches/limits --bin target/release/holdfast fresh_rows steady_inserts ten_times_the_rows beyond_memory partition_key replaced_rows {{flags}}
+    .venv/bin/python benches/limits --bin target/release/holdfast fresh_rows steady_inserts ten_times_the_rows beyond_memory partition_key replaced_rows steady_upserts bulk_load {{flags}}
 
 # Format all code
 format:

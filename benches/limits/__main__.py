@@ -25,7 +25,7 @@ from pathlib import Path
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
-for file in ("latency", "budget", "tenants", "growth", "partition_key", "max_sim", "bucket", "everything"):
+for file in ("latency", "budget", "tenants", "growth", "churn", "partition_key", "max_sim", "bucket", "everything"):
     importlib.import_module(file)
 
 
@@ -70,7 +70,7 @@ def main() -> int:
     parser.add_argument("--wrapper", default="", help="a command that starts the server, like `env LD_PRELOAD=FILE`")
     growth = parser.add_argument_group("the cases of a growing collection")
     growth.add_argument("--rows", type=int, help="how many rows; where there are two sizes, the larger")
-    growth.add_argument("--seconds", type=int, help="the pause of fresh_rows, and the length of steady_inserts")
+    growth.add_argument("--seconds", type=int, help="the pause after a load, and the length of steady_inserts")
     growth.add_argument("--container-mib", type=int, help="memory or cache (default: 2,048 at the full size)")
     growth.add_argument("--data", type=Path, help="a folder with real embeddings, for the small cases")
     growth.add_argument("--index", default="AUTOINDEX", help="the index type")

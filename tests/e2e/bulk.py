@@ -34,6 +34,11 @@ def insert(
     _send(client, request, timeout)
 
 
+def replace(client: MilvusClient, collection: str, ids, vectors: np.ndarray, timeout: float = 600) -> None:
+    """Like `insert`, with any keys. The rows replace those that have them."""
+    _send(client, insert_request(collection, ids, vectors), timeout)
+
+
 def insert_lists(client: MilvusClient, collection: str, first_id: int, lists, timeout: float = 600) -> None:
     """Like `insert`, for a collection with `id` and an array of structs `s` whose only field is the vector `v`."""
     request = milvus_pb2.InsertRequest(collection_name=collection, num_rows=len(lists))

@@ -96,6 +96,10 @@ def test_released_data_stay_at_level_1_until_the_upgrade_is_finished(start_serve
             operator.restore("collection newer", "newer")
         assert not client.has_collection("newer")
         assert index_built_for_ivf(client, "graph") == "HNSW"
+        flat = client.prepare_index_params()
+        flat.add_index("v", index_type="FLAT", replace=True)
+        with pytest.raises(MilvusException, match=f"replacing an index .*{FINISH}"):
+            client.create_index("graph", flat)
         then = moment()
         with pytest.raises(MilvusException, match=FINISH):
             client.query(f"first@{then}", filter="id >= 0")
