@@ -53,6 +53,9 @@ impl Caller {
         if let Some(database) = parts.headers.get(DATABASE) {
             headers.insert(HeaderName::from_static("dbname"), database.clone());
         }
+        if let Some(key) = parts.headers.get("idempotency-key") {
+            headers.insert("idempotency-key", key.clone());
+        }
         let int64 = match text(ALLOW_INT64) {
             Some("false" | "False" | "FALSE" | "f" | "F" | "0") => Int64::Text,
             _ => Int64::Number,

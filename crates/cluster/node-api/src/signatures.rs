@@ -21,5 +21,5 @@ pub use crate::{
     replica::{ReplicaHits, ReplicaSearch},
     stream_node::{ChannelPoint, ExportedShard, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
-    write::{WriteAck, WriteRequest},
+    write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };

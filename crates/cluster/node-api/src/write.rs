@@ -1,8 +1,8 @@
 //! What a proxy sends to the owner of a channel to change rows.
 
-use holdfast_types::{CollectionId, Timestamp};
+use holdfast_types::{CollectionId, ShardId, Timestamp};
 /// What a write consists of. The owner logs the encoded rows unchanged.
-pub use holdfast_wal::record::{EncodedRows, WritePart, rows_bytes};
+pub use holdfast_wal::record::{EncodedRows, Receipt, WritePart, rows_bytes};
 
 /// A change to rows that is acknowledged, and becomes visible, atomically.
 #[derive(Clone, Debug)]
@@ -25,4 +25,22 @@ pub struct WriteRequest {
 pub struct WriteAck {
     /// The write's timestamp: a read with a guarantee of at least this sees it.
     pub ts: Timestamp,
+}
+
+/// The first write with an idempotency key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LoggedWrite {
+    /// Its timestamp.
+    pub ts: Timestamp,
+    /// What was logged with it.
+    pub receipt: Receipt,
+}
+
+/// Asks for a [`LoggedWrite`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteLookup {
+    /// Any shard on its channel.
+    pub shard: ShardId,
+    /// As [`WriteRequest::request`].
+    pub request: (u64, u64),
 }

@@ -18,6 +18,7 @@
 //! | `summary`       | sorted rows and aggregates                                |
 //! | `explained`     | the work of a search in each segment                      |
 //! | `backup`        | backups, and the shards in them                           |
+//! | `receipts`      | writes with an idempotency key                            |
 //! | `clock`         | the reading of a clock                                    |
 //! | `stream_node`, `query_node`, `worker`, `coordinator` | messages of one role only |
 
@@ -30,6 +31,7 @@ mod groups;
 mod hits;
 mod query_node;
 mod read;
+mod receipts;
 mod replica;
 mod rows;
 mod stream_node;

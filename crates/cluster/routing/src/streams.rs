@@ -28,7 +28,7 @@ use holdfast_node_api::{
         FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
         PositionsRequest, ReadReport, Shards,
     },
-    write::{WriteAck, WriteRequest},
+    write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };
 use holdfast_runtime::Clock;
 use holdfast_segment::{Hit, Holder, merge_hit_lists, merge_rows};
@@ -302,15 +302,19 @@ impl StreamRouter {
         );
         let ack = acks.await?.pop();
         let ack = ack.ok_or_else(|| Failure::internal("no owner was asked to write"))?;
-        let snapshot = self.catalog.snapshot();
-        let meta = snapshot.collection(request.collection);
-        if let Some(channel) = meta.and_then(|meta| meta.shards.get(first.shard as usize)) {
-            let exists = |id| snapshot.collection(id).is_some();
-            self.standbys
-                .written(*channel, request.collection, ack.ts, exists);
-        }
-        self.shared_points.forget(request.collection);
+        self.note_write(request.collection, first.shard, ack.ts);
         Ok(ack)
+    }
+
+    /// Makes later reads through this router see a write.
+    fn note_write(&self, collection: CollectionId, shard: u32, ts: Timestamp) {
+        let snapshot = self.catalog.snapshot();
+        let meta = snapshot.collection(collection);
+        if let Some(channel) = meta.and_then(|meta| meta.shards.get(shard as usize)) {
+            let exists = |id| snapshot.collection(id).is_some();
+            self.standbys.written(*channel, collection, ts, exists);
+        }
+        self.shared_points.forget(collection);
     }
 }
 
@@ -361,6 +365,31 @@ impl StreamNode for StreamRouter {
             async move { node.write(request).await }.boxed()
         })
         .await
+    }
+
+    async fn write_once(&self, request: WriteRequest, receipt: Receipt) -> Result<LoggedWrite, Failure> {
+        let Some(shard) = request.parts.first().map(|part| part.shard) else {
+            return Err(Failure::invalid("a write without any part"));
+        };
+        let (collection, idempotency) = (request.collection, calls::WriteOnce::IDEMPOTENCY);
+        let logged = self.call_owners(collection, vec![shard], idempotency, |node, _| {
+            let request = request.clone();
+            async move { node.write_once(request, receipt).await }.boxed()
+        });
+        let logged = logged.await?.pop();
+        let logged = logged.ok_or_else(|| Failure::internal("no owner was asked to write"))?;
+        self.note_write(collection, shard, logged.ts);
+        Ok(logged)
+    }
+
+    async fn find_write(&self, request: WriteLookup) -> Result<Option<LoggedWrite>, Failure> {
+        let (collection, shard) = (request.shard.collection, request.shard.index);
+        let idempotency = calls::FindWrite::IDEMPOTENCY;
+        let found = self.call_owners(collection, vec![shard], idempotency, |node, _| {
+            async move { node.find_write(request).await }.boxed()
+        });
+        let found = found.await?.pop().flatten();
+        Ok(found.inspect(|logged| self.note_write(collection, shard, logged.ts)))
     }
 
     async fn write_segments(&self, request: WriteRequest) -> Result<WriteAck, Failure> {

@@ -57,6 +57,19 @@ pub struct WriteRecord {
     pub request: Option<(u64, u64)>,
     /// The changes, one entry per shard and partition.
     pub parts: Vec<WritePart<RecordBatch>>,
+    /// Only if `request` comes from a client's idempotency key.
+    pub receipt: Option<Receipt>,
+}
+
+/// What the answer to a repeated request is made of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// A hash of the request, which tells a repetition from another request with the same key.
+    pub fingerprint: u64,
+    /// The first of the consecutive primary keys that the server generated; 0 for none.
+    pub first_key: i64,
+    /// How many rows a partial upsert or a delete found.
+    pub found: u64,
 }
 
 /// The changes that a write makes in one shard and partition.
@@ -209,7 +222,7 @@ fn without_changes(ts: Timestamp, collection: CollectionId) -> Record {
         ts,
         collection,
         request: None,
-        parts: Vec::new(),
+        parts: Vec::new(), receipt: None,
     })
 }
 
@@ -219,8 +232,7 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         collection,
         client,
         sequence,
-        parts,
-    } = write;
+parts, receipt } = write;
     let parts = parts.into_iter().enumerate().map(|(i, part)| {
         let pb::Part {
             shard,
@@ -244,6 +256,7 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         ts: Timestamp(ts),
         collection: CollectionId(collection),
         request: client.zip(sequence),
+receipt: receipt.map(|it| Receipt { fingerprint: it.fingerprint, first_key: it.first_key, found: it.found }),
         parts: parts.collect::<Result<_, RecordError>>()?,
     })
 }

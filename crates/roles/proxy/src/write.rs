@@ -15,6 +15,8 @@
 //! | `rows`       | the columns of a request, and whole rows of them                  |
 //! | `row_router` | the shard and partition of each row                               |
 //! | `send`       | sends a write to the owners of its channels                       |
+//! | `idempotency` | makes a request with an idempotency key count once               |
+//! | `fingerprint` | tells a repeated request from another one with the same key      |
 //! | `merge`      | merges the given fields into stored rows                          |
 //! | `arrays`     | adds elements to arrays, and removes them                         |
 //! | `json`       | merges the keys of two JSON objects                               |
@@ -22,8 +24,10 @@
 mod arrays;
 pub(crate) mod delete;
 pub(crate) mod embedding;
+mod fingerprint;
 pub(crate) mod functions;
 mod given_keys;
+pub(crate) mod idempotency;
 pub(crate) mod insert;
 mod json;
 mod merge;

@@ -29,6 +29,7 @@ use std::{
 };
 
 use holdfast_meta::CollectionMeta;
+use holdfast_node_api::write::LoggedWrite;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, ShardId, Timestamp};
 use holdfast_wal::TailStream;
 use parking_lot::RwLock;
@@ -36,7 +37,7 @@ use parking_lot::RwLock;
 pub(crate) use self::{applying::RowKeys, loading::Loaded, upkeep::ChangedShards};
 pub(crate) use self::{applying::row_keys, log_bytes::LogBytes};
 use self::{
-    requests::{RETRY_LOG_BYTES, RecentRequests, RequestId},
+    requests::{RecentRequests, RequestId},
     upkeep::Upkeep,
 };
 use crate::{damage::Damage, node::Node, shard::Shard};
@@ -51,6 +52,8 @@ pub(crate) struct ChannelState {
     upkeep: parking_lot::Mutex<Upkeep>,
     log_bytes: Mutex<LogBytes>,
     requests: Mutex<RecentRequests>,
+    /// Those with an idempotency key.
+    receipts: parking_lot::Mutex<RecentRequests<LoggedWrite>>,
     /// The highest timestamp in the log so far.
     last_ts: AtomicU64,
 }
@@ -94,25 +97,33 @@ impl ChannelState {
 
     /// The timestamp of a request that is in the log already.
     pub(crate) fn answer(&self, request: RequestId) -> Option<Timestamp> {
-        self.requests().answer(request)
+        let answer = self.requests().answer(request);
+        answer.or_else(|| Some(self.logged_write(request)?.ts))
+    }
+
+    /// The write with an idempotency key that is in the log under this id.
+    pub(crate) fn logged_write(&self, request: RequestId) -> Option<LoggedWrite> {
+        self.receipts.lock().answer(request)
     }
 
     /// The position up to which the log is not needed to recognise repeated requests.
     pub(crate) fn not_needed_for_retries(&self, applied: Lsn) -> Lsn {
         let now = self.node.components.clock.monotonic();
-        let first = self.requests().first_retryable(now);
-        // If more of the log than this would be needed, its last part has to suffice: requests that
-        // are retried soon are in there.
-        let last = self.log_bytes().last(RETRY_LOG_BYTES);
-        match (first, last) {
-            (Some(first), Some(last)) => Lsn(first.max(last).0 - 1),
-            _ => applied,
-        }
+        let log = self.log_bytes();
+        let of_proxies = self.requests().first_needed(now, &log);
+        let of_clients = self.receipts.lock().first_needed(now, &log);
+        let first = of_proxies.into_iter().chain(of_clients).min();
+        first.map_or(applied, |first| Lsn(first.0 - 1))
     }
 
     /// See [`RecentRequests::release`].
     pub(crate) fn release_retries(&self, upto: Lsn) {
         self.requests().release(upto);
+    }
+
+    /// The same for writes with an idempotency key.
+    pub(crate) fn release_receipts(&self, upto: Lsn) {
+        self.receipts.lock().release(upto);
     }
 
     fn requests(&self) -> std::sync::MutexGuard<'_, RecentRequests> {

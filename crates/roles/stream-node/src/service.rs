@@ -3,6 +3,7 @@
 mod calls;
 mod points;
 mod space;
+mod writes;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -5,7 +5,7 @@ use holdfast_proto::persisted::record as pb;
 use holdfast_types::{CollectionId, PkList, Timestamp};
 use prost::Message;
 
-use super::{ImportRecord, WritePart};
+use super::{ImportRecord, Receipt, WritePart};
 
 /// Stands for the timestamp until it is known. It must not be 0, which protobuf leaves out.
 const NO_TIMESTAMP: u64 = u64::MAX;
@@ -31,6 +31,12 @@ impl EncodedRecord {
         request: Option<(u64, u64)>,
         parts: &[WritePart],
     ) -> Self {
+        Self::write_with_receipt(collection, request, None, parts)
+    }
+
+    /// The same for a write that may have an idempotency key.
+    #[must_use]
+    pub fn write_with_receipt(collection: CollectionId, request: Option<(u64, u64)>, receipt: Option<Receipt>, parts: &[WritePart]) -> Self {
         let parts = parts.iter().map(|part| pb::Part {
             shard: part.shard,
             partition: part.partition.0,
@@ -47,6 +53,7 @@ impl EncodedRecord {
             client: request.map(|(client, _)| client),
             sequence: request.map(|(_, sequence)| sequence),
             parts: parts.collect(),
+receipt: receipt.map(|it| pb::Receipt { fingerprint: it.fingerprint, first_key: it.first_key, found: it.found }),
         }))
     }
 

@@ -64,7 +64,7 @@ fn payload(parts: &[WritePart]) -> Bytes {
 }
 
 fn write(parts: Vec<WritePart>) -> Record {
-    Record::Write(WriteRecord {
+    Record::Write(WriteRecord {receipt: None,
         ts: TS,
         collection: CollectionId(5),
         request: REQUEST,
@@ -247,4 +247,13 @@ proptest! {
         drop(decode_rows(0, bytes.clone().into()));
         drop(Record::decode(bytes.into()));
     }
+}
+
+#[test]
+fn a_receipt_has_these_bytes() {
+    let receipt = Some(super::Receipt { fingerprint: 7, first_key: 8, found: 9 });
+    let record = EncodedRecord::write_with_receipt(CollectionId(5), REQUEST, receipt, &[]);
+    let bytes = record.with_timestamp(TS);
+    assert!(bytes.ends_with(&[0x32, 13, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 8, 0x18, 9]));
+    assert!(matches!(Record::decode(bytes), Ok(Record::Write(it)) if it.receipt == receipt));
 }

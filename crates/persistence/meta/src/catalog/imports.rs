@@ -28,6 +28,8 @@ pub struct Import {
     pub separator: u8,
     /// The text that stands for null in CSV files. Empty for an empty value.
     pub null_key: String,
+    /// The idempotency key of its request; empty for none.
+    pub idempotency_key: String,
 }
 
 /// Number of rows that have consecutive generated keys.

@@ -11,7 +11,7 @@ use holdfast_types::{
 };
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
-use crate::{Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
+use crate::{Expect, Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
 
 /// The record of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -240,6 +240,24 @@ impl Catalog {
         let key = job.key();
         let txn = put(Txn::new().expect_unchanged(&key, None), &key, job)?;
         Ok(self.store.txn(txn).await.map(drop)?)
+    }
+
+    /// Stores a new import, unless one `is_same`. Returns that one.
+    ///
+    /// # Errors
+    /// As [`Self::add_job`].
+    pub async fn add_import_once(&self, job: &Job, is_same: impl Fn(&Job) -> bool) -> Result<Option<Job>, Failure> {
+        for _ in 0..ATTEMPTS_MAX {
+            let (jobs, [revision, _]) = self.list_jobs().await?;
+            if let Some(same) = jobs.into_iter().find(&is_same) {
+                return Ok(Some(same));
+            }
+            let txn = Txn::new().expect(keys::IMPORTS, Expect::NoPutAfter(revision));
+            if let TxnOutcome::Committed { .. } = self.store.txn(job.add_to(txn)?).await? {
+                return Ok(None);
+            }
+        }
+        Err(changed_too_often("the list of imports"))
     }
 
     /// The job of this number.

@@ -19,14 +19,15 @@ const FORWARDED: &str = "holdfast-forwarded";
 pub(crate) const NOT_PRIMARY: &str = "holdfast-not-primary";
 /// Header of an answer, with its [`Change`].
 const CHANGE: &str = "holdfast-change";
-/// The headers that say who calls. The primary checks them itself: a site's own login is never
+/// The headers that say who calls, and identify a request.
+/// The primary checks them itself: a site's own login is never
 /// used for a client.
-const PASSED_ON: [&str; 2] = ["authorization", "dbname"];
+const PASSED_ON: [&str; 4] = ["authorization", "dbname", "idempotency-key", "client-request-id"];
 
 /// Who has sent a call.
 #[derive(Debug)]
 pub(crate) struct Origin {
-    headers: [Option<AsciiMetadataValue>; 2],
+    headers: [Option<AsciiMetadataValue>; PASSED_ON.len()],
     pub(super) is_forwarded: bool,
 }
 

@@ -13,7 +13,7 @@ use std::{
 use holdfast_expr::Predicate;
 use holdfast_meta::CollectionMeta;
 use holdfast_meta::limits::Limit;
-use holdfast_node_api::read::Guarantee;
+use holdfast_node_api::{read::Guarantee, write::WritePart};
 use holdfast_proto::{ids, milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
 use holdfast_segment::QuerySpec;
@@ -29,7 +29,7 @@ use crate::{
     },
     resolve,
     session::Caller,
-    write::{
+    write::{ idempotency::{Writer, Written},
         request::{check_all_loaded, check_namespace},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
@@ -48,11 +48,12 @@ pub(crate) async fn delete(
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_namespace(request.namespace.as_deref())?;
-    proxy
+    let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
+    let verdict = proxy
         .admission
         .limiter
-        .admit_write(&meta, Limit::Delete, &request.partition_name, &request)
-        .await?;
+        .admit_write(&meta, Limit::Delete, &request.partition_name, &request);
+    writer.admit(verdict.await)?;
     let names = Some(request.partition_name).filter(|name| !name.is_empty());
     let partitions = resolve::partitions(&meta, names.as_slice())?;
     // If the collection has only the named partition, its name excludes nothing, and keys can be
@@ -84,8 +85,8 @@ pub(crate) async fn delete(
             "expr: bloom_match is approximate and cannot be used in delete expressions; list the values with `in`",
         ));
     }
-    let (count, ts) = match filter.pk_equals(meta.schema.primary().id) {
-        Some(keys) if partitions.is_none() => delete_keys(proxy, &meta, keys).await?,
+    let (ts, count) = match filter.pk_equals(meta.schema.primary().id) {
+        Some(keys) if partitions.is_none() => delete_keys(proxy, &meta, &writer, keys).await?,
         Some(keys) if view::loaded(&meta, partitions.clone()).is_err() => {
             let delete = DeleteByFilter {
                 proxy,
@@ -95,9 +96,9 @@ pub(crate) async fn delete(
                 batch_rows: BATCH_ROWS_MAX,
             };
             // Which of the rows were deleted before is not known.
-            (keys.len() as u64, delete.run().await?.1)
+            (delete.run_once(&writer).await?.0, keys.len() as u64)
         }
-        _ if filter.is_always_false() => (0, current_timestamp(proxy, &meta).await?),
+        _ if filter.is_always_false() => (current_timestamp(proxy, &meta).await?, 0),
         _ => {
             let partitions = match partitions {
                 Some(_) => view::loaded(&meta, partitions)?,
@@ -113,7 +114,7 @@ pub(crate) async fn delete(
                 filter,
                 batch_rows: BATCH_ROWS_MAX,
             };
-            delete.run().await?
+            delete.run_once(&writer).await?
         }
     };
     Ok(milvus::MutationResult {
@@ -129,29 +130,18 @@ pub(crate) async fn delete(
 async fn delete_keys(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
-    keys: PkList,
-) -> Result<(u64, Timestamp), Failure> {
+writer: &Writer<'_>, keys: PkList) -> Result<Written, Failure> {
     let count = keys.len() as u64;
     if count == 0 {
-        return Ok((0, current_timestamp(proxy, meta).await?));
+        return Ok((current_timestamp(proxy, meta).await?, 0));
     }
-    let ts = write(proxy, meta, keys, None).await?;
-    Ok((count, ts))
+    writer.send(parts_of(proxy, meta, keys).await?, None, count).await
 }
 
-/// Writes the deletes of these keys.
-async fn write(
-    proxy: &Proxy,
-    meta: &Arc<CollectionMeta>,
-    keys: PkList,
-    unchanged_since: Option<Timestamp>,
-) -> Result<Timestamp, Failure> {
-    let owned_meta = Arc::clone(meta);
-    let parts = proxy
-        .pool
-        .run(move || delete_parts(&owned_meta, &keys))
-        .await??;
-    send(proxy, meta, parts, unchanged_since).await
+/// The write that deletes these keys.
+async fn parts_of(proxy: &Proxy, meta: &Arc<CollectionMeta>, keys: PkList) -> Result<Vec<WritePart>, Failure> {
+    let meta = Arc::clone(meta);
+    proxy.pool.run(move || delete_parts(&meta, &keys)).await?
 }
 
 /// The timestamp of a delete that changes nothing.
@@ -193,6 +183,11 @@ struct DeleteProgress {
 }
 
 impl DeleteByFilter<'_> {
+    async fn run_once(&self, writer: &Writer<'_>) -> Result<Written, Failure> {
+        let work = async { self.run().await.map(|(rows, ts)| (ts, rows)) };
+        writer.unless_completed(Box::pin(work)).await
+    }
+
     /// Deletes all rows that the filter matches. Returns their number, and the timestamp as of
     /// which all of them are deleted.
     pub(crate) async fn run(&self) -> Result<(u64, Timestamp), Failure> {
@@ -255,7 +250,8 @@ impl DeleteByFilter<'_> {
                 continue;
             }
             let count = keys.len() as u64;
-            match write(self.proxy, self.meta, keys.clone(), Some(at)).await {
+            let parts = parts_of(self.proxy, self.meta, keys.clone()).await?;
+match send(self.proxy, self.meta, parts, Some(at)).await {
                 Ok(ts) => {
                     *done = DeleteProgress {
                         rows: done.rows + count,

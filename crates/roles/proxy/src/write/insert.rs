@@ -17,13 +17,12 @@ use holdfast_types::{Failure, PkList, Timestamp};
 use crate::{
     Proxy, resolve,
     session::Caller,
-    write::{
+    write::{ idempotency::Writer,
         embedding::{self, Extent, Paid},
         functions, given_keys,
-        request::{check_namespace, check_schema, new_keys},
+        request::{check_namespace, check_schema},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
-        send::send,
         visibility::check_stays_visible,
     },
 };
@@ -40,11 +39,12 @@ pub(crate) async fn insert(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
-    proxy
+    let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
+    let verdict = proxy
         .admission
         .limiter
-        .admit_write(&meta, Limit::Insert, &request.partition_name, &request)
-        .await?;
+        .admit_write(&meta, Limit::Insert, &request.partition_name, &request);
+    writer.admit(verdict.await)?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let rows = request.num_rows;
     let new = NewRows {
@@ -57,11 +57,11 @@ pub(crate) async fn insert(
         parts,
         keys,
         _memory,
-    } = prepare(proxy, &meta, router, new).await?;
-    let ts = send(proxy, &meta, parts, None).await?;
+    } = prepare_for(proxy, &meta, &writer, router, new).await?;
+    let (ts, _) = writer.send(parts, None, 0).await?;
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
-        ..mutation_result(keys, rows, ts)
+        ..mutation_result(writer.stored_keys(keys), rows, ts)
     })
 }
 
@@ -99,6 +99,10 @@ pub(crate) async fn prepare(
     router: RowRouter,
     new: NewRows,
 ) -> Result<Ready, Failure> {
+    prepare_for(proxy, meta, &Writer::without_key(proxy, meta), router, new).await
+}
+
+async fn prepare_for(proxy: &Proxy, meta: &Arc<CollectionMeta>, writer: &Writer<'_>, router: RowRouter, new: NewRows) -> Result<Ready, Failure> {
     let generates_keys = generates_keys(meta, &new.data)?;
     let is_import = matches!(new.effort, Effort::Import(_) | Effort::Check);
     let given = read_columns(proxy, meta, new.data, new.rows, is_import).await?;
@@ -106,7 +110,7 @@ pub(crate) async fn prepare(
     let given = if generates_keys {
         let keys = match new.generated_keys {
             Some(keys) => keys,
-            None => new_keys(proxy, meta, given.rows).await?,
+            None => writer.new_keys(given.rows).await?,
         };
         given.with_keys(&meta.schema, &keys)
     } else {

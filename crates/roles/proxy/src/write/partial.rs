@@ -39,7 +39,7 @@ use crate::{
         request::check_all_loaded,
         row_router::{RowRouter, channels, delete_parts},
         rows::{ROWS_BYTES_MAX, RequestColumns, keys_in},
-        send::{outcome, send},
+        send::outcome, idempotency::{Writer, Written},
     },
 };
 
@@ -96,10 +96,10 @@ struct StoredRows {
 }
 
 /// Changes the given fields of stored rows, and inserts rows that do not exist.
-pub(crate) async fn upsert(
+pub(super) async fn upsert(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
-    partial: PartialUpsert,
+writer: &Writer<'_>, partial: PartialUpsert,
 ) -> Result<milvus::MutationResult, Failure> {
     check_all_loaded(meta)
         .map_err(|f| f.within("a partial upsert reads its rows, but failed to query"))?;
@@ -134,21 +134,21 @@ pub(crate) async fn upsert(
     // All rows are checked before any is written.
     let attempts = by_channel
         .iter()
-        .map(|partial| prepare(proxy, meta, partial));
+        .map(|partial| next_step(proxy, meta, writer, partial));
     let attempts = try_join_all(attempts).await?;
     let writes = by_channel
         .iter()
         .zip(attempts)
-        .map(|(partial, first)| write(proxy, meta, partial, first));
+        .map(|(partial, first)| write(proxy, meta, writer, partial, first));
     let written = join_all(writes).await;
-    let found: usize = written.iter().flatten().map(|(_, found)| found).sum();
+    let found: u64 = written.iter().flatten().map(|(_, found)| found).sum();
     let ts = outcome(written.into_iter().map(|result| result.map(|(ts, _)| ts)))?;
     let delete_cnt = i64::try_from(found).unwrap_or(i64::MAX);
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
         upsert_cnt: i64::from(rows),
         delete_cnt,
-        ..mutation_result(keys, rows, ts)
+        ..mutation_result(writer.stored_keys(keys), rows, ts)
     })
 }
 
@@ -164,6 +164,23 @@ struct Attempt {
     read_at: Timestamp,
     /// How many of the rows exist.
     found: usize,
+}
+
+/// What remains to do on a channel.
+enum Step {
+    Send(Attempt),
+    Done(Written),
+}
+
+/// Rows that a request has changed may refuse its repetition: an array is full, or a row has a new key.
+async fn next_step(proxy: &Proxy, meta: &Arc<CollectionMeta>, writer: &Writer<'_>, partial: &Arc<PartialUpsert>) -> Result<Step, Failure> {
+    match prepare(proxy, meta, partial).await {
+        Ok(attempt) => Ok(Step::Send(attempt)),
+        Err(failure) => {
+            let shard = meta.shard_of(&partial.keys.get(0));
+            writer.written(shard).await?.map(Step::Done).ok_or(failure)
+        }
+    }
 }
 
 async fn prepare(
@@ -194,14 +211,14 @@ async fn prepare(
 async fn write(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
-    partial: &Arc<PartialUpsert>,
-    mut attempt: Attempt,
-) -> Result<(Timestamp, usize), Failure> {
+writer: &Writer<'_>, partial: &Arc<PartialUpsert>, mut step: Step) -> Result<Written, Failure> {
     let mut tries = 0;
     loop {
-        let failure = match send(proxy, meta, attempt.parts, Some(attempt.read_at)).await {
+        let attempt = match step { Step::Send(attempt) => attempt, Step::Done(written) => return Ok(written) };
+let sent = writer.send(attempt.parts, Some(attempt.read_at), attempt.found as u64);
+let failure = match sent.await {
             Err(failure) if failure.code == Code::Conflict => failure,
-            sent => return Ok((sent?, attempt.found)),
+            sent => return sent,
         };
         if tries == proxy.options.write_retries_max {
             return Err(failure.within(format_args!("nothing was written after {tries} retries")));
@@ -211,7 +228,7 @@ async fn write(
         tokio::time::sleep(BACKOFF.pause_after(tries)).await;
         // A field that was added meanwhile is a conflict too.
         let current = proxy.snapshot().collection(meta.id).cloned();
-        attempt = prepare(proxy, current.as_ref().unwrap_or(meta), partial).await?;
+        step = next_step(proxy, current.as_ref().unwrap_or(meta), writer, partial).await?;
     }
 }
 

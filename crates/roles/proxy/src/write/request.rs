@@ -52,20 +52,19 @@ pub(crate) fn check_all_loaded(meta: &CollectionMeta) -> Result<(), Failure> {
     }
 }
 
-/// Generates keys for this many new rows, of the type of the collection's primary key.
-pub(crate) async fn new_keys(
+/// Reserves consecutive keys for this many new rows, and returns the first.
+pub(super) async fn first_new_key(
     proxy: &Proxy,
     meta: &CollectionMeta,
     rows: usize,
-) -> Result<PkList, Failure> {
+) -> Result<i64, Failure> {
     let count = u32::try_from(rows)
         .map_err(|_| Failure::invalid(format!("num_rows: {rows} rows are too many at once")))?;
-    let first = proxy
+    proxy
         .catalog
         .allocate_keys(meta, count)
         .await
-        .map_err(|f| f.within("num_rows"))?;
-    Ok(generated_keys(meta, first..first + i64::from(count)))
+        .map_err(|f| f.within("num_rows"))
 }
 
 /// Generated keys of the type of the collection's primary key.

@@ -38,17 +38,7 @@ pub(crate) async fn send_as(
     unchanged_since: Option<Timestamp>,
     request: impl Fn() -> (u64, u64),
 ) -> Result<Timestamp, Failure> {
-    let mut channels: BTreeMap<ChannelId, Vec<WritePart>> = BTreeMap::new();
-    for part in parts {
-        let channel = meta.shards.get(part.shard as usize).ok_or_else(|| {
-            Failure::internal(format!(
-                "collection {} has no shard {}",
-                meta.name, part.shard
-            ))
-        })?;
-        channels.entry(*channel).or_default().push(part);
-    }
-    let writes = channels.into_values().map(|parts| {
+    let writes = by_channel(meta, parts)?.into_values().map(|parts| {
         proxy
             .streams
             .write(WriteRequest {
@@ -61,6 +51,21 @@ pub(crate) async fn send_as(
     });
     let acks = join_all(writes).await.into_iter();
     outcome(acks.map(|ack| ack.map(|ack| ack.ts)))
+}
+
+/// The parts of a write for each of its channels.
+pub(super) fn by_channel(meta: &CollectionMeta, parts: Vec<WritePart>) -> Result<BTreeMap<ChannelId, Vec<WritePart>>, Failure> {
+    let mut channels: BTreeMap<ChannelId, Vec<WritePart>> = BTreeMap::new();
+    for part in parts {
+        let channel = meta.shards.get(part.shard as usize).ok_or_else(|| {
+            Failure::internal(format!(
+                "collection {} has no shard {}",
+                meta.name, part.shard
+            ))
+        })?;
+        channels.entry(*channel).or_default().push(part);
+    }
+Ok(channels)
 }
 
 /// The outcome of a request, from its outcome on each channel.

@@ -21,16 +21,15 @@ use crate::{
     read::plan::unsupported,
     resolve,
     session::Caller,
-    write::{
+    write::{ idempotency::Writer,
         arrays::{self, ArrayOp},
         embedding::{self, Extent},
         functions,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        request::{check_namespace, check_schema, new_keys},
+        request::{check_namespace, check_schema},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
-        send::send,
         visibility::check_stays_visible,
     },
 };
@@ -46,11 +45,12 @@ pub(crate) async fn upsert(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
-    proxy
+    let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
+    let verdict = proxy
         .admission
         .limiter
-        .admit_write(&meta, Limit::Upsert, &request.partition_name, &request)
-        .await?;
+        .admit_write(&meta, Limit::Upsert, &request.partition_name, &request);
+    writer.admit(verdict.await)?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let array_ops = array_ops(&meta, &request.field_ops, &request.fields_data)?;
     let is_partial = request.partial_update || !array_ops.is_empty();
@@ -73,7 +73,7 @@ pub(crate) async fn upsert(
     let (given, _vectors) =
         embedding::add_vectors(proxy, &meta.schema, given, extent, Effort::Whole).await?;
     let new_keys = if auto_id {
-        Some(new_keys(proxy, &meta, given.rows).await?)
+        Some(writer.new_keys(given.rows).await?)
     } else {
         None
     };
@@ -87,7 +87,7 @@ pub(crate) async fn upsert(
             router,
             names_partition,
         };
-        return partial::upsert(proxy, &meta, partial).await;
+        return partial::upsert(proxy, &meta, &writer, partial).await;
     }
     check_stays_visible(proxy, &meta, &router, &keys).await?;
     let bytes = given.batch_bytes(&meta.schema);
@@ -102,13 +102,13 @@ pub(crate) async fn upsert(
     let cancel = waiting.flag();
     let work = move || replacement.parts(&owned_meta, &cancel);
     let (parts, keys) = proxy.pool.run_sized(bytes, work).await??;
-    let ts = send(proxy, &meta, parts, None).await?;
+    let (ts, _) = writer.send(parts, None, 0).await?;
     let count = i64::from(rows);
     Ok(milvus::MutationResult {
         insert_cnt: count,
         upsert_cnt: count,
         delete_cnt: count,
-        ..mutation_result(keys, rows, ts)
+        ..mutation_result(writer.stored_keys(keys), rows, ts)
     })
 }
 

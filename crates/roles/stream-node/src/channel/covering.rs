@@ -45,7 +45,7 @@ impl Channel {
         if self.state.last_ts() >= ts {
             return Ok(());
         }
-        let record = Record::Write(WriteRecord {
+        let record = Record::Write(WriteRecord {receipt: None,
             ts: Timestamp::ZERO,
             collection: NO_COLLECTION,
             request: None,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_node_api::write::{WriteAck, WritePart, WriteRequest};
+use holdfast_node_api::write::{Receipt, WriteAck, WritePart, WriteRequest};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{
     Code, Coded, CollectionId, Failure, FieldId, PartitionId, PkList, ShardId, Timestamp,
@@ -55,16 +55,20 @@ impl PreparedRecord {
     fn write(
         collection: CollectionId,
         request: Option<(u64, u64)>,
-        parts: Vec<WritePart>,
+receipt: Option<Receipt>, mut parts: Vec<WritePart>,
         primary: FieldId,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, Failure> {
-        let encoded = EncodedRecord::write(collection, request, &parts);
+        if receipt.is_some() {
+// In the log, an empty part would end the growing segments.
+parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
+}
+let encoded = EncodedRecord::write_with_receipt(collection, request, receipt, &parts);
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection,
             request,
-            parts: parts.into_iter().map(WritePart::from).collect(),
+receipt, parts: parts.into_iter().map(WritePart::from).collect(),
         });
         let keys = row_keys(&record, Some(primary))?;
         Ok(Self::new(record, keys, encoded, budget))
@@ -90,8 +94,7 @@ impl Channel {
     /// Once the write has its timestamp, it proceeds even if the caller has stopped waiting.
     pub(crate) async fn write(
         self: &Arc<Self>,
-        request: WriteRequest,
-    ) -> Result<WriteAck, Failure> {
+        request: WriteRequest, receipt: Option<Receipt>) -> Result<WriteAck, Failure> {
         let started = self.node.components.clock.monotonic();
         let parts = &request.parts;
         let rows = parts.iter().filter_map(|p| p.rows.as_ref());
@@ -100,7 +103,7 @@ impl Channel {
         let deletes: usize = deletes.map(PkList::len).sum();
         let bytes = |p: &WritePart| write_bytes(p.rows.as_deref(), p.deletes.as_ref());
         let bytes: u64 = parts.iter().map(bytes).sum();
-        let result = self.write_reserved(request, bytes).await;
+        let result = self.write_reserved(request, receipt, bytes).await;
         match &result {
             Ok(_) => metrics::write_done(
                 rows,
@@ -114,8 +117,7 @@ impl Channel {
 
     async fn write_reserved(
         self: &Arc<Self>,
-        request: WriteRequest,
-        bytes: u64,
+        request: WriteRequest, receipt: Option<Receipt>, bytes: u64,
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
         let budget = &node.components.budget;
@@ -132,7 +134,7 @@ impl Channel {
         } = request;
         let owned_budget = Arc::clone(budget);
         let prepare =
-            move || PreparedRecord::write(collection, request, parts, primary, &owned_budget);
+            move || PreparedRecord::write(collection, request, receipt, parts, primary, &owned_budget);
         let prepared = match bytes <= SMALL_WRITE_BYTES {
             true => prepare(),
             false => node.components.pool.run(prepare).await?,
@@ -248,7 +250,7 @@ impl Channel {
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection: shard.collection,
-            request: None,
+            request: None, receipt: None,
             parts: vec![nothing.into()],
         });
         self.append_alone(record, encoded).await.map(drop)

@@ -8,6 +8,7 @@ use std::{
 use arrow_array::RecordBatch;
 use holdfast_history::{decode, primary_keys};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta};
+use holdfast_node_api::write::LoggedWrite;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_types::{CollectionId, Failure, FieldId, Lsn, PkList, SegmentId, ShardId, Timestamp};
 use holdfast_wal::{
@@ -167,7 +168,10 @@ impl ChannelState {
     fn note_request(&self, lsn: Lsn, record: &Record) {
         if let Some(request) = record.request() {
             let now = self.node.components.clock.monotonic();
-            self.requests().note(request, lsn, record.ts(), now);
+            let ts = record.ts();
+if let Record::Write(write) = record && let Some(receipt) = write.receipt {
+self.receipts.lock().note(request, lsn, LoggedWrite { ts, receipt }, now);
+} else { self.requests().note(request, lsn, ts, now); }
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! The answers are derived from the log, so a later owner has them too. An owner that starts from a
 //! checkpoint reads them from the log: the checkpoint and the trimming of the log stay behind for
-//! [`RETRY_MAX`], but never by more than [`RETRY_LOG_BYTES`].
+//! [`RETRY_MAX`], but never by more than [`RETRY_LOG_BYTES`]. Clients retry for longer than proxies,
+//! so writes with an idempotency key have [`REMEMBER`] and [`RECEIPT_LOG_BYTES`].
 //!
 //! The age of an answer is the monotonic time since this process applied its record. Timestamps
 //! can't tell it: they leap or stand still when a clock was wrong.
@@ -13,8 +14,11 @@ use std::{
     time::Duration,
 };
 
+use holdfast_node_api::write::LoggedWrite;
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{Lsn, Timestamp};
+
+use super::LogBytes;
 
 /// Client and sequence number.
 pub(crate) type RequestId = (u64, u64);
@@ -25,7 +29,9 @@ const REMEMBER: Duration = Duration::from_secs(600);
 /// is longer than any caller keeps retrying (`RetryTimeout` in the crate `routing`).
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Maximum bytes of log that a start reads only to recognise repeated requests.
-pub(crate) const RETRY_LOG_BYTES: u64 = 64 << 20;
+pub(super) const RETRY_LOG_BYTES: u64 = 64 << 20;
+/// The same for writes with an idempotency key.
+const RECEIPT_LOG_BYTES: u64 = 256 << 20;
 /// With more answers than this, only those whose requests may still be retried are kept: see
 /// [`RETRY_MAX`].
 const FEW: usize = 100_000;
@@ -35,20 +41,33 @@ const ANSWERS_MAX: usize = 2 << 20;
 /// Bytes per answer: in the map, with its share of free entries, and in the queue.
 const ANSWER_BYTES: usize = 80;
 
-/// The timestamps with which requests were acknowledged.
+/// What requests were acknowledged with.
 #[derive(Debug)]
-pub(crate) struct RecentRequests {
-    answers: HashMap<RequestId, Timestamp>,
+pub(crate) struct RecentRequests<A = Timestamp> {
+    answers: HashMap<RequestId, A>,
     /// The same in log order, with the monotonic time at which each was recorded, in milliseconds.
     order: VecDeque<(Lsn, u64, RequestId)>,
     /// The log is not kept for requests up to here.
     released: Lsn,
-    memory: Reservation,
+    /// For how long, and up to which size, the log is kept for a request.
+retry_max: Duration, log_bytes_max: u64, memory: Reservation,
 }
 
 impl RecentRequests {
     pub(crate) fn new(budget: &Arc<MemoryBudget>) -> Self {
-        Self {
+        Self::keeping(RETRY_MAX, RETRY_LOG_BYTES, budget)
+    }
+}
+
+impl RecentRequests<LoggedWrite> {
+    pub(crate) fn with_receipts(budget: &Arc<MemoryBudget>) -> Self {
+        Self::keeping(REMEMBER, RECEIPT_LOG_BYTES, budget)
+    }
+}
+
+impl<A: Copy> RecentRequests<A> {
+    fn keeping(retry_max: Duration, log_bytes_max: u64, budget: &Arc<MemoryBudget>) -> Self {
+        Self { retry_max, log_bytes_max,
             answers: HashMap::new(),
             order: VecDeque::new(),
             released: Lsn(0),
@@ -57,12 +76,12 @@ impl RecentRequests {
     }
 
     /// Remembers a request that is in the log, and forgets old ones.
-    pub(crate) fn note(&mut self, request: RequestId, lsn: Lsn, ts: Timestamp, now: Duration) {
+    pub(crate) fn note(&mut self, request: RequestId, lsn: Lsn, answer: A, now: Duration) {
         let Entry::Vacant(new) = self.answers.entry(request) else {
             return;
         };
-        new.insert(ts);
-        let (few_since, many_since) = (before(now, REMEMBER), before(now, RETRY_MAX));
+        new.insert(answer);
+        let (few_since, many_since) = (before(now, REMEMBER), before(now, self.retry_max));
         // Make space before adding an entry, which could double the queue's memory.
         while let Some((_, at, request)) = self.order.front() {
             let since = match self.order.len() < FEW {
@@ -82,14 +101,15 @@ impl RecentRequests {
             self.answers.shrink_to(half);
         }
         // The capacity grows in steps, so most requests change nothing here.
-        let bytes = (self.order.capacity() * ANSWER_BYTES) as u64;
+        let each = ANSWER_BYTES + 2 * (size_of::<A>() - size_of::<Timestamp>());
+let bytes = (self.order.capacity() * each) as u64;
         if bytes != self.memory.bytes() {
             self.memory.resize(bytes);
         }
     }
 
-    /// The timestamp of a request that is in the log, whether it was acknowledged or not.
-    pub(crate) fn answer(&self, request: RequestId) -> Option<Timestamp> {
+    /// The answer to a request that is in the log, whether it was acknowledged or not.
+    pub(crate) fn answer(&self, request: RequestId) -> Option<A> {
         self.answers.get(&request).copied()
     }
 
@@ -98,9 +118,16 @@ impl RecentRequests {
         self.released = self.released.max(upto);
     }
 
+    /// The first record that a restart has to read for these requests.
+    pub(crate) fn first_needed(&self, now: Duration, log: &LogBytes) -> Option<Lsn> {
+        // If more of the log would be needed, its last part has to suffice: requests that are
+        // retried soon are in there.
+        Some(self.first_retryable(now)?.max(log.last(self.log_bytes_max)?))
+    }
+
     /// The first record with a request that may still be sent again at `now`.
-    pub(crate) fn first_retryable(&self, now: Duration) -> Option<Lsn> {
-        let oldest = before(now, RETRY_MAX);
+    fn first_retryable(&self, now: Duration) -> Option<Lsn> {
+        let oldest = before(now, self.retry_max);
         let first = self
             .order
             .partition_point(|(lsn, at, _)| *at < oldest || *lsn <= self.released);
@@ -126,6 +153,15 @@ mod tests {
 
     fn after(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn the_log_is_kept_ten_minutes_for_an_idempotency_key() {
+        let mut writes = RecentRequests::with_receipts(&MemoryBudget::new(1 << 30));
+        let receipt = holdfast_node_api::write::Receipt { fingerprint: 1, first_key: 2, found: 3 };
+        writes.note((1, 1), Lsn(1), LoggedWrite { ts: at(0), receipt }, after(100));
+        assert_eq!(writes.first_retryable(after(700)), Some(Lsn(1)));
+        assert_eq!(writes.first_retryable(after(701)), None);
     }
 
     #[test]

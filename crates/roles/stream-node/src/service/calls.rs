@@ -7,7 +7,6 @@ use std::{
 
 use arrow_array::RecordBatch;
 use async_trait::async_trait;
-use holdfast_history::knows_rows;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{
     Reader, StreamNode, Topology,
@@ -20,7 +19,7 @@ use holdfast_node_api::{
         FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
         PositionsRequest, ReadReport, Shards,
     },
-    write::{WriteAck, WriteRequest},
+    write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };
 use holdfast_scan::{CancelOnDrop, Summarizer};
 use holdfast_segment::{Groups, Summary, TopRows};
@@ -30,59 +29,23 @@ use holdfast_types::{
     ShardId, Timestamp,
 };
 
-use super::StreamNodeService;
+use super::{StreamNodeService, writes::can_hold};
 use crate::shard::{Lifecycle, MemorySegment};
-
-/// Whether a definition has the partitions and the fields of a write. A proxy may have a newer one
-/// than this node, and values of an unknown field would be dropped.
-fn can_hold(meta: &CollectionMeta, request: &WriteRequest) -> bool {
-    request
-        .parts
-        .iter()
-        .all(|part| (part.rows.as_ref()).is_none_or(|rows| knows_rows(meta, part.partition, rows)))
-}
 
 impl Topology for StreamNodeService {}
 
 #[async_trait]
 impl StreamNode for StreamNodeService {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
-        let known = |meta: &CollectionMeta| can_hold(meta, &request);
-        let meta = self.meta(request.collection, known).await?;
-        let Some(first) = request.parts.first() else {
-            return Err(Failure::invalid("a write without any part"));
-        };
-        let owned = self.channel_of(&meta, first.shard)?;
-        let mut shards: Vec<u32> = request.parts.iter().map(|p| p.shard).collect();
-        shards.sort_unstable();
-        shards.dedup();
-        if shards
-            .iter()
-            .any(|&s| meta.shards.get(s as usize) != Some(&owned.channel.id))
-        {
-            return Err(Failure::invalid(
-                "all parts of a write must be on one channel",
-            ));
-        }
-        let term = owned.channel.admit().await?;
-        let ack = owned
-            .write_with_room(request, |request| owned.channel.write(request))
-            .await?;
-        let is_full = |index: &u32| {
-            let id = ShardId {
-                collection: meta.id,
-                index: *index,
-            };
-            owned
-                .channel
-                .state
-                .shard(id)
-                .is_some_and(|s| s.unflushed_bytes() >= self.node.options.segment_bytes_max)
-        };
-        if owned.channel.memory_is_short() || shards.iter().any(is_full) {
-            owned.full.notify_one();
-        }
-        owned.channel.acknowledge(term, ack).await
+        self.write_rows(request, None).await
+    }
+
+    async fn write_once(&self, request: WriteRequest, receipt: Receipt) -> Result<LoggedWrite, Failure> {
+        self.write_with_receipt(request, receipt).await
+    }
+
+    async fn find_write(&self, request: WriteLookup) -> Result<Option<LoggedWrite>, Failure> {
+        self.acknowledged_write(request).await
     }
 
     async fn write_segments(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
@@ -369,6 +332,8 @@ impl StreamNode for StreamNodeService {
     ) -> Result<FlushedChannel, Failure> {
         self.site_roles_settled().await;
         let owned = self.owned_channel(ChannelId(request.channel))?;
+        // The log is asked for to free space or to erase rows, and neither waits for clients.
+        owned.channel.state.release_receipts(Lsn(request.upto));
         // The only proxy ends with this process, so it retries nothing after a restart.
         if self.is_alone {
             owned.channel.state.release_retries(Lsn(request.upto));

@@ -1,0 +1,192 @@
+//! Makes a request with an idempotency key count once.
+//!
+//! Its request id is a hash of the key, so every proxy chooses the same one, and a channel logs it
+//! once. The record has a receipt, from which the first answer is built again. A repeated request
+//! writes to the channels that earlier attempts did not reach.
+
+use std::{collections::BTreeMap, sync::atomic::{AtomicI64, Ordering::Relaxed}};
+
+use futures::future::{join_all, try_join_all};
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::write::{LoggedWrite, Receipt, WriteLookup, WritePart, WriteRequest};
+use holdfast_runtime::MemoryKind;
+use holdfast_types::{ChannelId, Code, Failure, PartitionId, PkList, ShardId, Timestamp};
+
+use super::{
+    fingerprint::{Fingerprint, words},
+    request::{first_new_key, generated_keys},
+    row_router::channels,
+    send::{by_channel, outcome, send},
+};
+use crate::{Proxy, session::Caller};
+
+/// Sends the writes of one request, with or without a key.
+pub(super) struct Writer<'w> {
+    proxy: &'w Proxy,
+    meta: &'w CollectionMeta,
+    key: Option<Key>,
+    /// What earlier attempts had written when this one began.
+    earlier: BTreeMap<ChannelId, LoggedWrite>,
+    /// As [`Receipt::first_key`].
+    first_key: AtomicI64,
+}
+
+#[derive(Clone, Copy)]
+struct Key {
+    request: (u64, u64),
+    fingerprint: u64,
+}
+
+/// The timestamp of a write, and how many rows it found.
+pub(super) type Written = (Timestamp, u64);
+
+impl<'w> Writer<'w> {
+    pub(super) fn without_key(proxy: &'w Proxy, meta: &'w CollectionMeta) -> Self {
+        Self { proxy, meta, key: None, earlier: BTreeMap::new(), first_key: AtomicI64::new(0) }
+    }
+
+    /// Looks for earlier attempts if the caller has sent a key. Hands the request back.
+    pub(super) async fn of<R: Fingerprint>(proxy: &'w Proxy, meta: &'w CollectionMeta, caller: &Caller, request: R) -> Result<(Self, R), Failure> {
+        let mut writer = Self::without_key(proxy, meta);
+        let Some(key) = caller.idempotency_key()? else {
+            return Ok((writer, request));
+        };
+        let bytes = request.encoded_len() as u64;
+        let copy = proxy.budget.charge(MemoryKind::Incoming, bytes);
+        let hashing = move || (request.fingerprint(), request);
+        let (fingerprint, request) = proxy.pool.run_sized(bytes, hashing).await?;
+        drop(copy);
+        let id = blake3::hash(format!("{} {key}", meta.id.0).as_bytes());
+        writer.key = Some(Key { request: words(id), fingerprint });
+        let shards: BTreeMap<ChannelId, u32> = meta.shards.iter().copied().zip(0..).collect();
+        let lookups: Vec<_> = shards.values().map(|shard| writer.find(*shard)).collect();
+        let found = try_join_all(lookups).await?;
+        for (channel, logged) in shards.into_keys().zip(found) {
+            writer.earlier.extend(logged.map(|logged| (channel, logged)));
+        }
+        Ok((writer, request))
+    }
+
+    /// Lifts the refusal of a quota for a request that has passed it before: it would tell the client
+    /// that nothing is stored.
+    pub(super) fn admit(&self, verdict: Result<(), Failure>) -> Result<(), Failure> {
+        match verdict {
+            Err(full) if full.code == Code::QuotaExceeded && !self.earlier.is_empty() => Ok(()),
+            verdict => verdict,
+        }
+    }
+
+    /// Generates the primary keys of new rows.
+    pub(super) async fn new_keys(&self, rows: usize) -> Result<PkList, Failure> {
+        let first = match self.earlier.values().next() {
+            Some(logged) => logged.receipt.first_key,
+            None => first_new_key(self.proxy, self.meta, rows).await?,
+        };
+        self.first_key.store(first, Relaxed);
+        // Primary keys choose the channels of rows, so concurrent attempts must agree on them first.
+        if let Some(mut key) = self.key && self.earlier.is_empty() && channels(self.meta) > 1 {
+            // An id of its own, which a request that turns out invalid does not share with its correction.
+            key.request.1 ^= key.fingerprint | 1;
+            let agreed = self.write_once(key, no_changes(), None, 0).await?;
+            self.first_key.store(agreed.receipt.first_key, Relaxed);
+        }
+        Ok(self.generated(rows))
+    }
+
+    /// The keys under which rows are stored. A concurrent attempt may have generated others.
+    pub(super) fn stored_keys(&self, sent: PkList) -> PkList {
+        match self.key.is_some() && self.first_key.load(Relaxed) != 0 {
+            true => self.generated(sent.len()),
+            false => sent,
+        }
+    }
+
+    /// As [`send`]. Returns `found` as the attempt that counted gave it.
+    pub(super) async fn send(&self, parts: Vec<WritePart>, unchanged_since: Option<Timestamp>, mut found: u64) -> Result<Written, Failure> {
+        let Some(key) = self.key else {
+            return Ok((send(self.proxy, self.meta, parts, unchanged_since).await?, found));
+        };
+        let writes = by_channel(self.meta, parts)?.into_iter();
+        let writes = writes.map(move |(channel, parts)| async move {
+            match self.earlier.get(&channel) {
+                Some(logged) => Ok(*logged),
+                None => self.write_once(key, parts, unchanged_since, found).await,
+            }
+        });
+        let mut timestamps = Vec::new();
+        for logged in join_all(writes).await {
+            if let Ok(logged) = &logged {
+                found = self.adopt(*logged)?.1;
+            }
+            timestamps.push(logged.map(|logged| logged.ts));
+        }
+        Ok((outcome(timestamps.into_iter())?, found))
+    }
+
+    /// What another attempt has written by now on the channel of a shard.
+    pub(super) async fn written(&self, shard: u32) -> Result<Option<Written>, Failure> {
+        self.find(shard).await?.map(|it| self.adopt(it)).transpose()
+    }
+
+    /// Runs a request of many writes, unless an earlier attempt has come to its end.
+    pub(super) async fn unless_completed(&self, work: impl Future<Output = Result<Written, Failure>>) -> Result<Written, Failure> {
+        let Some(key) = self.key else {
+            return work.await;
+        };
+        let (ts, logged) = match self.meta.shards.first().and_then(|it| self.earlier.get(it)) {
+            Some(logged) => (logged.ts, *logged),
+            None => {
+                let (ts, found) = work.await?;
+                let logged = self.write_once(key, no_changes(), None, found).await;
+                let unknown = |failure| Failure::new(Code::OutcomeUnknown, format!("{found} rows are changed, but the idempotency key is not stored: {failure}"));
+                (ts, logged.map_err(unknown)?)
+            }
+        };
+        Ok((ts.max(logged.ts), logged.receipt.found))
+    }
+
+    fn generated(&self, rows: usize) -> PkList {
+        generated_keys(self.meta, (self.first_key.load(Relaxed)..).take(rows))
+    }
+
+    /// Takes over the answer of the attempt that counted on a channel.
+    fn adopt(&self, LoggedWrite { ts, receipt }: LoggedWrite) -> Result<Written, Failure> {
+        let sent = self.first_key.swap(receipt.first_key, Relaxed);
+        if sent != receipt.first_key && channels(self.meta) > 1 {
+            return Err(Failure::new(Code::OutcomeUnknown, "the idempotency key has expired on some shards: check which rows are stored"));
+        }
+        Ok((ts, receipt.found))
+    }
+
+    async fn find(&self, index: u32) -> Result<Option<LoggedWrite>, Failure> {
+        let Some(key) = self.key else {
+            return Ok(None);
+        };
+        let lookup = WriteLookup { shard: ShardId { collection: self.meta.id, index }, request: key.request };
+        let found = self.proxy.streams.find_write(lookup).await?;
+        found.map(|logged| key.check(logged)).transpose()
+    }
+
+    async fn write_once(&self, key: Key, parts: Vec<WritePart>, unchanged_since: Option<Timestamp>, found: u64) -> Result<LoggedWrite, Failure> {
+        let request = WriteRequest { collection: self.meta.id, unchanged_since, request: Some(key.request), parts };
+        let receipt = Receipt { fingerprint: key.fingerprint, first_key: self.first_key.load(Relaxed), found };
+        key.check(self.proxy.streams.write_once(request, receipt).await?)
+    }
+}
+
+impl Key {
+    fn check(self, logged: LoggedWrite) -> Result<LoggedWrite, Failure> {
+        let is_same = logged.receipt.fingerprint == self.fingerprint;
+        is_same.then_some(logged).ok_or_else(reused)
+    }
+}
+
+/// The refusal of a request with the key of another. It begins as in Milvus.
+pub(crate) fn reused() -> Failure {
+    Failure::invalid("idempotency key was reused with a different payload: the first request counts; give each request a key of its own")
+}
+
+/// A write that only logs its receipt, on the channel of the first shard.
+fn no_changes() -> Vec<WritePart> {
+    vec![WritePart { shard: 0, partition: PartitionId(0), rows: None, deletes: None }]
+}
