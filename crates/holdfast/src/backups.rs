@@ -17,7 +17,7 @@ use holdfast_backup::Progress;
 use holdfast_recovery::backups as local;
 use holdfast_types::backup::{
     BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, Restore, RestoreAt,
-    RestoreRows,
+    RestoreRows, UndoDelete,
 };
 
 use crate::cli::{
@@ -103,11 +103,27 @@ pub(crate) async fn restore(
         }
         RestoreCommand::Rows {
             collection,
+            undo_delete: Some(id),
+            dry_run,
+            ..
+        } => {
+            let (database, collection) = one_collection(collection)?;
+            BackupTask::UndoDelete(UndoDelete {
+                database,
+                collection,
+                id,
+                is_dry_run: dry_run,
+            })
+        }
+        RestoreCommand::Rows {
+            undo_delete: None,
+            collection,
             filter,
             at,
             dry_run,
         } => {
             let (database, collection) = one_collection(collection)?;
+            let (filter, at) = filter.zip(at).context("name a --filter and a time --at")?;
             BackupTask::RestoreRows(RestoreRows {
                 database,
                 collection,
@@ -117,6 +133,14 @@ pub(crate) async fn restore(
             })
         }
         RestoreCommand::Dropped {
+            list: true,
+            database,
+            ..
+        } => BackupTask::ListDropped {
+            database: database.map(|scope| scope.names().0.to_owned()),
+        },
+        RestoreCommand::Dropped {
+            list: false,
             collection,
             partition,
             database,

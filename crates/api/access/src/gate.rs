@@ -113,6 +113,7 @@ struct Verified {
 pub struct Gate {
     access: Arc<Access>,
     requires_login: bool,
+    requires_history_privilege: bool,
     clock: Arc<dyn Clock>,
     pool: Arc<CpuPool>,
     /// Chosen at random, so that the cached hashes are useless elsewhere.
@@ -149,6 +150,7 @@ impl Gate {
         Ok(Arc::new(Self {
             access: Access::open(store).await?,
             requires_login: options.enabled,
+            requires_history_privilege: options.require_history_privilege,
             clock,
             pool: CpuPool::new(1)?,
             key: rand::random(),
@@ -157,6 +159,19 @@ impl Gate {
             refusals: RefusalLog::default(),
             verifying: Arc::new(Semaphore::new(VERIFIED_AT_ONCE)),
         }))
+    }
+
+    /// Whether a caller who may read a collection may read its past too.
+    #[must_use]
+    pub fn allows_history(&self, who: &Principal, place: Place<'_>) -> bool {
+        !self.requires_history_privilege || who.allows(Privilege::ReadHistory, place)
+    }
+
+    /// Whether a caller may read the past that a collection had at `place`, in another database.
+    #[must_use]
+    pub fn allows_history_elsewhere(&self, who: &Principal, place: Place<'_>) -> bool {
+        who.allows(Privilege::ReadHistory, place)
+            || !self.requires_history_privilege && who.allows(Privilege::Query, place)
     }
 
     /// Users, roles and groups.

@@ -22,6 +22,9 @@ pub struct Options {
     pub reset_root_password: bool,
     /// Whether `/metrics` is served without a login even when authentication is on.
     pub open_metrics: bool,
+    /// Whether reads of the past and the change stream need the privilege `ReadHistory`. Without
+    /// this, whoever may query a collection can read its deleted rows.
+    pub require_history_privilege: bool,
 }
 
 impl Options {
@@ -36,6 +39,7 @@ impl Options {
             root_password_file,
             reset_root_password,
             open_metrics: _,
+            require_history_privilege: _,
         } = self;
         let has_file = !root_password_file.as_os_str().is_empty();
         if let Some(password) = root_password {

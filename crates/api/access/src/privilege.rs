@@ -1,4 +1,4 @@
-//! All privileges, by the names of Milvus, and the built-in groups.
+//! All privileges, and the built-in groups. Only `RecoverDatabase` and `ReadHistory` are not Milvus's.
 
 use std::fmt;
 
@@ -84,7 +84,7 @@ privileges! {
     }
     Database ReadOnly { ShowCollections DescribeDatabase }
     Database ReadWrite { AlterDatabase }
-    Database Admin { CreateCollection DropCollection RenameCollection }
+    Database Admin { CreateCollection DropCollection RenameCollection RecoverDatabase }
     Collection ReadOnly {
         Query Search IndexDetail GetFlushState GetLoadState GetLoadingProgress HasPartition
         ShowPartitions DescribeCollection DescribeAlias GetStatistics ListAliases
@@ -95,7 +95,7 @@ privileges! {
         DropIndex CreatePartition DropPartition AddCollectionField AlterCollectionSchema
         RefreshExternalCollection CreateSnapshot DropSnapshot
     }
-    Collection Admin { CreateAlias DropAlias RestoreSnapshot }
+    Collection Admin { CreateAlias DropAlias RestoreSnapshot ReadHistory }
 }
 
 impl Privilege {

@@ -9,7 +9,7 @@ use holdfast_types::{
     CollectionId, Failure, Timestamp,
     backup::{
         BackupName, BackupScope, BackupTask, Branch, NewBackup, NewSnapshot, Restore, RestoreAt,
-        RestoreRows, RestoreSnapshot,
+        RestoreRows, RestoreSnapshot, UndoDelete,
     },
 };
 
@@ -102,6 +102,20 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             filter,
             at: at.0,
             is_dry_run,
+        }),
+        BackupTask::UndoDelete(UndoDelete {
+            database,
+            collection,
+            id,
+            is_dry_run,
+        }) => Task::UndoDelete(pb::UndoDelete {
+            database,
+            collection,
+            id: id.to_string(),
+            is_dry_run,
+        }),
+        BackupTask::ListDropped { database } => Task::ListDropped(pb::ListDropped {
+            database: database.unwrap_or_default(),
         }),
         BackupTask::CreateSnapshot(NewSnapshot {
             id,
@@ -241,6 +255,22 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             at: Timestamp(at),
             is_dry_run,
         }),
+        Task::UndoDelete(pb::UndoDelete {
+            database,
+            collection,
+            id,
+            is_dry_run,
+        }) => BackupTask::UndoDelete(UndoDelete {
+            database,
+            collection,
+            id: id
+                .parse()
+                .map_err(|why| Failure::invalid(format!("id: {why}")))?,
+            is_dry_run,
+        }),
+        Task::ListDropped(pb::ListDropped { database }) => BackupTask::ListDropped {
+            database: Some(database).filter(|name| !name.is_empty()),
+        },
         Task::CreateSnapshot(pb::CreateSnapshot {
             id,
             collection,
@@ -367,6 +397,13 @@ mod tests {
                 location: "s3://a/b".to_owned(),
                 name: None,
             },
+            BackupTask::ListDropped { database: None },
+            BackupTask::UndoDelete(UndoDelete {
+                database: "a".to_owned(),
+                collection: "b".to_owned(),
+                id: "7fL2".parse().unwrap(),
+                is_dry_run: true,
+            }),
             BackupTask::Verify(backup()),
             BackupTask::VerifyByRestore(backup()),
             BackupTask::Delete(backup()),

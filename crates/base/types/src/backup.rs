@@ -1,8 +1,8 @@
 //! Requests and reports about backups and restores.
 
-use std::{fmt, time::Duration};
+use std::{fmt, str::FromStr, time::Duration};
 
-use crate::{CollectionId, Timestamp};
+use crate::{CollectionId, DatabaseId, Timestamp};
 
 /// A backup, by its location and its name there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,18 @@ pub enum BackupScope {
 }
 
 impl BackupScope {
+    /// Its database, and its collection if it is only one.
+    #[must_use]
+    pub fn names(&self) -> (&str, Option<&str>) {
+        match self {
+            Self::Database(database) => (database, None),
+            Self::Collection {
+                database,
+                collection,
+            } => (database, Some(collection)),
+        }
+    }
+
     /// Whether a collection of this database and name is in the scope.
     #[must_use]
     pub fn contains(&self, in_database: &str, name: &str) -> bool {
@@ -123,6 +135,59 @@ pub struct RestoreRows {
     pub is_dry_run: bool,
 }
 
+/// Brings back the rows of one delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UndoDelete {
+    /// The database of the collection.
+    pub database: String,
+    /// Its name or alias.
+    pub collection: String,
+    /// The delete.
+    pub id: DeleteId,
+    /// Whether the rows are only counted.
+    pub is_dry_run: bool,
+}
+
+/// A delete as the history shows it: the large requests, or the small ones, of a period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeleteId {
+    /// The timestamp of its first record.
+    pub first: Timestamp,
+    /// That of its last one.
+    pub last: Timestamp,
+    /// Whether it consists of the large requests.
+    pub is_large: bool,
+}
+
+impl fmt::Display for DeleteId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = if self.is_large { 'L' } else { 'S' };
+        write!(
+            f,
+            "{:x}{size}{:x}",
+            self.first.0,
+            self.last.0 - self.first.0
+        )
+    }
+}
+
+impl FromStr for DeleteId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = text.split_once(['L', 'S']).and_then(|(first, span)| {
+            let first = u64::from_str_radix(first, 16).ok()?;
+            let last = first.checked_add(u64::from_str_radix(span, 16).ok()?)?;
+            Some(Self {
+                first: Timestamp(first),
+                last: Timestamp(last),
+                is_large: text.contains('L'),
+            })
+        });
+        parsed.ok_or("this is not the id of a delete: `holdfast history` shows those")
+    }
+}
+
 /// A snapshot to be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSnapshot {
@@ -182,6 +247,13 @@ pub enum BackupTask {
     RestoreAt(RestoreAt),
     /// Restores rows to a moment.
     RestoreRows(RestoreRows),
+    /// Brings back the rows of one delete.
+    UndoDelete(UndoDelete),
+    /// Lists the dropped collections that can be restored.
+    ListDropped {
+        /// Only those of this database.
+        database: Option<String>,
+    },
     /// Makes a snapshot.
     CreateSnapshot(NewSnapshot),
     /// Restores a snapshot.
@@ -280,6 +352,23 @@ pub struct BackupReport {
     pub rows: Option<RestoredRows>,
     /// The history that was asked for.
     pub history: Option<History>,
+    /// The dropped collections that were asked for, the last drop first.
+    pub dropped: Vec<DroppedCollection>,
+}
+
+/// A dropped collection that can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DroppedCollection {
+    /// Its database.
+    pub database: String,
+    /// Tells that from a later database of the same name.
+    pub database_id: DatabaseId,
+    /// Its name.
+    pub name: String,
+    /// When it was dropped.
+    pub dropped: Timestamp,
+    /// When that leaves the recovery window.
+    pub kept_until: Timestamp,
 }
 
 /// The rows that matched a filter at a moment, by what has happened to them since.
@@ -287,7 +376,7 @@ pub struct BackupReport {
 pub struct RestoredRows {
     /// They were deleted, and come back.
     pub deleted: u64,
-    /// They have other values, and get the old ones back.
+    /// They have other values, and get the old ones back. The undo of a delete leaves them alone.
     pub changed: u64,
     /// They are as they were, and are not written.
     pub unchanged: u64,
@@ -311,6 +400,10 @@ pub struct HistoryEvent {
     pub ts: Timestamp,
     /// What happened, for people.
     pub what: String,
+    /// Of a delete that can be undone.
+    pub delete: Option<DeleteId>,
+    /// The database that the collection was in.
+    pub database: DatabaseId,
 }
 
 /// Whether the server of a backup required logins.

@@ -367,7 +367,11 @@ impl StreamNode for StreamRouter {
         .await
     }
 
-    async fn write_once(&self, request: WriteRequest, receipt: Receipt) -> Result<LoggedWrite, Failure> {
+    async fn write_once(
+        &self,
+        request: WriteRequest,
+        receipt: Receipt,
+    ) -> Result<LoggedWrite, Failure> {
         let Some(shard) = request.parts.first().map(|part| part.shard) else {
             return Err(Failure::invalid("a write without any part"));
         };

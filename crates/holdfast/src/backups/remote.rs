@@ -113,6 +113,8 @@ fn can_repeat(task: &BackupTask) -> bool {
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
         | BackupTask::RestoreRows(_)
+        | BackupTask::UndoDelete(_)
+        | BackupTask::ListDropped { .. }
         | BackupTask::CreateSnapshot(_)
         | BackupTask::History { .. }
         | BackupTask::Delete(_) => true,

@@ -7,8 +7,8 @@ use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::{
     Timestamp,
     backup::{
-        BackupProgress, BackupReport, BackupSummary, BackupTask, History, HistoryEvent, Logins,
-        RestoreRows, RestoredCollection, RestoredRows,
+        BackupProgress, BackupReport, BackupSummary, BackupTask, DroppedCollection, History,
+        HistoryEvent, Logins, RestoreRows, RestoredCollection, RestoredRows, UndoDelete,
     },
 };
 use serde_json::json;
@@ -129,6 +129,8 @@ pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
             report.restored.iter().map(line).collect()
         }
         BackupTask::RestoreRows(restore) => restored_rows(restore, report.rows.unwrap_or_default()),
+        BackupTask::UndoDelete(undo) => undone(undo, report.rows.unwrap_or_default()),
+        BackupTask::ListDropped { .. } => dropped(&report.dropped),
         BackupTask::CreateSnapshot(_) => String::new(),
         BackupTask::History {
             database,
@@ -207,6 +209,42 @@ fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
     )
 }
 
+fn undone(
+    undo: &UndoDelete,
+    RestoredRows {
+        deleted, changed, ..
+    }: RestoredRows,
+) -> String {
+    let back = if undo.is_dry_run {
+        "would come back"
+    } else {
+        "are back"
+    };
+    format!(
+        "the delete removed {} rows of {}.{}\n  {deleted} {back}\n  {changed} were written or deleted again since, and stay as they are\n",
+        deleted + changed,
+        undo.database,
+        undo.collection
+    )
+}
+
+fn dropped(collections: &[DroppedCollection]) -> String {
+    let mut table = Table::new(&["COLLECTION", "DROPPED", "KEPT UNTIL"]);
+    for it in collections {
+        table.row([
+            format!("{}.{}", it.database, it.name),
+            it.dropped.to_utc(),
+            it.kept_until.to_utc(),
+        ]);
+    }
+    let mut text = String::new();
+    table.print(
+        &mut text,
+        "no collection was dropped within the recovery window",
+    );
+    text
+}
+
 fn history(name: &str, History { from, to, events }: &History) -> String {
     let (from, to) = (from.to_utc(), to.to_utc());
     let mut text = format!("{name} can be restored to any moment from {from} to {to}\n\n");
@@ -215,6 +253,16 @@ fn history(name: &str, History { from, to, events }: &History) -> String {
         table.row([event.ts.to_utc(), event.what.clone(), just_before(event)]);
     }
     table.print(&mut text, "nothing was dropped, altered or deleted");
+    let mut heading = "\nto undo a delete:\n";
+    for event in events {
+        if let Some(id) = event.delete {
+            text += std::mem::take(&mut heading);
+            text += &format!(
+                "  {}  holdfast restore rows {name} --undo-delete {id}\n",
+                event.ts.to_utc()
+            );
+        }
+    }
     text
 }
 
@@ -315,7 +363,7 @@ pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
     });
     let history = report.history.as_ref().map(|History { from, to, events }| {
         let event = |event: &HistoryEvent| {
-            json!({ "time": event.ts.to_utc(), "what": event.what, "restore_at": just_before(event) })
+            json!({ "time": event.ts.to_utc(), "what": event.what, "restore_at": just_before(event), "delete_id": event.delete.map(|id| id.to_string()) })
         };
         let events: Vec<_> = events.iter().map(event).collect();
         json!({ "from": from.to_utc(), "to": to.to_utc(), "events": events })
@@ -324,7 +372,11 @@ pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         json!({ "database": c.database, "name": c.name, "rows": c.rows, "previous": c.previous })
     });
     let rows = report.rows.map(|rows| json!({ "deleted": rows.deleted, "changed": rows.changed, "unchanged": rows.unchanged }));
+    let dropped = report.dropped.iter().map(|c| {
+        json!({ "database": c.database, "name": c.name, "dropped": c.dropped.to_utc(), "kept_until": c.kept_until.to_utc() })
+    });
     let answer = json!({
+        "dropped": dropped.collect::<Vec<_>>(),
         "backups": backups.collect::<Vec<_>>(),
         "restored": restored.collect::<Vec<_>>(),
         "rows": rows,

@@ -7,7 +7,7 @@ use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_types::{
     Timestamp,
-    backup::{BackupName, BackupScope, NewBackup},
+    backup::{BackupName, BackupScope, DeleteId, NewBackup},
 };
 
 use crate::backups::schedules::ScheduleCommand;
@@ -195,18 +195,25 @@ pub(crate) enum RestoreCommand {
         #[arg(long)]
         no_users: bool,
     },
-    /// Bring back the rows that matched a filter at a moment, with the values that they had. All other
-    /// rows stay as they are.
+    /// Bring back the rows of one delete, or those that matched a filter at a moment, with the values
+    /// that they had. All other rows stay as they are.
     Rows {
         /// The collection.
         #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
         collection: BackupScope,
+        /// The delete, as `holdfast history` shows it. Keys that were written since stay as they are.
+        #[arg(long, value_name = "ID", conflicts_with_all = ["filter", "at"])]
+        undo_delete: Option<DeleteId>,
         /// Filter on the rows as they were then, such as 'id >= 3400'.
-        #[arg(long, value_name = "EXPRESSION")]
-        filter: String,
+        #[arg(
+            long,
+            value_name = "EXPRESSION",
+            required_unless_present = "undo_delete"
+        )]
+        filter: Option<String>,
         /// The moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
-        #[arg(long, value_name = "TIME", value_parser = parse_time)]
-        at: Timestamp,
+        #[arg(long, value_name = "TIME", value_parser = parse_time, required_unless_present = "undo_delete")]
+        at: Option<Timestamp>,
         /// Only report how many rows would change.
         #[arg(long)]
         dry_run: bool,
@@ -214,8 +221,11 @@ pub(crate) enum RestoreCommand {
     /// Bring back a collection, a partition or a database that was dropped within the recovery window.
     Dropped {
         /// The collection.
-        #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection, required_unless_present = "database")]
+        #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection, required_unless_present_any = ["database", "list"])]
         collection: Option<BackupScope>,
+        /// Only list the dropped collections that can be restored, of all databases or of --database.
+        #[arg(long, conflicts_with_all = ["collection", "partition", "to", "drop_ttl"])]
+        list: bool,
         /// Only this partition of the collection was dropped.
         #[arg(long, value_name = "NAME")]
         partition: Option<String>,

@@ -80,6 +80,9 @@ fn text(check: &Check, expected: Option<Tier>) -> String {
         let (problem, remedy) = (one_line(&finding.problem), one_line(&finding.remedy));
         text += &format!("  {problem}\n    -> {remedy}\n");
     }
+    for advice in &check.advice {
+        text += &format!("\nadvice: {}\n", one_line(advice));
+    }
     if !check.unchecked.is_empty() {
         text += "\nnot checked:\n";
     }

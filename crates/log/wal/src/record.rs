@@ -222,7 +222,8 @@ fn without_changes(ts: Timestamp, collection: CollectionId) -> Record {
         ts,
         collection,
         request: None,
-        parts: Vec::new(), receipt: None,
+        parts: Vec::new(),
+        receipt: None,
     })
 }
 
@@ -232,7 +233,9 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         collection,
         client,
         sequence,
-parts, receipt } = write;
+        parts,
+        receipt,
+    } = write;
     let parts = parts.into_iter().enumerate().map(|(i, part)| {
         let pb::Part {
             shard,
@@ -256,7 +259,11 @@ parts, receipt } = write;
         ts: Timestamp(ts),
         collection: CollectionId(collection),
         request: client.zip(sequence),
-receipt: receipt.map(|it| Receipt { fingerprint: it.fingerprint, first_key: it.first_key, found: it.found }),
+        receipt: receipt.map(|it| Receipt {
+            fingerprint: it.fingerprint,
+            first_key: it.first_key,
+            found: it.found,
+        }),
         parts: parts.collect::<Result<_, RecordError>>()?,
     })
 }

@@ -108,6 +108,9 @@ pub struct Check {
     pub findings: Vec<Finding>,
     /// What the tiers also depend on, and a server cannot see.
     pub unchecked: Vec<String>,
+    /// What is worth changing, although no tier needs it.
+    #[serde(default)]
+    pub advice: Vec<String>,
 }
 
 /// Something that a tier lacks.

@@ -77,6 +77,7 @@ impl FormatLevel {
                 "salvages of rows that are older than the archive",
                 "the property auto_id.reserved",
                 "purging the history of a collection",
+                "undoing a delete",
                 "a replica on every query-node",
                 "replacing an index, and a choice of AUTOINDEX for each segment",
                 "merges that do not copy replaced rows",

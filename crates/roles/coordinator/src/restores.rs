@@ -55,6 +55,10 @@ pub(crate) fn service(
 }
 
 impl CoordinatorService {
+    pub(crate) async fn sources_of_task(&self, task: BackupTask) -> Result<Vec<String>, Failure> {
+        self.restore.sources_of(&task).await
+    }
+
     pub(crate) async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
         self.restore.start_backup_task(task).await
     }

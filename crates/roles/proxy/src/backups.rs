@@ -102,6 +102,8 @@ fn names_of_task(task: &pb::Task) -> Names {
             collection: restore.collection,
             ..Names::default()
         },
+        BackupTask::UndoDelete(undo) => about(format!("undo delete {}", undo.id)),
+        BackupTask::ListDropped { .. } => about("list dropped".to_owned()),
         BackupTask::CreateSnapshot(new) => about(format!("create snapshot {}", new.name)),
         BackupTask::RestoreSnapshot(restore) => Names {
             subject: format!("restore snapshot {}", restore.name),

@@ -12,6 +12,7 @@
 //! | `past`    | restoring to a moment, and what was dropped              |
 //! | `hidden`  | branches that answer reads of the past                   |
 //! | `rows`    | restoring some rows to a moment                          |
+//! | `sources` | the databases that the rows of a task come from          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
 //! | `transition` | moving old backups to a cheaper storage class         |
@@ -31,6 +32,7 @@ mod resume;
 mod rows;
 mod schedules;
 mod snapshots;
+mod sources;
 mod state;
 mod transition;
 mod trial;
@@ -57,6 +59,9 @@ impl RestoreService {
     ) -> Option<Result<BackupReport, Failure>> {
         if let BackupTask::List { location, name } = task {
             return Some(self.list_backups(location, name.as_deref()).await);
+        }
+        if let BackupTask::ListDropped { database } = task {
+            return Some(Box::pin(self.list_dropped(database.as_deref())).await);
         }
         None
     }
@@ -87,6 +92,10 @@ impl RestoreService {
             }
             BackupTask::RestoreRows(restore) => {
                 Box::pin(self.restore_rows(restore, progress)).await
+            }
+            BackupTask::UndoDelete(undo) => Box::pin(self.undo_delete(undo, progress)).await,
+            BackupTask::ListDropped { database } => {
+                Box::pin(self.list_dropped(database.as_deref())).await
             }
             BackupTask::CreateSnapshot(new) => {
                 Box::pin(self.create_snapshot(new, progress, claim)).await
@@ -132,6 +141,8 @@ impl RestoreService {
             | BackupTask::Verify(_)
             | BackupTask::Delete(_)
             | BackupTask::RestoreRows(_)
+            | BackupTask::UndoDelete(_)
+            | BackupTask::ListDropped { .. }
             | BackupTask::CreateSnapshot(_)
             | BackupTask::History { .. } => {}
         }
@@ -153,7 +164,9 @@ pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
         BackupTask::Create(_) => {
             "cancelled; what was copied stays for the next attempt, until a backup is deleted there"
         }
-        BackupTask::RestoreRows(_) => "cancelled; rows that were restored already stay",
+        BackupTask::RestoreRows(_) | BackupTask::UndoDelete(_) => {
+            "cancelled; rows that were restored already stay"
+        }
         BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped { .. } => {
             "cancelled; collections that had got their names already stay, and everything else that was copied is removed"
         }
@@ -167,6 +180,7 @@ pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
         | BackupTask::CreateSnapshot(_)
         | BackupTask::RestoreSnapshot(_)
         | BackupTask::History { .. }
+        | BackupTask::ListDropped { .. }
         | BackupTask::Undo { .. } => "cancelled",
     }
 }

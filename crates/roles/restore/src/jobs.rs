@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_backup::Progress;
 use holdfast_jobs::{Claim, Executor};
-use holdfast_meta::{Job, Work, check_no_secret};
+use holdfast_meta::{FormatLevel, Job, Work, check_no_secret};
 use holdfast_types::{
     Code, Failure,
     backup::{BackupJob, BackupJobRequest, BackupOutcome, BackupProgress, BackupTask},
@@ -40,6 +40,11 @@ impl RestoreService {
             return Ok(answer);
         }
         let catalog = &self.parts.catalog;
+        if matches!(task, BackupTask::UndoDelete(_)) {
+            catalog
+                .snapshot()
+                .require_level(FormatLevel::V3, "undoing a delete")?;
+        }
         // A site that is the primary of no group would never run the job.
         if let Some(topology) = catalog.snapshot().topology()
             && !topology.groups.iter().any(|group| topology.is_home(group))

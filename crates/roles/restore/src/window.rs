@@ -18,9 +18,11 @@
 //! | `followed`  | the history that a standby site has written                     |
 //! | `restorable` | the first moment whose files and records are all there         |
 //! | `events`    | what happened to a collection, and when                         |
+//! | `deletes`   | the keys of one delete, and what became of them                 |
 //! | `definitions` | the definitions that a collection had, for the change stream  |
 
 mod definitions;
+mod deletes;
 mod dropped;
 mod events;
 mod followed;
@@ -54,6 +56,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::lineage::are_related;
 pub(crate) use self::states::{concerns_one, left_out_because};
 pub(crate) use self::{
+    deletes::DeletedKeys,
     dropped::last_write,
     retention::{Retained, Retention},
 };

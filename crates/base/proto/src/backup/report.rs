@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use holdfast_types::{
-    Timestamp,
+    DatabaseId, Timestamp,
     backup::{
         BackupJob, BackupOutcome, BackupProgress, BackupReport, BackupSummary, CollectionSummary,
-        History, HistoryEvent, Logins, RestoredCollection, RestoredRows, UserCounts,
+        DroppedCollection, History, HistoryEvent, Logins, RestoredCollection, RestoredRows,
+        UserCounts,
     },
 };
 
@@ -90,6 +91,7 @@ fn report_to_wire(report: BackupReport) -> pb::Report {
         source_logins,
         rows,
         history,
+        dropped,
     } = report;
     pb::Report {
         backups: backups.into_iter().map(backup_to_wire).collect(),
@@ -99,6 +101,7 @@ fn report_to_wire(report: BackupReport) -> pb::Report {
         source_logins: logins_to_wire(source_logins),
         rows: rows.map(rows_to_wire),
         history: history.map(history_to_wire),
+        dropped: dropped.into_iter().map(dropped_to_wire).collect(),
     }
 }
 
@@ -111,6 +114,7 @@ fn report_from_wire(wire: pb::Report) -> BackupReport {
         source_logins,
         rows,
         history,
+        dropped,
     } = wire;
     BackupReport {
         backups: backups.into_iter().map(backup_from_wire).collect(),
@@ -120,6 +124,7 @@ fn report_from_wire(wire: pb::Report) -> BackupReport {
         source_logins: logins_from_wire(source_logins),
         rows: rows.map(rows_from_wire),
         history: history.map(history_from_wire),
+        dropped: dropped.into_iter().map(dropped_from_wire).collect(),
     }
 }
 
@@ -320,8 +325,49 @@ fn rows_from_wire(wire: pb::RestoredRows) -> RestoredRows {
     }
 }
 
+fn dropped_to_wire(collection: DroppedCollection) -> pb::DroppedCollection {
+    let DroppedCollection {
+        database,
+        database_id,
+        name,
+        dropped,
+        kept_until,
+    } = collection;
+    pb::DroppedCollection {
+        database,
+        database_id: database_id.0,
+        name,
+        dropped: dropped.0,
+        kept_until: kept_until.0,
+    }
+}
+
+fn dropped_from_wire(wire: pb::DroppedCollection) -> DroppedCollection {
+    let pb::DroppedCollection {
+        database,
+        database_id,
+        name,
+        dropped,
+        kept_until,
+    } = wire;
+    DroppedCollection {
+        database,
+        database_id: DatabaseId(database_id),
+        name,
+        dropped: Timestamp(dropped),
+        kept_until: Timestamp(kept_until),
+    }
+}
+
 fn history_to_wire(History { from, to, events }: History) -> pb::History {
-    let event = |HistoryEvent { ts, what }| pb::HistoryEvent {
+    let event = |HistoryEvent {
+                     ts,
+                     what,
+                     delete,
+                     database,
+                 }| pb::HistoryEvent {
+        delete_id: delete.map(|id| id.to_string()).unwrap_or_default(),
+        database_id: database.0,
         timestamp: ts.0,
         what,
     };
@@ -333,7 +379,14 @@ fn history_to_wire(History { from, to, events }: History) -> pb::History {
 }
 
 fn history_from_wire(pb::History { from, to, events }: pb::History) -> History {
-    let event = |pb::HistoryEvent { timestamp, what }| HistoryEvent {
+    let event = |pb::HistoryEvent {
+                     timestamp,
+                     what,
+                     delete_id,
+                     database_id,
+                 }| HistoryEvent {
+        delete: delete_id.parse().ok(),
+        database: DatabaseId(database_id),
         ts: Timestamp(timestamp),
         what,
     };
@@ -382,6 +435,13 @@ mod tests {
                 rows: 5,
                 previous: Some("before".to_owned()),
             }],
+            dropped: vec![DroppedCollection {
+                database: "default".to_owned(),
+                database_id: DatabaseId(1),
+                name: "films".to_owned(),
+                dropped: Timestamp(2),
+                kept_until: Timestamp(3),
+            }],
             damage: texts(&["one"]),
             notes: texts(&["two"]),
             source_logins: Some(Logins::Unknown),
@@ -395,7 +455,9 @@ mod tests {
                 to: Timestamp(3),
                 events: vec![HistoryEvent {
                     ts: Timestamp(2),
-                    what: "truncated".to_owned(),
+                    what: "1 key deleted".to_owned(),
+                    delete: "2S0".parse().ok(),
+                    database: DatabaseId(1),
                 }],
             }),
         };

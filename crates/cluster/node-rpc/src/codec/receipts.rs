@@ -10,13 +10,29 @@ impl WireMessage for Receipt {
     type Wire = pb::Receipt;
 
     fn into_wire(self) -> Result<Self::Wire, Failure> {
-        let Self { fingerprint, first_key, found } = self;
-        Ok(pb::Receipt { fingerprint, first_key, found })
+        let Self {
+            fingerprint,
+            first_key,
+            found,
+        } = self;
+        Ok(pb::Receipt {
+            fingerprint,
+            first_key,
+            found,
+        })
     }
 
     fn from_wire(wire: Self::Wire) -> Result<Self, Malformed> {
-        let pb::Receipt { fingerprint, first_key, found } = wire;
-        Ok(Self { fingerprint, first_key, found })
+        let pb::Receipt {
+            fingerprint,
+            first_key,
+            found,
+        } = wire;
+        Ok(Self {
+            fingerprint,
+            first_key,
+            found,
+        })
     }
 }
 
@@ -24,7 +40,10 @@ impl WireMessage for (WriteRequest, Receipt) {
     type Wire = pb::WriteOnceRequest;
 
     fn into_wire(self) -> Result<Self::Wire, Failure> {
-        Ok(pb::WriteOnceRequest { write: Some(self.0.into_wire()?), receipt: Some(self.1.into_wire()?) })
+        Ok(pb::WriteOnceRequest {
+            write: Some(self.0.into_wire()?),
+            receipt: Some(self.1.into_wire()?),
+        })
     }
 
     fn from_wire(pb::WriteOnceRequest { write, receipt }: Self::Wire) -> Result<Self, Malformed> {
@@ -41,11 +60,17 @@ impl WireMessage for LoggedWrite {
 
     fn into_wire(self) -> Result<Self::Wire, Failure> {
         let Self { ts, receipt } = self;
-        Ok(pb::LoggedWrite { ts: ts.0, receipt: Some(receipt.into_wire()?) })
+        Ok(pb::LoggedWrite {
+            ts: ts.0,
+            receipt: Some(receipt.into_wire()?),
+        })
     }
 
     fn from_wire(pb::LoggedWrite { ts, receipt }: Self::Wire) -> Result<Self, Malformed> {
-        Ok(Self { ts: Timestamp(ts), receipt: required("receipt", receipt)? })
+        Ok(Self {
+            ts: Timestamp(ts),
+            receipt: required("receipt", receipt)?,
+        })
     }
 }
 
@@ -53,14 +78,31 @@ impl WireMessage for WriteLookup {
     type Wire = pb::FindWriteRequest;
 
     fn into_wire(self) -> Result<Self::Wire, Failure> {
-        let Self { shard, request: (client, sequence) } = self;
-        Ok(pb::FindWriteRequest { collection: shard.collection.0, shard: shard.index, request: Some(pb::WriteId { client, sequence }) })
+        let Self {
+            shard,
+            request: (client, sequence),
+        } = self;
+        Ok(pb::FindWriteRequest {
+            collection: shard.collection.0,
+            shard: shard.index,
+            request: Some(pb::WriteId { client, sequence }),
+        })
     }
 
     fn from_wire(wire: Self::Wire) -> Result<Self, Malformed> {
-        let pb::FindWriteRequest { collection, shard, request } = wire;
+        let pb::FindWriteRequest {
+            collection,
+            shard,
+            request,
+        } = wire;
         let pb::WriteId { client, sequence } = present("request", request)?;
-        Ok(Self { shard: ShardId { collection: CollectionId(collection), index: shard }, request: (client, sequence) })
+        Ok(Self {
+            shard: ShardId {
+                collection: CollectionId(collection),
+                index: shard,
+            },
+            request: (client, sequence),
+        })
     }
 
     fn only_collection(&self) -> Option<CollectionId> {

@@ -36,7 +36,12 @@ impl EncodedRecord {
 
     /// The same for a write that may have an idempotency key.
     #[must_use]
-    pub fn write_with_receipt(collection: CollectionId, request: Option<(u64, u64)>, receipt: Option<Receipt>, parts: &[WritePart]) -> Self {
+    pub fn write_with_receipt(
+        collection: CollectionId,
+        request: Option<(u64, u64)>,
+        receipt: Option<Receipt>,
+        parts: &[WritePart],
+    ) -> Self {
         let parts = parts.iter().map(|part| pb::Part {
             shard: part.shard,
             partition: part.partition.0,
@@ -53,7 +58,11 @@ impl EncodedRecord {
             client: request.map(|(client, _)| client),
             sequence: request.map(|(_, sequence)| sequence),
             parts: parts.collect(),
-receipt: receipt.map(|it| pb::Receipt { fingerprint: it.fingerprint, first_key: it.first_key, found: it.found }),
+            receipt: receipt.map(|it| pb::Receipt {
+                fingerprint: it.fingerprint,
+                first_key: it.first_key,
+                found: it.found,
+            }),
         }))
     }
 

@@ -64,7 +64,8 @@ fn payload(parts: &[WritePart]) -> Bytes {
 }
 
 fn write(parts: Vec<WritePart>) -> Record {
-    Record::Write(WriteRecord {receipt: None,
+    Record::Write(WriteRecord {
+        receipt: None,
         ts: TS,
         collection: CollectionId(5),
         request: REQUEST,
@@ -251,7 +252,11 @@ proptest! {
 
 #[test]
 fn a_receipt_has_these_bytes() {
-    let receipt = Some(super::Receipt { fingerprint: 7, first_key: 8, found: 9 });
+    let receipt = Some(super::Receipt {
+        fingerprint: 7,
+        first_key: 8,
+        found: 9,
+    });
     let record = EncodedRecord::write_with_receipt(CollectionId(5), REQUEST, receipt, &[]);
     let bytes = record.with_timestamp(TS);
     assert!(bytes.ends_with(&[0x32, 13, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 8, 0x18, 9]));

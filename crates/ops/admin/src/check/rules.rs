@@ -52,7 +52,14 @@ pub(super) fn judge(facts: &Facts) -> Check {
         tier: reached,
         findings,
         unchecked: unchecked(facts),
+        advice: advice(facts),
     }
+}
+
+fn advice(facts: &Facts) -> Vec<String> {
+    let auth = &facts.config.auth;
+    let history = "whoever may query a collection can read its deleted rows: grant ReadHistory where that is needed, then set auth.require_history_privilege = true";
+    Vec::from_iter((auth.enabled && !auth.require_history_privilege).then(|| history.to_owned()))
 }
 
 fn gaps(tier: Tier, facts: &Facts) -> Vec<Gap> {

@@ -218,6 +218,13 @@ impl Work {
                         it.at.to_utc()
                     ),
                 ),
+                BackupTask::UndoDelete(it) => (
+                    "restore",
+                    format!("delete {} of {}.{}", it.id, it.database, it.collection),
+                ),
+                BackupTask::ListDropped { database } => {
+                    ("list", database.clone().unwrap_or_default())
+                }
                 BackupTask::CreateSnapshot(it) => ("snapshot", it.name.clone()),
                 BackupTask::RestoreSnapshot(it) => ("restore", format!("snapshot {}", it.name)),
                 BackupTask::RestoreDropped { scope: it, .. } => ("restore", scope(Some(it))),
@@ -246,7 +253,11 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Self::add_job`].
-    pub async fn add_import_once(&self, job: &Job, is_same: impl Fn(&Job) -> bool) -> Result<Option<Job>, Failure> {
+    pub async fn add_import_once(
+        &self,
+        job: &Job,
+        is_same: impl Fn(&Job) -> bool,
+    ) -> Result<Option<Job>, Failure> {
         for _ in 0..ATTEMPTS_MAX {
             let (jobs, [revision, _]) = self.list_jobs().await?;
             if let Some(same) = jobs.into_iter().find(&is_same) {

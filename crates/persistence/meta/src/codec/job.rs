@@ -118,7 +118,8 @@ fn work_to_wire(work: Work) -> pb::Job {
             keys,
             deadline_ms,
             separator,
-null_key, idempotency_key,
+            null_key,
+            idempotency_key,
         }) => pb::Job {
             kind: pb::JobKind::Import.into(),
             database,
@@ -130,7 +131,8 @@ null_key, idempotency_key,
             keys,
             deadline_ms: deadline_ms.unwrap_or(0),
             separator: separator.into(),
-null_key, idempotency_key,
+            null_key,
+            idempotency_key,
             ..pb::Job::default()
         },
         Work::Backup(task, progress) => pb::Job {
@@ -193,7 +195,8 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
             keys: wire.keys,
             deadline_ms: (wire.deadline_ms > 0).then_some(wire.deadline_ms),
             separator: u8::try_from(wire.separator).map_err(|e| invalid("separator", &e))?,
-            null_key: wire.null_key, idempotency_key: wire.idempotency_key,
+            null_key: wire.null_key,
+            idempotency_key: wire.idempotency_key,
         }),
         pb::JobKind::BackupTask => {
             let task = admin::Task::decode(wire.task).map_err(|e| invalid("task", &e))?;

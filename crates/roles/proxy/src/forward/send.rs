@@ -22,7 +22,12 @@ const CHANGE: &str = "holdfast-change";
 /// The headers that say who calls, and identify a request.
 /// The primary checks them itself: a site's own login is never
 /// used for a client.
-const PASSED_ON: [&str; 4] = ["authorization", "dbname", "idempotency-key", "client-request-id"];
+const PASSED_ON: [&str; 4] = [
+    "authorization",
+    "dbname",
+    "idempotency-key",
+    "client-request-id",
+];
 
 /// Who has sent a call.
 #[derive(Debug)]

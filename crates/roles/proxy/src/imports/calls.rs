@@ -11,7 +11,11 @@ use holdfast_types::{Code, Failure, Timestamp};
 
 use super::{import_of, open, options::Options};
 use crate::{
-    Proxy, read::plan::unsupported, resolve, session::Caller, write::{idempotency, row_router::RowRouter},
+    Proxy,
+    read::plan::unsupported,
+    resolve,
+    session::Caller,
+    write::{idempotency, row_router::RowRouter},
 };
 
 /// Starts an import. Its first file is looked up immediately, so that a wrong location fails this
@@ -24,8 +28,13 @@ pub(crate) async fn start(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     RowRouter::of(&meta, &request.partition_name)?;
     let key = caller.idempotency_key()?;
-    let has_key = |job: &Job| import_of(&job.work).is_some_and(|it| it.collection == meta.id && Some(&*it.idempotency_key) == key);
-    if key.is_some() && let Some(first) = proxy.catalog.jobs().await?.into_iter().find(has_key) {
+    let has_key = |job: &Job| {
+        import_of(&job.work)
+            .is_some_and(|it| it.collection == meta.id && Some(&*it.idempotency_key) == key)
+    };
+    if key.is_some()
+        && let Some(first) = proxy.catalog.jobs().await?.into_iter().find(has_key)
+    {
         return repeated(&first, &request);
     }
     // The job waits for its rate.
@@ -84,7 +93,8 @@ pub(crate) async fn start(
         keys: Vec::new(),
         deadline_ms: options.timeout_ms.map(|ms| created_ms.saturating_add(ms)),
         separator: options.csv.separator,
-        null_key: options.csv.null_key, idempotency_key: key.unwrap_or_default().to_owned(),
+        null_key: options.csv.null_key,
+        idempotency_key: key.unwrap_or_default().to_owned(),
     };
     let id = (proxy.catalog).allocate_ids_in(|it| it.group_of_id(meta.id.0), 0, 1);
     let id = id.await?;
@@ -98,15 +108,28 @@ pub(crate) async fn start(
 }
 
 fn started(job: &Job) -> milvus::ImportResponse {
-    milvus::ImportResponse { status: Some(status::ok()), tasks: vec![job.id] }
+    milvus::ImportResponse {
+        status: Some(status::ok()),
+        tasks: vec![job.id],
+    }
 }
 
 /// The answer to a request with the idempotency key of an earlier import.
-fn repeated(first: &Job, request: &milvus::ImportRequest) -> Result<milvus::ImportResponse, Failure> {
+fn repeated(
+    first: &Job,
+    request: &milvus::ImportRequest,
+) -> Result<milvus::ImportResponse, Failure> {
     let is_same = import_of(&first.work).is_some_and(|import| {
-        import.partition == request.partition_name && import.files.iter().map(|file| &file.name).eq(&request.files)
+        import.partition == request.partition_name
+            && import
+                .files
+                .iter()
+                .map(|file| &file.name)
+                .eq(&request.files)
     });
-    is_same.then(|| started(first)).ok_or_else(idempotency::reused)
+    is_same
+        .then(|| started(first))
+        .ok_or_else(idempotency::reused)
 }
 
 /// Refuses what a coordinator of level 1 could not run if it took over.
@@ -282,7 +305,8 @@ mod tests {
             keys: vec![1_000, 900_000_000],
             deadline_ms: None,
             separator: b',',
-            null_key: String::new(), idempotency_key: String::new(),
+            null_key: String::new(),
+            idempotency_key: String::new(),
         };
         assert_eq!(key_ranges(&import), [1_000, 1_015]);
         import.files.push(file(KEY_BLOCK_ROWS, false));

@@ -29,7 +29,8 @@ use crate::{
     },
     resolve,
     session::Caller,
-    write::{ idempotency::{Writer, Written},
+    write::{
+        idempotency::{Writer, Written},
         request::{check_all_loaded, check_namespace},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
@@ -49,10 +50,12 @@ pub(crate) async fn delete(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
-    let verdict = proxy
-        .admission
-        .limiter
-        .admit_write(&meta, Limit::Delete, &request.partition_name, &request);
+    let verdict = proxy.admission.limiter.admit_write(
+        &meta,
+        Limit::Delete,
+        &request.partition_name,
+        &request,
+    );
     writer.admit(verdict.await)?;
     let names = Some(request.partition_name).filter(|name| !name.is_empty());
     let partitions = resolve::partitions(&meta, names.as_slice())?;
@@ -130,16 +133,24 @@ pub(crate) async fn delete(
 async fn delete_keys(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
-writer: &Writer<'_>, keys: PkList) -> Result<Written, Failure> {
+    writer: &Writer<'_>,
+    keys: PkList,
+) -> Result<Written, Failure> {
     let count = keys.len() as u64;
     if count == 0 {
         return Ok((current_timestamp(proxy, meta).await?, 0));
     }
-    writer.send(parts_of(proxy, meta, keys).await?, None, count).await
+    writer
+        .send(parts_of(proxy, meta, keys).await?, None, count)
+        .await
 }
 
 /// The write that deletes these keys.
-async fn parts_of(proxy: &Proxy, meta: &Arc<CollectionMeta>, keys: PkList) -> Result<Vec<WritePart>, Failure> {
+async fn parts_of(
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
+    keys: PkList,
+) -> Result<Vec<WritePart>, Failure> {
     let meta = Arc::clone(meta);
     proxy.pool.run(move || delete_parts(&meta, &keys)).await?
 }
@@ -251,7 +262,7 @@ impl DeleteByFilter<'_> {
             }
             let count = keys.len() as u64;
             let parts = parts_of(self.proxy, self.meta, keys.clone()).await?;
-match send(self.proxy, self.meta, parts, Some(at)).await {
+            match send(self.proxy, self.meta, parts, Some(at)).await {
                 Ok(ts) => {
                     *done = DeleteProgress {
                         rows: done.rows + count,

@@ -20,7 +20,10 @@ impl Fingerprint for milvus::InsertRequest {
 
 impl Fingerprint for milvus::UpsertRequest {
     fn fingerprint(&self) -> u64 {
-        let head = format!("upsert {} {} {}", self.num_rows, self.partial_update, self.partition_name);
+        let head = format!(
+            "upsert {} {} {}",
+            self.num_rows, self.partial_update, self.partition_name
+        );
         let operations = self.field_ops.iter().map(Message::encode_to_vec);
         hash(&head, columns(&self.fields_data).chain(operations))
     }
@@ -30,7 +33,10 @@ impl Fingerprint for milvus::DeleteRequest {
     fn fingerprint(&self) -> u64 {
         let head = format!("delete {} {}", self.partition_name, self.expr);
         let values = self.expr_template_values.iter();
-        hash(&head, values.map(|(name, value)| [name.as_bytes(), &value.encode_to_vec()].concat()))
+        hash(
+            &head,
+            values.map(|(name, value)| [name.as_bytes(), &value.encode_to_vec()].concat()),
+        )
     }
 }
 
@@ -42,7 +48,9 @@ fn columns(data: &[FieldData]) -> impl Iterator<Item = Vec<u8>> {
 /// The order of `items` does not matter.
 fn hash(head: &str, items: impl Iterator<Item = Vec<u8>>) -> u64 {
     let one = |bytes: &[u8]| words(blake3::hash(bytes)).0;
-    items.fold(one(head.as_bytes()), |sum, item| sum.wrapping_add(one(&item)))
+    items.fold(one(head.as_bytes()), |sum, item| {
+        sum.wrapping_add(one(&item))
+    })
 }
 
 /// The first 128 bits of a hash.

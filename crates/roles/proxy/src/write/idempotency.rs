@@ -4,7 +4,10 @@
 //! once. The record has a receipt, from which the first answer is built again. A repeated request
 //! writes to the channels that earlier attempts did not reach.
 
-use std::{collections::BTreeMap, sync::atomic::{AtomicI64, Ordering::Relaxed}};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
+};
 
 use futures::future::{join_all, try_join_all};
 use holdfast_meta::CollectionMeta;
@@ -42,11 +45,22 @@ pub(super) type Written = (Timestamp, u64);
 
 impl<'w> Writer<'w> {
     pub(super) fn without_key(proxy: &'w Proxy, meta: &'w CollectionMeta) -> Self {
-        Self { proxy, meta, key: None, earlier: BTreeMap::new(), first_key: AtomicI64::new(0) }
+        Self {
+            proxy,
+            meta,
+            key: None,
+            earlier: BTreeMap::new(),
+            first_key: AtomicI64::new(0),
+        }
     }
 
     /// Looks for earlier attempts if the caller has sent a key. Hands the request back.
-    pub(super) async fn of<R: Fingerprint>(proxy: &'w Proxy, meta: &'w CollectionMeta, caller: &Caller, request: R) -> Result<(Self, R), Failure> {
+    pub(super) async fn of<R: Fingerprint>(
+        proxy: &'w Proxy,
+        meta: &'w CollectionMeta,
+        caller: &Caller,
+        request: R,
+    ) -> Result<(Self, R), Failure> {
         let mut writer = Self::without_key(proxy, meta);
         let Some(key) = caller.idempotency_key()? else {
             return Ok((writer, request));
@@ -57,12 +71,17 @@ impl<'w> Writer<'w> {
         let (fingerprint, request) = proxy.pool.run_sized(bytes, hashing).await?;
         drop(copy);
         let id = blake3::hash(format!("{} {key}", meta.id.0).as_bytes());
-        writer.key = Some(Key { request: words(id), fingerprint });
+        writer.key = Some(Key {
+            request: words(id),
+            fingerprint,
+        });
         let shards: BTreeMap<ChannelId, u32> = meta.shards.iter().copied().zip(0..).collect();
         let lookups: Vec<_> = shards.values().map(|shard| writer.find(*shard)).collect();
         let found = try_join_all(lookups).await?;
         for (channel, logged) in shards.into_keys().zip(found) {
-            writer.earlier.extend(logged.map(|logged| (channel, logged)));
+            writer
+                .earlier
+                .extend(logged.map(|logged| (channel, logged)));
         }
         Ok((writer, request))
     }
@@ -84,7 +103,10 @@ impl<'w> Writer<'w> {
         };
         self.first_key.store(first, Relaxed);
         // Primary keys choose the channels of rows, so concurrent attempts must agree on them first.
-        if let Some(mut key) = self.key && self.earlier.is_empty() && channels(self.meta) > 1 {
+        if let Some(mut key) = self.key
+            && self.earlier.is_empty()
+            && channels(self.meta) > 1
+        {
             // An id of its own, which a request that turns out invalid does not share with its correction.
             key.request.1 ^= key.fingerprint | 1;
             let agreed = self.write_once(key, no_changes(), None, 0).await?;
@@ -102,9 +124,17 @@ impl<'w> Writer<'w> {
     }
 
     /// As [`send`]. Returns `found` as the attempt that counted gave it.
-    pub(super) async fn send(&self, parts: Vec<WritePart>, unchanged_since: Option<Timestamp>, mut found: u64) -> Result<Written, Failure> {
+    pub(super) async fn send(
+        &self,
+        parts: Vec<WritePart>,
+        unchanged_since: Option<Timestamp>,
+        mut found: u64,
+    ) -> Result<Written, Failure> {
         let Some(key) = self.key else {
-            return Ok((send(self.proxy, self.meta, parts, unchanged_since).await?, found));
+            return Ok((
+                send(self.proxy, self.meta, parts, unchanged_since).await?,
+                found,
+            ));
         };
         let writes = by_channel(self.meta, parts)?.into_iter();
         let writes = writes.map(move |(channel, parts)| async move {
@@ -129,7 +159,10 @@ impl<'w> Writer<'w> {
     }
 
     /// Runs a request of many writes, unless an earlier attempt has come to its end.
-    pub(super) async fn unless_completed(&self, work: impl Future<Output = Result<Written, Failure>>) -> Result<Written, Failure> {
+    pub(super) async fn unless_completed(
+        &self,
+        work: impl Future<Output = Result<Written, Failure>>,
+    ) -> Result<Written, Failure> {
         let Some(key) = self.key else {
             return work.await;
         };
@@ -138,7 +171,14 @@ impl<'w> Writer<'w> {
             None => {
                 let (ts, found) = work.await?;
                 let logged = self.write_once(key, no_changes(), None, found).await;
-                let unknown = |failure| Failure::new(Code::OutcomeUnknown, format!("{found} rows are changed, but the idempotency key is not stored: {failure}"));
+                let unknown = |failure| {
+                    Failure::new(
+                        Code::OutcomeUnknown,
+                        format!(
+                            "{found} rows are changed, but the idempotency key is not stored: {failure}"
+                        ),
+                    )
+                };
                 (ts, logged.map_err(unknown)?)
             }
         };
@@ -153,7 +193,10 @@ impl<'w> Writer<'w> {
     fn adopt(&self, LoggedWrite { ts, receipt }: LoggedWrite) -> Result<Written, Failure> {
         let sent = self.first_key.swap(receipt.first_key, Relaxed);
         if sent != receipt.first_key && channels(self.meta) > 1 {
-            return Err(Failure::new(Code::OutcomeUnknown, "the idempotency key has expired on some shards: check which rows are stored"));
+            return Err(Failure::new(
+                Code::OutcomeUnknown,
+                "the idempotency key has expired on some shards: check which rows are stored",
+            ));
         }
         Ok((ts, receipt.found))
     }
@@ -162,14 +205,35 @@ impl<'w> Writer<'w> {
         let Some(key) = self.key else {
             return Ok(None);
         };
-        let lookup = WriteLookup { shard: ShardId { collection: self.meta.id, index }, request: key.request };
+        let lookup = WriteLookup {
+            shard: ShardId {
+                collection: self.meta.id,
+                index,
+            },
+            request: key.request,
+        };
         let found = self.proxy.streams.find_write(lookup).await?;
         found.map(|logged| key.check(logged)).transpose()
     }
 
-    async fn write_once(&self, key: Key, parts: Vec<WritePart>, unchanged_since: Option<Timestamp>, found: u64) -> Result<LoggedWrite, Failure> {
-        let request = WriteRequest { collection: self.meta.id, unchanged_since, request: Some(key.request), parts };
-        let receipt = Receipt { fingerprint: key.fingerprint, first_key: self.first_key.load(Relaxed), found };
+    async fn write_once(
+        &self,
+        key: Key,
+        parts: Vec<WritePart>,
+        unchanged_since: Option<Timestamp>,
+        found: u64,
+    ) -> Result<LoggedWrite, Failure> {
+        let request = WriteRequest {
+            collection: self.meta.id,
+            unchanged_since,
+            request: Some(key.request),
+            parts,
+        };
+        let receipt = Receipt {
+            fingerprint: key.fingerprint,
+            first_key: self.first_key.load(Relaxed),
+            found,
+        };
         key.check(self.proxy.streams.write_once(request, receipt).await?)
     }
 }
@@ -183,10 +247,17 @@ impl Key {
 
 /// The refusal of a request with the key of another. It begins as in Milvus.
 pub(crate) fn reused() -> Failure {
-    Failure::invalid("idempotency key was reused with a different payload: the first request counts; give each request a key of its own")
+    Failure::invalid(
+        "idempotency key was reused with a different payload: the first request counts; give each request a key of its own",
+    )
 }
 
 /// A write that only logs its receipt, on the channel of the first shard.
 fn no_changes() -> Vec<WritePart> {
-    vec![WritePart { shard: 0, partition: PartitionId(0), rows: None, deletes: None }]
+    vec![WritePart {
+        shard: 0,
+        partition: PartitionId(0),
+        rows: None,
+        deletes: None,
+    }]
 }

@@ -17,9 +17,10 @@ use holdfast_types::{Failure, PkList, Timestamp};
 use crate::{
     Proxy, resolve,
     session::Caller,
-    write::{ idempotency::Writer,
+    write::{
         embedding::{self, Extent, Paid},
         functions, given_keys,
+        idempotency::Writer,
         request::{check_namespace, check_schema},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
@@ -40,10 +41,12 @@ pub(crate) async fn insert(
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
-    let verdict = proxy
-        .admission
-        .limiter
-        .admit_write(&meta, Limit::Insert, &request.partition_name, &request);
+    let verdict = proxy.admission.limiter.admit_write(
+        &meta,
+        Limit::Insert,
+        &request.partition_name,
+        &request,
+    );
     writer.admit(verdict.await)?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let rows = request.num_rows;
@@ -102,7 +105,13 @@ pub(crate) async fn prepare(
     prepare_for(proxy, meta, &Writer::without_key(proxy, meta), router, new).await
 }
 
-async fn prepare_for(proxy: &Proxy, meta: &Arc<CollectionMeta>, writer: &Writer<'_>, router: RowRouter, new: NewRows) -> Result<Ready, Failure> {
+async fn prepare_for(
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
+    writer: &Writer<'_>,
+    router: RowRouter,
+    new: NewRows,
+) -> Result<Ready, Failure> {
     let generates_keys = generates_keys(meta, &new.data)?;
     let is_import = matches!(new.effort, Effort::Import(_) | Effort::Check);
     let given = read_columns(proxy, meta, new.data, new.rows, is_import).await?;

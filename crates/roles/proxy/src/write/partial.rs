@@ -34,12 +34,13 @@ use crate::{
     resolve::{self, DEFAULT_PARTITION},
     write::{
         arrays::ArrayOp,
+        idempotency::{Writer, Written},
         insert::mutation_result,
         merge::{Changes, MergedRows, merge},
         request::check_all_loaded,
         row_router::{RowRouter, channels, delete_parts},
         rows::{ROWS_BYTES_MAX, RequestColumns, keys_in},
-        send::outcome, idempotency::{Writer, Written},
+        send::outcome,
     },
 };
 
@@ -99,7 +100,8 @@ struct StoredRows {
 pub(super) async fn upsert(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
-writer: &Writer<'_>, partial: PartialUpsert,
+    writer: &Writer<'_>,
+    partial: PartialUpsert,
 ) -> Result<milvus::MutationResult, Failure> {
     check_all_loaded(meta)
         .map_err(|f| f.within("a partial upsert reads its rows, but failed to query"))?;
@@ -173,7 +175,12 @@ enum Step {
 }
 
 /// Rows that a request has changed may refuse its repetition: an array is full, or a row has a new key.
-async fn next_step(proxy: &Proxy, meta: &Arc<CollectionMeta>, writer: &Writer<'_>, partial: &Arc<PartialUpsert>) -> Result<Step, Failure> {
+async fn next_step(
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
+    writer: &Writer<'_>,
+    partial: &Arc<PartialUpsert>,
+) -> Result<Step, Failure> {
     match prepare(proxy, meta, partial).await {
         Ok(attempt) => Ok(Step::Send(attempt)),
         Err(failure) => {
@@ -211,12 +218,18 @@ async fn prepare(
 async fn write(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
-writer: &Writer<'_>, partial: &Arc<PartialUpsert>, mut step: Step) -> Result<Written, Failure> {
+    writer: &Writer<'_>,
+    partial: &Arc<PartialUpsert>,
+    mut step: Step,
+) -> Result<Written, Failure> {
     let mut tries = 0;
     loop {
-        let attempt = match step { Step::Send(attempt) => attempt, Step::Done(written) => return Ok(written) };
-let sent = writer.send(attempt.parts, Some(attempt.read_at), attempt.found as u64);
-let failure = match sent.await {
+        let attempt = match step {
+            Step::Send(attempt) => attempt,
+            Step::Done(written) => return Ok(written),
+        };
+        let sent = writer.send(attempt.parts, Some(attempt.read_at), attempt.found as u64);
+        let failure = match sent.await {
             Err(failure) if failure.code == Code::Conflict => failure,
             sent => return sent,
         };

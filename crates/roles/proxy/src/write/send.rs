@@ -54,7 +54,10 @@ pub(crate) async fn send_as(
 }
 
 /// The parts of a write for each of its channels.
-pub(super) fn by_channel(meta: &CollectionMeta, parts: Vec<WritePart>) -> Result<BTreeMap<ChannelId, Vec<WritePart>>, Failure> {
+pub(super) fn by_channel(
+    meta: &CollectionMeta,
+    parts: Vec<WritePart>,
+) -> Result<BTreeMap<ChannelId, Vec<WritePart>>, Failure> {
     let mut channels: BTreeMap<ChannelId, Vec<WritePart>> = BTreeMap::new();
     for part in parts {
         let channel = meta.shards.get(part.shard as usize).ok_or_else(|| {
@@ -65,7 +68,7 @@ pub(super) fn by_channel(meta: &CollectionMeta, parts: Vec<WritePart>) -> Result
         })?;
         channels.entry(*channel).or_default().push(part);
     }
-Ok(channels)
+    Ok(channels)
 }
 
 /// The outcome of a request, from its outcome on each channel.

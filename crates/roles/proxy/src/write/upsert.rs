@@ -21,10 +21,11 @@ use crate::{
     read::plan::unsupported,
     resolve,
     session::Caller,
-    write::{ idempotency::Writer,
+    write::{
         arrays::{self, ArrayOp},
         embedding::{self, Extent},
         functions,
+        idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
         request::{check_namespace, check_schema},
@@ -46,10 +47,12 @@ pub(crate) async fn upsert(
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
-    let verdict = proxy
-        .admission
-        .limiter
-        .admit_write(&meta, Limit::Upsert, &request.partition_name, &request);
+    let verdict = proxy.admission.limiter.admit_write(
+        &meta,
+        Limit::Upsert,
+        &request.partition_name,
+        &request,
+    );
     writer.admit(verdict.await)?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let array_ops = array_ops(&meta, &request.field_ops, &request.fields_data)?;

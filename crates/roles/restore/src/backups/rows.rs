@@ -7,8 +7,10 @@
 //! | module   | what it knows                                        |
 //! |----------|------------------------------------------------------|
 //! | `fields` | how rows of an earlier schema become rows of today's |
+//! | `undo`   | the rows of one delete, instead of those of a filter |
 
 mod fields;
+mod undo;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -29,7 +31,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_scan::{IndexFiles, Query, open_segment};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
-    Code, Coded, CollectionSchema, Failure, PartitionId, Pk, PkList, Zone,
+    Code, Coded, CollectionSchema, Failure, PartitionId, Pk, PkList, Timestamp, Zone,
     backup::{BackupReport, BackupScope, RestoreRows, RestoredRows},
     columns,
 };
@@ -104,10 +106,7 @@ impl RestoreService {
         }
         let fields = FieldMap::new(&then.meta, &now.meta)?;
         let mut report = BackupReport::default();
-        for field in &fields.dropped {
-            let note = format!("field {field} was dropped since then, and its values stay gone");
-            report.notes.push(note);
-        }
+        report.notes.extend(fields.notes());
         let new_spec = QuerySpec {
             filter: None,
             keys: None,
@@ -118,8 +117,7 @@ impl RestoreService {
             at: present.state.ts,
             ttl_before: now.meta.expired(|age| self.parts.clock.unix_ms_ago(age)),
         };
-        let had_expiry =
-            (now.meta.ttl_field()).is_none_or(|it| fields.earlier(it.id) == Some(it.id));
+        let had_expiry = fields.had_expiry(&now.meta);
         let mut work = RowRestore {
             then,
             now,
@@ -174,10 +172,7 @@ impl RestoreService {
                     ..work.old_spec.clone()
                 };
                 if !self.read_page(any, then, &segments, pool).await?.is_empty() {
-                    report.damage.push(format!(
-                        "the rows of partition {} are left out, because it was dropped since then: create it, and run the command again",
-                        was.name
-                    ));
+                    report.damage.push(partition_left_out(&was.name));
                     break;
                 }
             }
@@ -224,7 +219,8 @@ impl RestoreService {
                 .run(move || compare(&of, &fields, is, &old, &new))
                 .await??;
             if !compared.to_write.is_empty() && !work.is_dry_run {
-                self.write_rows(&meta, shard, compared.to_write).await?;
+                self.write_rows(&meta, shard, compared.to_write, None)
+                    .await?;
             }
             work.counts.deleted += compared.counts.deleted;
             work.counts.changed += compared.counts.changed;
@@ -275,6 +271,7 @@ impl RestoreService {
         meta: &CollectionMeta,
         shard: u32,
         rows: Vec<(PartitionId, EncodedRows)>,
+        unchanged_since: Option<Timestamp>,
     ) -> Result<(), Failure> {
         let parts = rows.into_iter().map(|(partition, rows)| WritePart {
             shard,
@@ -284,7 +281,7 @@ impl RestoreService {
         });
         let request = WriteRequest {
             collection: meta.id,
-            unchanged_since: None,
+            unchanged_since,
             request: None,
             parts: parts.collect(),
         };
@@ -316,6 +313,12 @@ impl RowRestore<'_> {
     }
 }
 
+fn partition_left_out(name: &str) -> String {
+    format!(
+        "the rows of partition {name} are left out, because it was dropped since then: create it, and run the command again"
+    )
+}
+
 fn parse(filter: &str, schema: &CollectionSchema, zone: &Zone) -> Result<Arc<Predicate>, Failure> {
     if filter.trim().is_empty() {
         return Err(Failure::invalid(
@@ -338,7 +341,6 @@ struct Compared {
 
 /// Compares old rows with the current rows with the same keys. Both are in key order. If the
 /// current rows are truncated, the old rows after them are left for the next page.
-/// Rows go to `partition`, or else where their partition key says.
 fn compare(
     meta: &CollectionMeta,
     fields: &FieldMap,
@@ -369,26 +371,34 @@ fn compare(
         last = Some(key);
     }
     let all = fields.convert(&old.batch, &new.batch, &restored)?;
+    Ok(Compared {
+        counts,
+        to_write: encode(meta, partition, &all)?,
+        last,
+    })
+}
+
+/// Encodes rows for `partition`, or else for where their partition key says.
+fn encode(
+    meta: &CollectionMeta,
+    partition: Option<PartitionId>,
+    all: &RecordBatch,
+) -> Result<Vec<(PartitionId, EncodedRows)>, Failure> {
     let partitions = match partition {
         Some(partition) => vec![partition; all.num_rows()],
-        None => key_partitions(meta, &all)?,
+        None => key_partitions(meta, all)?,
     };
     let mut written: BTreeMap<PartitionId, Vec<u32>> = BTreeMap::new();
     for (row, partition) in (0..).zip(partitions) {
         written.entry(partition).or_default().push(row);
     }
     let encode =
-        |rows: Vec<u32>| EncodedRows::encode(take_record_batch(&all, &UInt32Array::from(rows))?);
+        |rows: Vec<u32>| EncodedRows::encode(take_record_batch(all, &UInt32Array::from(rows))?);
     let to_write: Result<Vec<_>, _> = written
         .into_iter()
         .map(|(partition, rows)| encode(rows).map(|rows| (partition, rows)))
         .collect();
-    Ok(Compared {
-        counts,
-        to_write: to_write
-            .map_err(|e| Failure::internal(format!("restored rows can't be encoded: {e}")))?,
-        last,
-    })
+    to_write.map_err(|e| Failure::internal(format!("restored rows can't be encoded: {e}")))
 }
 
 /// The partition of each row, by its partition key.

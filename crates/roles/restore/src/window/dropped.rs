@@ -9,7 +9,8 @@ use std::{
 use holdfast_meta::{CollectionMeta, DatabaseMeta, Definition};
 use holdfast_storage::history::Subject;
 use holdfast_types::{
-    Code, Coded, CollectionId, DatabaseId, Failure, Timestamp, backup::BackupScope,
+    Code, Coded, CollectionId, DatabaseId, Failure, Timestamp,
+    backup::{BackupReport, BackupScope, DroppedCollection},
 };
 
 use super::{concerns_one, left_out_because, moments::Past, names::Unreadable, replay::Target};
@@ -32,13 +33,7 @@ impl RestoreService {
     /// [`Self::collection_at`].
     pub(crate) async fn dropped_state(&self, scope: &BackupScope) -> Result<PinnedState, Failure> {
         let past = self.past().await?;
-        let (name, only) = match scope {
-            BackupScope::Database(database) => (database, None),
-            BackupScope::Collection {
-                database,
-                collection,
-            } => (database, Some(collection.as_str())),
-        };
+        let (name, only) = scope.names();
         let (database, mut dropped) = self.dropped_from(&past, name, only, past.now).await?;
         let in_window = |found: &Dropped| self.check_restorable(&past, found);
         let mut left_out = Vec::new();
@@ -101,6 +96,71 @@ impl RestoreService {
         let mut pinned = pinned.await?;
         pinned.left_out = left_out;
         Ok(pinned)
+    }
+
+    /// The dropped collections of one database, or of all, that are still in their windows.
+    ///
+    /// # Errors
+    /// There is no history, or a store is unreachable.
+    pub(crate) async fn list_dropped(&self, only: Option<&str>) -> Result<BackupReport, Failure> {
+        let (past, mut report) = (self.past().await?, BackupReport::default());
+        let (mut databases, mut drops) = (BTreeMap::new(), Vec::new());
+        let changed: Vec<(Subject, Timestamp)> = past.listing.changed().collect();
+        for (subject, ts) in changed {
+            if exists(&past, subject) || ts > past.now {
+                continue;
+            }
+            match self.window.history.definition_before(subject, ts).await {
+                Ok(Some(Definition::Database(found))) => {
+                    databases.insert(found.id, found.name);
+                }
+                Ok(Some(Definition::Collection(meta))) => drops.push(Dropped { meta: *meta, ts }),
+                Ok(None) => {}
+                // Without a name, because the caller may not see that database.
+                Err(error) if error.code() == Code::Corrupt => report.damage.push(format!(
+                    "what was dropped at {} is unknown: {error}",
+                    ts.to_utc()
+                )),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        drops.retain(|it| it.meta.moment.is_none() && self.check_restorable(&past, it).is_ok());
+        drops.sort_by_key(|it| Reverse(it.ts));
+        for Dropped { meta, ts } in drops {
+            let today = past
+                .snapshot
+                .database_by_id(meta.database)
+                .map(|it| &it.name);
+            let database = today.or_else(|| databases.get(&meta.database));
+            let Some(database) = database.filter(|name| only.is_none_or(|only| only == *name))
+            else {
+                continue;
+            };
+            let window = u64::try_from(self.window_of(&meta).as_millis()).unwrap_or(u64::MAX);
+            let until = ts
+                .unix_ms()
+                .saturating_add(window)
+                .min(Timestamp::MAX.unix_ms());
+            report.dropped.push(DroppedCollection {
+                database: database.clone(),
+                database_id: meta.database,
+                name: meta.name,
+                dropped: ts,
+                kept_until: Timestamp::from_unix_ms(until),
+            });
+        }
+        Ok(report)
+    }
+
+    /// The databases from which [`Self::dropped_state`] takes collections.
+    pub(crate) async fn databases_of_dropped(
+        &self,
+        database: &str,
+        only: Option<&str>,
+    ) -> Result<Vec<DatabaseId>, Failure> {
+        let past = self.past().await?;
+        let (_, dropped) = self.dropped_from(&past, database, only, past.now).await?;
+        Ok(dropped.iter().map(|it| it.meta.database).collect())
     }
 
     /// The drops of collections from a database that are in holes of the history.
@@ -182,11 +242,7 @@ impl RestoreService {
         let mut ids: Vec<DatabaseId> = last.iter().map(|found| found.id).collect();
         let mut dropped: BTreeMap<String, Dropped> = BTreeMap::new();
         for (subject, ts) in changed {
-            let exists = match subject {
-                Subject::Database(id) => past.snapshot.database_by_id(id).is_some(),
-                Subject::Collection(id) => past.snapshot.collection(id).is_some(),
-            };
-            if exists || ts > until {
+            if exists(past, subject) || ts > until {
                 continue;
             }
             let definition = match self.window.history.definition_before(subject, ts).await {
@@ -232,6 +288,13 @@ impl RestoreService {
             Failure::new(Code::DatabaseNotFound, problem)
         })?;
         Ok((last, dropped.into_values().collect()))
+    }
+}
+
+fn exists(past: &Past, subject: Subject) -> bool {
+    match subject {
+        Subject::Database(id) => past.snapshot.database_by_id(id).is_some(),
+        Subject::Collection(id) => past.snapshot.collection(id).is_some(),
     }
 }
 

@@ -12,11 +12,12 @@ use holdfast_history::{Change, decode};
 use holdfast_meta::{CollectionMeta, differences};
 use holdfast_storage::history::{Entry, Kind, Subject};
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, PkList, Timestamp,
-    backup::{BackupReport, History, HistoryEvent},
+    ChannelId, Code, CollectionId, Failure, Timestamp,
+    backup::{BackupReport, DeleteId, History, HistoryEvent},
 };
 
 use super::{
+    deletes::{LARGE_KEYS, deleted_keys},
     dropped::not_dropped,
     lineage::Incarnation,
     moments::{Past, earlier},
@@ -27,25 +28,44 @@ use crate::RestoreService;
 
 /// Number of delete runs that are shown; the largest are chosen.
 const RUNS_MAX: usize = 20;
-/// Requests with at least this many keys are counted separately, so that a steady stream of small
-/// deletes does not hide them.
-const LARGE_KEYS: u64 = 100;
 /// The channels of a collection log a truncate within this time.
 const TRUNCATE_SPREAD: Duration = Duration::from_secs(60);
 
 /// Deletes without a pause of a whole second between them.
 #[derive(Clone, Copy)]
 struct Run {
-    first: Timestamp,
-    last: Timestamp,
+    id: DeleteId,
     keys: u64,
 }
 
 impl Run {
     fn add(&mut self, other: Self) {
-        self.first = self.first.min(other.first);
-        self.last = self.last.max(other.last);
+        self.id.first = self.id.first.min(other.id.first);
+        self.id.last = self.id.last.max(other.id.last);
         self.keys += other.keys;
+    }
+
+    fn describe(&self) -> String {
+        let DeleteId { first, last, .. } = self.id;
+        let keys = if self.keys == 1 { "key" } else { "keys" };
+        let what = format!("{} {keys} deleted", self.keys);
+        match last.unix_ms() - first.unix_ms() {
+            ..1_000 => what,
+            _ => format!("{what}, until {}", last.to_utc()),
+        }
+    }
+}
+
+impl Incarnation {
+    fn event(&self, ts: Timestamp, what: String) -> HistoryEvent {
+        let mut later = self.changes.iter().filter(|(changed, _)| *changed >= ts);
+        let then = later.find_map(|(_, before)| before.as_ref());
+        HistoryEvent {
+            ts,
+            what,
+            delete: None,
+            database: then.unwrap_or(&self.meta).database,
+        }
     }
 }
 
@@ -115,10 +135,7 @@ impl RestoreService {
                 break;
             };
             events.retain(|event| event.ts != from);
-            events.push(HistoryEvent {
-                ts: from,
-                what: "restored in place".to_owned(),
-            });
+            events.push(it.event(from, "restored in place".to_owned()));
             match self.first_restorable(&past, &old, &mut report).await {
                 Ok(first) if first < from => (from, it) = (first, old),
                 Err(failure) if !concerns_one(&failure) => return Err(failure),
@@ -179,7 +196,7 @@ impl RestoreService {
                 break;
             }
             let found = differences(before.as_ref(), after).into_iter();
-            events.extend(found.map(|what| HistoryEvent { ts: *ts, what }));
+            events.extend(found.map(|what| it.event(*ts, what)));
             if let (Some(before), Some(after)) = (before, after)
                 && after.truncated > before.truncated
             {
@@ -187,16 +204,20 @@ impl RestoreService {
                 let since = earlier(after.truncated, TRUNCATE_SPREAD).max(before.truncated.next());
                 let found = self.removals(past, meta, since.max(from), after.truncated);
                 let first = or_damage(found.await, "a truncate may have begun earlier", damage)?;
-                events.push(HistoryEvent {
-                    ts: first.first_truncate.unwrap_or(after.truncated),
-                    what: "truncated".to_owned(),
-                });
+                let ts = first.first_truncate.unwrap_or(after.truncated);
+                events.push(it.event(ts, "truncated".to_owned()));
             }
         }
         let found = self
             .removals(past, meta, deletes_since.max(from), *until)
             .await;
-        events.extend(or_damage(found, "deletes are not shown", damage)?.largest_runs());
+        for run in or_damage(found, "deletes are not shown", damage)?.largest_runs() {
+            let can_undo = *until == past.now && meta.truncated < run.id.first;
+            events.push(HistoryEvent {
+                delete: can_undo.then_some(run.id),
+                ..it.event(run.id.first, run.describe())
+            });
+        }
         Ok(events)
     }
 
@@ -287,26 +308,28 @@ impl RestoreService {
 
 impl Removals {
     fn note(&mut self, meta: &CollectionMeta, change: &Change<'_>) {
-        // An upsert has rows.
-        if change.collection != meta.id || change.parts.iter().any(|part| part.rows.is_some()) {
+        if change.collection != meta.id {
             return;
         }
         let ts = change.ts;
         if change.truncates {
             self.first_truncate = Some(self.first_truncate.map_or(ts, |first| first.min(ts)));
         }
-        let keys = change.parts.iter().filter_map(|part| part.deletes);
-        let keys = keys.map(PkList::len).sum::<usize>() as u64;
+        let keys = deleted_keys(change);
         if keys > 0 {
-            let (first, last) = (ts, ts);
-            let run = Run { first, last, keys };
-            let second = (keys >= LARGE_KEYS, ts.unix_ms() / 1_000);
+            let id = DeleteId {
+                first: ts,
+                last: ts,
+                is_large: keys >= LARGE_KEYS,
+            };
+            let run = Run { id, keys };
+            let second = (id.is_large, ts.unix_ms() / 1_000);
             let second = self.deletes.entry(second);
             second.and_modify(|known| known.add(run)).or_insert(run);
         }
     }
 
-    fn largest_runs(self) -> impl Iterator<Item = HistoryEvent> {
+    fn largest_runs(self) -> impl Iterator<Item = Run> {
         let mut runs: Vec<Run> = Vec::new();
         let mut previous = None;
         for ((is_large, second), run) in self.deletes {
@@ -317,17 +340,7 @@ impl Removals {
             previous = Some((is_large, second));
         }
         runs.sort_by_key(|run| std::cmp::Reverse(run.keys));
-        runs.into_iter().take(RUNS_MAX).map(|run| {
-            let keys = if run.keys == 1 { "key" } else { "keys" };
-            let mut what = format!("{} {keys} deleted", run.keys);
-            if run.last.unix_ms() - run.first.unix_ms() >= 1_000 {
-                what = format!("{what}, until {}", run.last.to_utc());
-            }
-            HistoryEvent {
-                ts: run.first,
-                what,
-            }
-        })
+        runs.into_iter().take(RUNS_MAX)
     }
 }
 

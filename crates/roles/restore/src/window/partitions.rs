@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_meta::{CollectionMeta, PartitionMeta};
-use holdfast_types::{Code, Failure, Timestamp};
+use holdfast_types::{Code, DatabaseId, Failure, Timestamp};
 
 use super::{dropped::last_write, moments::Past, replay::Target};
 use crate::{RestoreService, backups::PinnedState};
@@ -54,6 +54,21 @@ impl RestoreService {
         let databases = vec![Arc::clone(past.snapshot.database(database)?)];
         self.pinned_state(past.now, databases, vec![whole], pins)
             .await
+    }
+
+    /// The database that a collection was in when a partition of it was dropped.
+    pub(crate) async fn database_of_partition(
+        &self,
+        database: &str,
+        collection: &str,
+        partition: &str,
+    ) -> Result<DatabaseId, Failure> {
+        let past = self.past().await?;
+        let present = past.snapshot.resolve(database, collection)?;
+        let (_, mut targets) = self.replays_since_drop(&past, present, partition).await?;
+        let first = targets.pop().expect("the drop has a replay");
+        let (_, then) = self.before(first.meta.id, first.base_until).await?;
+        Ok(then.map_or(present.database, |then| then.database))
     }
 
     /// The partition of this name that was dropped last, and one replay for each id that the

@@ -135,6 +135,42 @@ impl RestoreService {
         self.parts.store.unless_down(STORE_WAIT, reading).await
     }
 
+    /// The database from which [`Self::collection_at`] or [`Self::collections_at`] takes its rows.
+    pub(crate) async fn database_at(
+        &self,
+        database: &str,
+        collection: Option<&str>,
+        at: Timestamp,
+    ) -> Result<DatabaseId, Failure> {
+        let Moment {
+            at,
+            today,
+            recorded,
+        } = self.moment(at).await?;
+        let found = match (recorded, collection) {
+            (Ok((past, then)), Some(collection)) => {
+                let name = CollectionName {
+                    database: database.to_owned(),
+                    collection: collection.to_owned(),
+                };
+                then.resolve(&past, &name).map(|meant| meant.then.database)
+            }
+            (Ok((_, then)), None) => then.database(database).map(|it| it.id),
+            (Err(outside), _) => {
+                let id = today.database(database)?.id;
+                let may_have_moved = |it: &Arc<CollectionMeta>| {
+                    it.database == id && it.created <= at && it.updated > at
+                };
+                let is_unknown = match collection {
+                    Some(name) => may_have_moved(today.resolve(database, name)?),
+                    None => today.collections().any(may_have_moved),
+                };
+                if is_unknown { Err(outside) } else { Ok(id) }
+            }
+        };
+        found.map_err(|failure| dated(failure, at))
+    }
+
     async fn moment(&self, at: Timestamp) -> Result<Moment, Failure> {
         let (today, now) = self.present().await?;
         today.require_level(FormatLevel::V2, "going back to a moment")?;

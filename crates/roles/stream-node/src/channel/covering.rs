@@ -45,7 +45,8 @@ impl Channel {
         if self.state.last_ts() >= ts {
             return Ok(());
         }
-        let record = Record::Write(WriteRecord {receipt: None,
+        let record = Record::Write(WriteRecord {
+            receipt: None,
             ts: Timestamp::ZERO,
             collection: NO_COLLECTION,
             request: None,

@@ -55,20 +55,22 @@ impl PreparedRecord {
     fn write(
         collection: CollectionId,
         request: Option<(u64, u64)>,
-receipt: Option<Receipt>, mut parts: Vec<WritePart>,
+        receipt: Option<Receipt>,
+        mut parts: Vec<WritePart>,
         primary: FieldId,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, Failure> {
         if receipt.is_some() {
-// In the log, an empty part would end the growing segments.
-parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
-}
-let encoded = EncodedRecord::write_with_receipt(collection, request, receipt, &parts);
+            // In the log, an empty part would end the growing segments.
+            parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
+        }
+        let encoded = EncodedRecord::write_with_receipt(collection, request, receipt, &parts);
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection,
             request,
-receipt, parts: parts.into_iter().map(WritePart::from).collect(),
+            receipt,
+            parts: parts.into_iter().map(WritePart::from).collect(),
         });
         let keys = row_keys(&record, Some(primary))?;
         Ok(Self::new(record, keys, encoded, budget))
@@ -94,7 +96,9 @@ impl Channel {
     /// Once the write has its timestamp, it proceeds even if the caller has stopped waiting.
     pub(crate) async fn write(
         self: &Arc<Self>,
-        request: WriteRequest, receipt: Option<Receipt>) -> Result<WriteAck, Failure> {
+        request: WriteRequest,
+        receipt: Option<Receipt>,
+    ) -> Result<WriteAck, Failure> {
         let started = self.node.components.clock.monotonic();
         let parts = &request.parts;
         let rows = parts.iter().filter_map(|p| p.rows.as_ref());
@@ -117,7 +121,9 @@ impl Channel {
 
     async fn write_reserved(
         self: &Arc<Self>,
-        request: WriteRequest, receipt: Option<Receipt>, bytes: u64,
+        request: WriteRequest,
+        receipt: Option<Receipt>,
+        bytes: u64,
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
         let budget = &node.components.budget;
@@ -133,8 +139,9 @@ impl Channel {
             parts,
         } = request;
         let owned_budget = Arc::clone(budget);
-        let prepare =
-            move || PreparedRecord::write(collection, request, receipt, parts, primary, &owned_budget);
+        let prepare = move || {
+            PreparedRecord::write(collection, request, receipt, parts, primary, &owned_budget)
+        };
         let prepared = match bytes <= SMALL_WRITE_BYTES {
             true => prepare(),
             false => node.components.pool.run(prepare).await?,
@@ -250,7 +257,8 @@ impl Channel {
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection: shard.collection,
-            request: None, receipt: None,
+            request: None,
+            receipt: None,
             parts: vec![nothing.into()],
         });
         self.append_alone(record, encoded).await.map(drop)

@@ -169,9 +169,15 @@ impl ChannelState {
         if let Some(request) = record.request() {
             let now = self.node.components.clock.monotonic();
             let ts = record.ts();
-if let Record::Write(write) = record && let Some(receipt) = write.receipt {
-self.receipts.lock().note(request, lsn, LoggedWrite { ts, receipt }, now);
-} else { self.requests().note(request, lsn, ts, now); }
+            if let Record::Write(write) = record
+                && let Some(receipt) = write.receipt
+            {
+                self.receipts
+                    .lock()
+                    .note(request, lsn, LoggedWrite { ts, receipt }, now);
+            } else {
+                self.requests().note(request, lsn, ts, now);
+            }
         }
     }
 

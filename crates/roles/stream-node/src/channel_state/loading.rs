@@ -83,7 +83,9 @@ impl ChannelState {
             upkeep: parking_lot::Mutex::new(Upkeep::new(Arc::clone(&catalog))),
             log_bytes: Mutex::new(LogBytes::default()),
             requests: Mutex::new(RecentRequests::new(&node.components.budget)),
-receipts: parking_lot::Mutex::new(RecentRequests::with_receipts(&node.components.budget)),
+            receipts: parking_lot::Mutex::new(RecentRequests::with_receipts(
+                &node.components.budget,
+            )),
             last_ts: AtomicU64::new(0),
         };
         let mut placed: Vec<ShardId> = Vec::new();

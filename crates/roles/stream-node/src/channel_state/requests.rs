@@ -50,7 +50,9 @@ pub(crate) struct RecentRequests<A = Timestamp> {
     /// The log is not kept for requests up to here.
     released: Lsn,
     /// For how long, and up to which size, the log is kept for a request.
-retry_max: Duration, log_bytes_max: u64, memory: Reservation,
+    retry_max: Duration,
+    log_bytes_max: u64,
+    memory: Reservation,
 }
 
 impl RecentRequests {
@@ -67,7 +69,9 @@ impl RecentRequests<LoggedWrite> {
 
 impl<A: Copy> RecentRequests<A> {
     fn keeping(retry_max: Duration, log_bytes_max: u64, budget: &Arc<MemoryBudget>) -> Self {
-        Self { retry_max, log_bytes_max,
+        Self {
+            retry_max,
+            log_bytes_max,
             answers: HashMap::new(),
             order: VecDeque::new(),
             released: Lsn(0),
@@ -102,7 +106,7 @@ impl<A: Copy> RecentRequests<A> {
         }
         // The capacity grows in steps, so most requests change nothing here.
         let each = ANSWER_BYTES + 2 * (size_of::<A>() - size_of::<Timestamp>());
-let bytes = (self.order.capacity() * each) as u64;
+        let bytes = (self.order.capacity() * each) as u64;
         if bytes != self.memory.bytes() {
             self.memory.resize(bytes);
         }
@@ -122,7 +126,10 @@ let bytes = (self.order.capacity() * each) as u64;
     pub(crate) fn first_needed(&self, now: Duration, log: &LogBytes) -> Option<Lsn> {
         // If more of the log would be needed, its last part has to suffice: requests that are
         // retried soon are in there.
-        Some(self.first_retryable(now)?.max(log.last(self.log_bytes_max)?))
+        Some(
+            self.first_retryable(now)?
+                .max(log.last(self.log_bytes_max)?),
+        )
     }
 
     /// The first record with a request that may still be sent again at `now`.
@@ -158,8 +165,17 @@ mod tests {
     #[test]
     fn the_log_is_kept_ten_minutes_for_an_idempotency_key() {
         let mut writes = RecentRequests::with_receipts(&MemoryBudget::new(1 << 30));
-        let receipt = holdfast_node_api::write::Receipt { fingerprint: 1, first_key: 2, found: 3 };
-        writes.note((1, 1), Lsn(1), LoggedWrite { ts: at(0), receipt }, after(100));
+        let receipt = holdfast_node_api::write::Receipt {
+            fingerprint: 1,
+            first_key: 2,
+            found: 3,
+        };
+        writes.note(
+            (1, 1),
+            Lsn(1),
+            LoggedWrite { ts: at(0), receipt },
+            after(100),
+        );
         assert_eq!(writes.first_retryable(after(700)), Some(Lsn(1)));
         assert_eq!(writes.first_retryable(after(701)), None);
     }

@@ -40,7 +40,11 @@ impl StreamNode for StreamNodeService {
         self.write_rows(request, None).await
     }
 
-    async fn write_once(&self, request: WriteRequest, receipt: Receipt) -> Result<LoggedWrite, Failure> {
+    async fn write_once(
+        &self,
+        request: WriteRequest,
+        receipt: Receipt,
+    ) -> Result<LoggedWrite, Failure> {
         self.write_with_receipt(request, receipt).await
     }
 

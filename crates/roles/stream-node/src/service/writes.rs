@@ -2,13 +2,22 @@
 
 use holdfast_history::knows_rows;
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::{StreamNode, read::Guarantee, stream_node::Shards, write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest}};
+use holdfast_node_api::{
+    StreamNode,
+    read::Guarantee,
+    stream_node::Shards,
+    write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
+};
 use holdfast_types::{Code, Failure, ShardId};
 
 use super::StreamNodeService;
 
 impl StreamNodeService {
-    pub(super) async fn write_rows(&self, request: WriteRequest, receipt: Option<Receipt>) -> Result<WriteAck, Failure> {
+    pub(super) async fn write_rows(
+        &self,
+        request: WriteRequest,
+        receipt: Option<Receipt>,
+    ) -> Result<WriteAck, Failure> {
         let known = |meta: &CollectionMeta| can_hold(meta, &request);
         let meta = self.meta(request.collection, known).await?;
         let Some(first) = request.parts.first() else {
@@ -47,8 +56,11 @@ impl StreamNodeService {
         owned.channel.acknowledge(term, ack).await
     }
 
-
-    pub(super) async fn write_with_receipt(&self, write: WriteRequest, receipt: Receipt) -> Result<LoggedWrite, Failure> {
+    pub(super) async fn write_with_receipt(
+        &self,
+        write: WriteRequest,
+        receipt: Receipt,
+    ) -> Result<LoggedWrite, Failure> {
         let (Some(request), Some(first)) = (write.request, write.parts.first()) else {
             return Err(Failure::invalid("a receipt needs a request id and a part"));
         };
@@ -56,14 +68,23 @@ impl StreamNodeService {
         let owned = self.channel_of(&meta, first.shard)?;
         self.write_rows(write, Some(receipt)).await?;
         owned.channel.state.logged_write(request).ok_or_else(|| {
-            Failure::new(Code::OutcomeUnknown, "the channel was opened again during the write")
+            Failure::new(
+                Code::OutcomeUnknown,
+                "the channel was opened again during the write",
+            )
         })
     }
 
-    pub(super) async fn acknowledged_write(&self, WriteLookup { shard, request }: WriteLookup) -> Result<Option<LoggedWrite>, Failure> {
+    pub(super) async fn acknowledged_write(
+        &self,
+        WriteLookup { shard, request }: WriteLookup,
+    ) -> Result<Option<LoggedWrite>, Failure> {
         let meta = self.meta(shard.collection, |_| true).await?;
         // An owner that was replaced would miss the writes of its successor.
-        let shards = Shards { collection: shard.collection, only: Some([shard.index].into()) };
+        let shards = Shards {
+            collection: shard.collection,
+            only: Some([shard.index].into()),
+        };
         self.read_point(shards, Guarantee::Strong).await?;
         let owned = self.channel_of(&meta, shard.index)?;
         let channel = &owned.channel;
@@ -72,7 +93,9 @@ impl StreamNodeService {
             return Ok(None);
         };
         let term = channel.admit().await?;
-        channel.acknowledge(term, WriteAck { ts: logged.ts }).await?;
+        channel
+            .acknowledge(term, WriteAck { ts: logged.ts })
+            .await?;
         Ok(Some(logged))
     }
 }
@@ -85,4 +108,3 @@ pub(super) fn can_hold(meta: &CollectionMeta, request: &WriteRequest) -> bool {
         .iter()
         .all(|part| (part.rows.as_ref()).is_none_or(|rows| knows_rows(meta, part.partition, rows)))
 }
-

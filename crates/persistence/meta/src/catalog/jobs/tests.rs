@@ -33,7 +33,8 @@ fn import(null_key: &str) -> Job {
         keys: vec![1_000],
         deadline_ms: None,
         separator: b',',
-        null_key: null_key.to_owned(),idempotency_key: String::new(),
+        null_key: null_key.to_owned(),
+        idempotency_key: String::new(),
     };
     Job {
         state: JobState::Running,

@@ -18,7 +18,7 @@ pub(super) struct FieldMap {
     /// Their ids then and today. What follows from other fields is computed again instead.
     shared: Vec<(FieldId, FieldId)>,
     /// The names of the fields that only the earlier one has.
-    pub(super) dropped: Vec<String>,
+    dropped: Vec<String>,
 }
 
 impl FieldMap {
@@ -65,6 +65,20 @@ impl FieldMap {
         })
     }
 
+    /// Says which values do not come back.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let note =
+            |field| format!("field {field} was dropped since then, and its values stay gone");
+        self.dropped.iter().map(note)
+    }
+
+    /// Whether today's time to live can be applied to the earlier rows.
+    pub(super) fn had_expiry(&self, today: &CollectionMeta) -> bool {
+        today
+            .ttl_field()
+            .is_none_or(|it| self.earlier(it.id) == Some(it.id))
+    }
+
     /// The fields to read of the earlier rows.
     pub(super) fn read_then(&self) -> Vec<FieldId> {
         self.shared.iter().map(|(was, _)| *was).collect()
@@ -76,7 +90,7 @@ impl FieldMap {
     }
 
     /// The id that a field of today had then.
-    pub(super) fn earlier(&self, id: FieldId) -> Option<FieldId> {
+    fn earlier(&self, id: FieldId) -> Option<FieldId> {
         let found = self.shared.iter().find(|(_, is)| *is == id);
         found.map(|(was, _)| *was)
     }

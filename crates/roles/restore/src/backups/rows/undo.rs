@@ -1,0 +1,238 @@
+//! Undoing one delete: its rows come back as it found them, and nothing else changes.
+//!
+//! The log says which keys it named, and which of them were written or deleted since. Those are left
+//! alone, also if that happens during the undo: each write is on the condition that its keys are
+//! unchanged. So a second run writes nothing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use arrow_array::RecordBatch;
+use holdfast_backup::{ExportedCollection, Progress};
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::coordinator::CollectionName;
+use holdfast_runtime::CpuPool;
+use holdfast_segment::{QuerySpec, Rows};
+use holdfast_types::{
+    ChannelId, Code, Failure, PartitionId, Pk, Timestamp,
+    backup::{BackupReport, RestoredRows, UndoDelete},
+    columns,
+};
+
+use super::{FieldMap, PAGE_ROWS, encode, keys_of, partition_left_out};
+use crate::{RestoreService, window::DeletedKeys};
+
+/// Maximum number of states that are read. There is more than one only if rows were written between
+/// the requests of the delete, and then deleted by it.
+const MOMENTS_MAX: usize = 64;
+/// How often a write is tried while clients write the same keys.
+const CONFLICTS_MAX: u32 = 32;
+
+/// An undo in progress.
+struct Undo<'u> {
+    service: &'u RestoreService,
+    today: Arc<CollectionMeta>,
+    deleted: BTreeMap<ChannelId, DeletedKeys>,
+    is_dry_run: bool,
+    /// Not the threads that answer searches.
+    pool: Arc<CpuPool>,
+    counts: RestoredRows,
+    notes: BTreeSet<String>,
+    left_out: BTreeSet<String>,
+}
+
+impl RestoreService {
+    pub(crate) async fn undo_delete(
+        &self,
+        task: &UndoDelete,
+        progress: &Progress,
+    ) -> Result<BackupReport, Failure> {
+        let name = CollectionName {
+            database: task.database.clone(),
+            collection: task.collection.clone(),
+        };
+        let (today, id) = (self.resolve(&name)?, task.id);
+        if today.created > id.first {
+            return Err(Failure::invalid(format!(
+                "collection {} was created or restored after this delete: restore the rows with --filter and --at",
+                today.name
+            )));
+        }
+        progress.enter("reading the history");
+        let mut deleted = BTreeMap::new();
+        let mut moments: BTreeMap<Timestamp, Vec<(u32, Vec<Pk>)>> = BTreeMap::new();
+        let channels: BTreeSet<ChannelId> = today.shards.iter().copied().collect();
+        for channel in channels {
+            let keys = Box::pin(self.keys_of_delete(&today, channel, id)).await?;
+            for ((moment, shard), keys) in keys.grouped(&today) {
+                moments.entry(moment).or_default().push((shard, keys));
+            }
+            deleted.insert(channel, keys);
+        }
+        if moments.is_empty() {
+            return Err(Failure::invalid(format!(
+                "collection {} has no delete {id}: `holdfast history` shows its deletes",
+                today.name
+            )));
+        }
+        if moments.len() > MOMENTS_MAX {
+            return Err(Failure::invalid(format!(
+                "{id} stands for more than {MOMENTS_MAX} deletes with writes of the same keys between them: restore the rows with --filter and --at"
+            )));
+        }
+        let mut undo = Undo {
+            service: self,
+            today,
+            deleted,
+            is_dry_run: task.is_dry_run,
+            pool: CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?,
+            counts: RestoredRows::default(),
+            notes: BTreeSet::new(),
+            left_out: BTreeSet::new(),
+        };
+        progress.enter("restoring rows");
+        for (moment, shards) in moments {
+            let restored = Box::pin(undo.restore_moment(&name, moment, shards)).await;
+            restored.map_err(|failure| match undo.counts.deleted {
+                rows if rows == 0 || undo.is_dry_run => failure,
+                rows => failure.within(format_args!(
+                    "after {rows} rows were restored (run it again for the others)"
+                )),
+            })?;
+        }
+        Ok(BackupReport {
+            rows: Some(undo.counts),
+            notes: undo.notes.into_iter().collect(),
+            damage: undo.left_out.into_iter().collect(),
+            ..BackupReport::default()
+        })
+    }
+}
+
+impl Undo<'_> {
+    async fn restore_moment(
+        &mut self,
+        name: &CollectionName,
+        at: Timestamp,
+        shards: Vec<(u32, Vec<Pk>)>,
+    ) -> Result<(), Failure> {
+        let (past, _) = self.service.collection_at(name, at).await?;
+        let then = past.only()?;
+        if then.meta.id != self.today.id {
+            let problem = "another collection got the name meanwhile: try again";
+            return Err(Failure::new(Code::Conflict, problem));
+        }
+        // The segments of a partition key may be mixed.
+        let partitions: Vec<Option<PartitionId>> = match then.meta.schema.partition_key() {
+            Some(_) => vec![None],
+            None => then.meta.partitions.iter().map(|it| Some(it.id)).collect(),
+        };
+        for (shard, keys) in shards {
+            for partition in &partitions {
+                self.restore_keys(then, shard, *partition, &keys).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores those of `keys`, which ascend, that had a row in one shard and partition.
+    async fn restore_keys(
+        &mut self,
+        then: &ExportedCollection,
+        shard: u32,
+        partition: Option<PartitionId>,
+        mut keys: &[Pk],
+    ) -> Result<(), Failure> {
+        let (service, today) = (self.service, Arc::clone(&self.today));
+        let fields = FieldMap::new(&then.meta, &today)?;
+        self.notes.extend(fields.notes());
+        let was = partition.and_then(|id| then.meta.partition_by_id(id));
+        let is = was
+            .and_then(|was| today.partition(&was.name))
+            .map(|is| is.id);
+        let expired = today.expired(|age| service.parts.clock.unix_ms_ago(age));
+        let segments = service
+            .open_rows(then, shard, partition, &self.pool)
+            .await?;
+        while !keys.is_empty() && !segments.is_empty() {
+            let asked = &keys[..keys.len().min(PAGE_ROWS)];
+            let spec = QuerySpec {
+                filter: None,
+                keys: Some(asked.iter().cloned().collect()),
+                fields: fields.read_then(),
+                limit: Some(PAGE_ROWS),
+                after: None,
+                // An export has only the rows of its moment.
+                at: self.deleted_on(shard).read_until,
+                ttl_before: expired.filter(|_| fields.had_expiry(&today)),
+            };
+            let rows = service
+                .read_page(spec, &then.meta, &segments, &self.pool)
+                .await?;
+            let read = match rows.last_key()?.filter(|_| rows.is_cut) {
+                Some(last) => asked.partition_point(|key| *key <= last),
+                None => asked.len(),
+            };
+            keys = &keys[read..];
+            match (was, is) {
+                _ if rows.is_empty() => {}
+                (Some(was), None) => {
+                    self.left_out.insert(partition_left_out(&was.name));
+                }
+                _ => self.write(shard, is, &fields, &rows).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes those of the rows whose keys nobody has changed since the delete.
+    async fn write(
+        &mut self,
+        shard: u32,
+        partition: Option<PartitionId>,
+        fields: &FieldMap,
+        rows: &Rows,
+    ) -> Result<(), Failure> {
+        let (service, today, keys) = (self.service, Arc::clone(&self.today), keys_of(rows)?);
+        let mut conflicts = 0;
+        let restored = loop {
+            let deleted = self.deleted_on(shard);
+            let since = deleted.read_until;
+            let wanted: Vec<_> = (0..keys.len())
+                .filter(|row| deleted.is_last(&keys.get(*row)))
+                .map(|row| (row, None))
+                .collect();
+            let count = wanted.len();
+            if count == 0 || self.is_dry_run {
+                break count;
+            }
+            let (meta, fields, old) = (Arc::clone(&today), fields.clone(), rows.batch.clone());
+            let encoding = self.pool.run(move || {
+                let none = RecordBatch::new_empty(columns::row_schema(&meta.schema));
+                encode(&meta, partition, &fields.convert(&old, &none, &wanted)?)
+            });
+            let encoded = encoding.await??;
+            match service
+                .write_rows(&today, shard, encoded, Some(since))
+                .await
+            {
+                Ok(()) => break count,
+                Err(failure) if failure.code == Code::Conflict && conflicts < CONFLICTS_MAX => {
+                    conflicts += 1;
+                    Box::pin(service.catch_up(&today, self.deleted_on(shard))).await?;
+                }
+                Err(failure) => return Err(failure),
+            }
+        };
+        self.counts.deleted += restored as u64;
+        self.counts.changed += (keys.len() - restored) as u64;
+        Ok(())
+    }
+
+    fn deleted_on(&mut self, shard: u32) -> &mut DeletedKeys {
+        let found = self.deleted.get_mut(&self.today.shards[shard as usize]);
+        found.expect("every channel was read")
+    }
+}

@@ -1,0 +1,128 @@
+//! The databases that the rows of a task come from. A collection may have moved since, and a database
+//! may have the name of an earlier one, so the names in a task do not tell who may run it.
+
+use futures::{FutureExt, future::BoxFuture};
+use holdfast_access::privilege::ANY;
+use holdfast_types::{
+    DatabaseId, Failure,
+    backup::{BackupName, BackupTask, Branch, Restore, RestoreAt, RestoreSnapshot},
+};
+
+use super::snapshots::backup_of;
+use crate::RestoreService;
+
+impl RestoreService {
+    /// See [`holdfast_node_api::Coordinator::sources_of_task`].
+    ///
+    /// # Errors
+    /// Those that the task would meet when it looks for its rows.
+    pub fn sources_of<'s>(
+        &'s self,
+        task: &'s BackupTask,
+    ) -> BoxFuture<'s, Result<Vec<String>, Failure>> {
+        async move {
+            if let BackupTask::RestoreSnapshot(restore) = task {
+                return self.sources_of_snapshot(restore).await;
+            }
+            let ids = self.source_ids(task).await?;
+            let today = self.parts.catalog.snapshot();
+            let name = |id| {
+                today
+                    .database_by_id(id)
+                    .map_or(ANY, |it| &it.name)
+                    .to_owned()
+            };
+            Ok(ids.map_or_else(
+                || vec![ANY.to_owned()],
+                |ids| ids.into_iter().map(name).collect(),
+            ))
+        }
+        .boxed()
+    }
+
+    /// `None` for a task that is not confined to databases of this server.
+    async fn source_ids(&self, task: &BackupTask) -> Result<Option<Vec<DatabaseId>>, Failure> {
+        let ((database, collection), at) = match task {
+            BackupTask::Branch(Branch {
+                database,
+                collection,
+                at,
+                ..
+            }) => ((&**database, Some(&**collection)), *at),
+            BackupTask::RestoreAt(RestoreAt {
+                at,
+                scope: Some(scope),
+                ..
+            }) => (scope.names(), Some(*at)),
+            BackupTask::RestoreRows(it) => ((&*it.database, Some(&*it.collection)), Some(it.at)),
+            BackupTask::UndoDelete(it) => return self.databases_during(it).await.map(Some),
+            BackupTask::RestoreDropped {
+                scope, partition, ..
+            } => {
+                return Ok(Some(match (scope.names(), partition) {
+                    ((database, Some(collection)), Some(partition)) => vec![
+                        self.database_of_partition(database, collection, partition)
+                            .await?,
+                    ],
+                    ((database, only), _) => self.databases_of_dropped(database, only).await?,
+                }));
+            }
+            BackupTask::Restore(Restore {
+                backup,
+                scope: Some(scope),
+                ..
+            }) => {
+                return Ok(self
+                    .backed_up_database(backup, scope.names().0)
+                    .await?
+                    .map(|id| vec![id]));
+            }
+            // The first stays within a database, and the reports of the others name the databases.
+            BackupTask::Undo { .. }
+            | BackupTask::History { .. }
+            | BackupTask::ListDropped { .. } => return Ok(Some(Vec::new())),
+            _ => return Ok(None),
+        };
+        Ok(Some(match at {
+            Some(at) => vec![self.database_at(database, collection, at).await?],
+            None => Vec::new(),
+        }))
+    }
+
+    /// Today's database of this name, unless a backup has another one under it.
+    async fn backed_up_database(
+        &self,
+        backup: &BackupName,
+        name: &str,
+    ) -> Result<Option<DatabaseId>, Failure> {
+        let backup = self
+            .open_location(&backup.location)
+            .await?
+            .read(&backup.name)
+            .await?;
+        let snapshot = self.parts.catalog.snapshot();
+        let today = snapshot.database(name)?;
+        let mut named = backup.databases.iter().filter(|it| it.name == name);
+        Ok(named
+            .all(|it| (it.id, it.created) == (today.id, today.created))
+            .then_some(today.id))
+    }
+
+    /// By name, because snapshots come back with a dropped database, which then has a new id.
+    async fn sources_of_snapshot(&self, restore: &RestoreSnapshot) -> Result<Vec<String>, Failure> {
+        let found = self
+            .parts
+            .catalog
+            .collection_snapshot(restore.collection, &restore.name);
+        let Some(snapshot) = found.await? else {
+            return Ok(Vec::new());
+        };
+        let backup = self
+            .own_backups
+            .place()
+            .await?
+            .read(&backup_of(snapshot.id))
+            .await?;
+        Ok(backup.databases.iter().map(|it| it.name.clone()).collect())
+    }
+}
