@@ -4,8 +4,15 @@ use std::net::SocketAddr;
 
 use holdfast_access::Principal;
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
+use holdfast_types::Failure;
 use http::Extensions;
 use tonic::{metadata::MetadataMap, transport::server::TcpConnectInfo};
+
+/// As in Milvus.
+const KEY_BYTES_MAX: usize = 256;
+/// Marks a `client-request-id` as an idempotency key, for clients that can set no other header. Any
+/// other such id is for tracing, and many requests may share it.
+const KEY_PREFIX: &[u8] = b"idempotency-key:";
 
 /// Who makes a call, and with which database.
 #[derive(Clone, Debug)]
@@ -15,17 +22,38 @@ pub struct Caller {
     pub peer: Option<SocketAddr>,
     /// The database of the connection; empty if it names none.
     database: String,
+    /// As it was sent; empty for none.
+    idempotency_key: Box<[u8]>,
 }
 
 impl Caller {
     /// The sender of a request with these headers. Invalid metadata never fails a call.
     pub fn of(metadata: &MetadataMap, extensions: &Extensions, principal: Principal) -> Self {
         let database = metadata.get("dbname").and_then(|v| v.to_str().ok());
+        let header = |name: &str| metadata.get(name).map(|value| value.as_encoded_bytes());
+        let key = header("idempotency-key")
+            .filter(|key| !key.is_empty())
+            .or_else(|| header("client-request-id")?.strip_prefix(KEY_PREFIX));
         Self {
+            idempotency_key: key.unwrap_or_default().into(),
             principal,
             peer: client_address(extensions),
             database: database.unwrap_or_default().to_owned(),
         }
+    }
+
+    /// The key by which a repeated request is recognised.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if it is too long, or not printable ASCII.
+    pub fn idempotency_key(&self) -> Result<Option<&str>, Failure> {
+        let key = &*self.idempotency_key;
+        if key.len() > KEY_BYTES_MAX || !key.iter().all(|byte| (b' '..=b'~').contains(byte)) {
+            return Err(Failure::invalid(format!(
+                "idempotency-key: it takes up to {KEY_BYTES_MAX} printable ASCII characters"
+            )));
+        }
+        Ok(str::from_utf8(key).ok().filter(|key| !key.is_empty()))
     }
 
     /// The user who makes the call.

@@ -10,6 +10,8 @@
 //! | [`past`]    | names with a time                                            |
 //! | `admin`     | calls of administrators and of other sites                   |
 //! | `reader`    | callers who read the change stream of a collection           |
+//! | `history`   | who may read the past of a collection                        |
+//! | [`recovery`] | which tasks the administrator of a database may run         |
 //! | [`limits`]  | rates, disk quotas and denials of databases and collections  |
 //! | [`audit`]   | who did what                                                 |
 //! | [`rbac`]    | Milvus's calls about users, roles and privileges             |
@@ -18,11 +20,13 @@ mod admin;
 mod admit;
 pub mod audit;
 mod caller;
+mod history;
 pub mod limits;
 mod needs;
 pub mod past;
 pub mod rbac;
 mod reader;
+pub mod recovery;
 pub mod resolve;
 mod target;
 

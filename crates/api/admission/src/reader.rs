@@ -81,6 +81,9 @@ impl CollectionReader {
                 && target.allows(&self.admission, &self.caller, Privilege::Query)
         });
         if is_allowed || self.caller.is_admin() {
+            self.admission
+                .check_history(&self.caller, meta)
+                .map_err(|denied| Status::permission_denied(denied.message))?;
             return self
                 .admission
                 .limiter
@@ -91,6 +94,28 @@ impl CollectionReader {
         Err(Status::permission_denied(format!(
             "PrivilegeQuery: permission deny to {user} for the collection of this cursor; if it was dropped and another one has its name, only the role admin may read it"
         )))
+    }
+
+    /// Checks that the caller may read the changes of a collection under an earlier definition.
+    ///
+    /// # Errors
+    /// The caller may not.
+    pub fn check_earlier(
+        &self,
+        today: &CollectionMeta,
+        then: &CollectionMeta,
+    ) -> Result<(), Status> {
+        let (admission, caller) = (&self.admission, &self.caller);
+        admission
+            .check_history(caller, today)
+            .and_then(|()| admission.check_earlier(caller, today, then))
+            .map_err(|denied| Status::permission_denied(denied.message))
+    }
+
+    /// Whether it does not matter where the collection has been.
+    #[must_use]
+    pub fn allows_any_history(&self) -> bool {
+        self.admission.allows_any_history(&self.caller)
     }
 
     /// Records the outcome of the call.

@@ -75,6 +75,13 @@ impl Definitions {
         }
     }
 
+    /// All in which the collection existed.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
+        self.current
+            .iter()
+            .chain(self.later.iter().flat_map(|change| &change.meta))
+    }
+
     /// The last one in which the collection existed.
     pub(crate) fn newest(&self) -> Option<&Arc<CollectionMeta>> {
         let mut later = self.later.iter().rev();

@@ -181,6 +181,8 @@ impl ChangeStream {
         if snapshot.collection(newest.id).is_none() {
             reader.check(newest).map_err(Refusal)?;
         }
+        let today = snapshot.collection(newest.id).unwrap_or(newest).clone();
+        check_past(reader, &today, &definitions)?;
         if channels_of(newest) != channels {
             return Err(not_a_cursor().into());
         }
@@ -220,7 +222,19 @@ impl ChangeStream {
             let ts = Timestamp(merge.cursor.since);
             merge.push(events::definition(ts, Some(&meta), &[]));
         }
-        Ok(merge.run(logs, until).await?)
+        let batch = merge.run(logs, until).await?;
+        // A cursor is the client's text, so its positions may be older than its definition.
+        let first = batch.changes.iter().map(|change| change.timestamp).min();
+        if let Some(after) = first.filter(|ts| *ts < asked.after && !reader.allows_any_history()) {
+            let asked = DefinitionsRequest {
+                after,
+                wants_starts: false,
+                ..asked
+            };
+            let earlier = region.coordinator.definitions(&asked).await?;
+            check_past(reader, &today, &Definitions::decode(earlier)?)?;
+        }
+        Ok(batch)
     }
 
     /// The ends of channels. From now on, their records are later than `ts`.
@@ -294,6 +308,18 @@ fn check_name(
         "cursor: its collection has the name {}: use that name to go on, or begin anew without the cursor",
         meta.name
     )))
+}
+
+/// Refuses changes from a time when the collection was in a database that the reader may not read.
+fn check_past(
+    reader: &CollectionReader,
+    today: &CollectionMeta,
+    definitions: &Definitions,
+) -> Result<(), Refusal> {
+    definitions
+        .all()
+        .try_for_each(|then| reader.check_earlier(today, then))
+        .map_err(Refusal)
 }
 
 fn check_limit(field: &str, value: u32, max: u32) -> Result<(), Failure> {

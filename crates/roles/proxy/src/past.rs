@@ -1,13 +1,17 @@
 //! Names of a collection as it was at a moment, such as `books@2027-01-05T10:31:07.250Z`.
 //!
-//! They let any client search and query the past. Privileges are those for the collection itself.
+//! They let any client search and query the past. Privileges are those for the collection itself, and
+//! for the database that it was in then.
 //! The coordinator says which collection answers: the named one, or a hidden branch of it.
 
 use std::sync::Arc;
 
 pub(crate) use holdfast_admission::past::{refuse, split};
-use holdfast_meta::{CollectionMeta, FormatLevel};
-use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
+use holdfast_meta::{CollectionMeta, FormatLevel, collection_from_bytes};
+use holdfast_node_api::{
+    coordinator::{CollectionName, DefinitionsRequest, OpenMomentRequest},
+    read::Guarantee,
+};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use crate::{Proxy, resolve, session::Caller};
@@ -23,6 +27,9 @@ pub(crate) async fn collection(
 ) -> Result<(Arc<CollectionMeta>, u64), Failure> {
     let (name, Some(time)) = split(name) else {
         let meta = resolve::collection(proxy, caller, database, name)?;
+        if travel_timestamp != 0 {
+            check_privileges(proxy, caller, &meta, Timestamp(travel_timestamp)).await?;
+        }
         return Ok((meta, travel_timestamp));
     };
     let target = resolve::target(caller, database, name)?;
@@ -48,14 +55,74 @@ pub(crate) async fn collection(
     proxy
         .snapshot()
         .require_level(FormatLevel::V2, "going back to a moment")?;
+    let today = permitted(proxy, caller, &target, at)?;
+    if let Some(meta) = &today {
+        check_privileges(proxy, caller, meta, at).await?;
+    }
     let request = OpenMomentRequest {
-        collection: permitted(proxy, caller, &target, at)?.map_or(0, |id| id.0),
+        collection: today.map_or(0, |meta| meta.id.0),
         name: target,
         at: at.0,
     };
     let id = CollectionId(proxy.coordinator.open_moment(&request).await?);
     let meta = proxy.snapshot().collection(id).cloned();
     Ok((meta.ok_or_else(|| closed(name, at))?, at.0))
+}
+
+/// Checks that a caller who may read a collection may read it as it was at `at`.
+async fn check_privileges(
+    proxy: &Proxy,
+    caller: &Caller,
+    meta: &CollectionMeta,
+    at: Timestamp,
+) -> Result<(), Failure> {
+    let admission = &proxy.admission;
+    admission.check_history(caller, meta)?;
+    // A move raises `updated`.
+    if at >= meta.updated || admission.allows_any_history(caller) {
+        return Ok(());
+    }
+    let request = DefinitionsRequest {
+        collection: meta.id.0,
+        after: at.0,
+        position: at.0,
+        until: meta.updated.0,
+        wants_starts: false,
+    };
+    let then = proxy.coordinator.definitions(&request).await?.definition;
+    if then.is_empty() {
+        return Ok(());
+    }
+    let then = collection_from_bytes(&then).map_err(Failure::internal)?;
+    admission.check_earlier(caller, meta, &then)
+}
+
+/// What a later page of an iterator reads. Its timestamp comes from the client, so it can be any
+/// moment. An iterator of a caller who may not read that moment continues at a later one.
+pub(crate) async fn of_iterator(
+    proxy: &Proxy,
+    caller: &Caller,
+    meta: &CollectionMeta,
+    travel_timestamp: u64,
+    guarantee: Guarantee,
+) -> Result<Guarantee, Failure> {
+    let (Guarantee::Exactly(at), 0) = (guarantee, travel_timestamp) else {
+        return Ok(guarantee);
+    };
+    if proxy.admission.check_history(caller, meta).is_err() {
+        return Ok(Guarantee::Strong);
+    }
+    match check_privileges(proxy, caller, meta, at).await {
+        Err(refused)
+            if matches!(
+                refused.code,
+                Code::InvalidArgument | Code::SnapshotTooOld | Code::Unsupported
+            ) =>
+        {
+            Ok(Guarantee::Exactly(meta.updated))
+        }
+        checked => checked.map(|()| guarantee),
+    }
 }
 
 /// The only collection that the caller may read under this name: the one that has it today, if it
@@ -66,9 +133,9 @@ fn permitted(
     caller: &Caller,
     name: &CollectionName,
     at: Timestamp,
-) -> Result<Option<CollectionId>, Failure> {
+) -> Result<Option<Arc<CollectionMeta>>, Failure> {
     match resolve::collection(proxy, caller, &name.database, &name.collection) {
-        Ok(meta) if meta.created <= at => Ok(Some(meta.id)),
+        Ok(meta) if meta.created <= at => Ok(Some(meta)),
         Ok(meta) if !caller.is_admin() => Err(Failure::invalid(format!(
             "collection {} can't be read as it was at {}, because it was created or restored at {}: only the role admin may read what had its name before",
             meta.name,

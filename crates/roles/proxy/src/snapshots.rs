@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_access::Place;
 use holdfast_access::Privilege;
 use holdfast_admission::Target;
 use holdfast_meta::{
@@ -199,7 +200,7 @@ pub(crate) async fn restore(
             "rewrite_data: not supported; the new collection shares the files of the snapshot, and compact rewrites them",
         ));
     }
-    find(proxy, collection, &request.name).await?;
+    let snapshot = find(proxy, collection, &request.name).await?;
     let definitions = proxy.snapshot();
     definitions.database(&to.database)?;
     if definitions.resolve(&to.database, &to.collection).is_ok() {
@@ -214,6 +215,19 @@ pub(crate) async fn restore(
         to_database: to.database,
         to_collection: to.collection,
     });
+    let meta = definitions.require_collection(collection)?;
+    // The collection may have been in another database then.
+    if snapshot.ts < meta.updated && !proxy.admission.allows_any_history(caller) {
+        for database in &proxy.coordinator.sources_of_task(task.clone()).await? {
+            if database != caller.database(&request.db_name) {
+                let then = Place::Collection {
+                    database,
+                    collection: &meta.name,
+                };
+                proxy.admission.check_history_elsewhere(caller, then)?;
+            }
+        }
+    }
     Ok(milvus::RestoreSnapshotResponse {
         status: Some(status::ok()),
         job_id: start(proxy, task).await?,

@@ -64,6 +64,8 @@ pub(super) struct Pages<I> {
     after: Option<Val>,
     /// Rows of the next page.
     limit: u64,
+    /// A page with a later timestamp is of another state of the collection.
+    read_until: u64,
 }
 
 impl<I: Interceptor> Pages<I> {
@@ -161,6 +163,7 @@ impl<I: Interceptor> Pages<I> {
             fields,
             left_out,
             at: Timestamp(counted.session_ts),
+            read_until: counted.session_ts.max(described.update_timestamp),
             rows: rows.unsigned_abs(),
             may_expire: has_ttl && export.at.is_none(),
             client,
@@ -180,6 +183,11 @@ impl<I: Interceptor> Pages<I> {
                 Err(refused) => return Err(refused),
             }
         };
+        if page.session_ts > self.read_until {
+            bail!(
+                "the collection has changed during the export, and reading its earlier state needs the privilege ReadHistory"
+            );
+        }
         let bytes = page.encoded_len().max(1) as u64;
         let mut columns = page.fields_data.iter();
         let keys = columns.find(|data| data.field_name == self.key);

@@ -264,7 +264,7 @@ impl Catalog {
                 return Ok(Some(same));
             }
             let txn = Txn::new().expect(keys::IMPORTS, Expect::NoPutAfter(revision));
-            if let TxnOutcome::Committed { .. } = self.store.txn(job.add_to(txn)?).await? {
+            if let TxnOutcome::Done { .. } = self.store.txn(job.add_to(txn)?).await? {
                 return Ok(None);
             }
         }

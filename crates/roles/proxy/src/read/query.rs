@@ -152,6 +152,7 @@ async fn query_once(
         is_iterator: plan.is_iterator,
     };
     let guarantee = guarantee(proxy, &meta, requested)?;
+    let guarantee = past::of_iterator(proxy, caller, &meta, travel_timestamp, guarantee).await?;
     let mut results = with_view!(proxy, &meta, scope, guarantee, |view| answer(
         proxy, view, &plan, &wanted
     ))?;

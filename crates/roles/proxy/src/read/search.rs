@@ -159,6 +159,7 @@ async fn search_once(
         Input::Vectors(_) | Input::Keys(_) => None,
     };
     let guarantee = guarantee(proxy, &meta, requested)?;
+    let guarantee = past::of_iterator(proxy, caller, &meta, travel_timestamp, guarantee).await?;
     let (mut results, ts) = with_view!(proxy, &meta, scope, guarantee, |view| run(
         proxy, view, &search, &output
     ))?;

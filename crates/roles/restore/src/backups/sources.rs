@@ -3,12 +3,12 @@
 
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::privilege::ANY;
+use holdfast_backup::snapshots::backup_of;
 use holdfast_types::{
     DatabaseId, Failure,
     backup::{BackupName, BackupTask, Branch, Restore, RestoreAt, RestoreSnapshot},
 };
 
-use super::snapshots::backup_of;
 use crate::RestoreService;
 
 impl RestoreService {

@@ -138,7 +138,7 @@ impl Owner {
             request: None,
             parts: vec![part],
         };
-        self.channel.write(write).await.unwrap().ts
+        self.channel.write(write, None).await.unwrap().ts
     }
 
     /// Flushes a collection, which takes one record.

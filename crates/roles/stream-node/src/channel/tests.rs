@@ -44,9 +44,9 @@ async fn a_write_whose_applier_stopped_has_an_unknown_outcome() {
     } = opened;
     applier.abort();
     assert!(applier.await.unwrap_err().is_cancelled());
-    let first = channel.write(request.clone()).await.unwrap_err();
+    let first = channel.write(request.clone(), None).await.unwrap_err();
     assert_eq!(first.code, Code::OutcomeUnknown, "{first}");
-    let second = channel.write(request).await.unwrap_err();
+    let second = channel.write(request, None).await.unwrap_err();
     assert_eq!(second.code, Code::Unavailable, "{second}");
 }
 
@@ -56,9 +56,13 @@ async fn a_logged_write_that_no_read_sees_is_not_acknowledged_when_it_is_repeate
     let node = node(&dir).await;
     let request = request(collection(&node, "c").await, 1);
     let opened = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
-    let first = opened.channel.write(request.clone()).await.unwrap_err();
+    let first = opened
+        .channel
+        .write(request.clone(), None)
+        .await
+        .unwrap_err();
     assert_eq!(first.code, Code::OutcomeUnknown, "{first}");
-    let second = opened.channel.write(request).await.unwrap_err();
+    let second = opened.channel.write(request, None).await.unwrap_err();
     assert_eq!(second.code, Code::Unavailable, "{second}");
 }
 
@@ -77,7 +81,7 @@ async fn a_timestamp_that_is_ahead_is_accepted_once_it_was_issued() {
     }
     point(Guarantee::Issued(ahead)).await.unwrap();
     point(Guarantee::Exactly(ahead)).await.unwrap();
-    assert!(channel.write(request).await.unwrap().ts > ahead);
+    assert!(channel.write(request, None).await.unwrap().ts > ahead);
     // A replaced owner does not answer bounded reads for as long as its timestamps are ahead.
     let _successor = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
     let bounded = Guarantee::AtLeast(Timestamp::from_unix_ms(now_ms));
@@ -113,7 +117,7 @@ async fn rows_are_logged_as_the_bytes_that_were_sent() {
         parts: vec![part],
     };
     let opened = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
-    opened.channel.write(write).await.unwrap();
+    opened.channel.write(write, None).await.unwrap();
     let mut log = node.components.wal.tail(CHANNEL, Lsn(1)).await.unwrap();
     let logged = log.next().await.unwrap().unwrap().payload;
     let mut places = logged.windows(sent.len());

@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_types::{Lsn, ShardId};
 
-use super::{ChannelState, Loaded, RETRY_LOG_BYTES};
+use super::{ChannelState, Loaded, requests::RETRY_LOG_BYTES};
 use crate::{
     checkpoint::CheckpointPosition,
     shard::Shard,

@@ -1,0 +1,88 @@
+//! Who may read the past of a collection.
+
+use holdfast_access::{Place, privilege::ANY};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta};
+use holdfast_types::Failure;
+
+use crate::{Admission, Caller};
+
+impl Admission {
+    /// Checks that a caller who may read a collection may read its past too.
+    ///
+    /// # Errors
+    /// `InvalidArgument`, which names the privilege.
+    pub fn check_history(&self, caller: &Caller, meta: &CollectionMeta) -> Result<(), Failure> {
+        match self
+            .gate
+            .allows_history(caller.principal(), place_of(&self.snapshot(), meta))
+        {
+            true => Ok(()),
+            false => Err(denied(caller, "for the past of this collection")),
+        }
+    }
+
+    /// Checks that a caller may read what a collection had under an earlier definition.
+    ///
+    /// # Errors
+    /// As [`Self::check_history`].
+    pub fn check_earlier(
+        &self,
+        caller: &Caller,
+        today: &CollectionMeta,
+        then: &CollectionMeta,
+    ) -> Result<(), Failure> {
+        match then.database == today.database {
+            true => Ok(()),
+            false => self.check_history_elsewhere(caller, place_of(&self.snapshot(), then)),
+        }
+    }
+
+    /// Checks that a caller may read the past that a collection had at `place`.
+    ///
+    /// # Errors
+    /// As [`Self::check_history`]. It does not name the database, which the caller may not know.
+    pub fn check_history_elsewhere(
+        &self,
+        caller: &Caller,
+        place: Place<'_>,
+    ) -> Result<(), Failure> {
+        match self
+            .gate
+            .allows_history_elsewhere(caller.principal(), place)
+        {
+            true => Ok(()),
+            false => Err(denied(
+                caller,
+                "in the database that the collection was in then: choose a time after it was moved",
+            )),
+        }
+    }
+
+    /// Whether it does not matter for this caller where a collection has been.
+    #[must_use]
+    pub fn allows_any_history(&self, caller: &Caller) -> bool {
+        let everywhere = Place::Collection {
+            database: ANY,
+            collection: ANY,
+        };
+        self.gate
+            .allows_history_elsewhere(caller.principal(), everywhere)
+    }
+}
+
+/// Only grants for all databases cover one that was dropped: its name may be another tenant's.
+fn place_of<'p>(catalog: &'p CatalogSnapshot, meta: &'p CollectionMeta) -> Place<'p> {
+    Place::Collection {
+        database: catalog
+            .database_by_id(meta.database)
+            .map_or(ANY, |it| &it.name),
+        collection: &meta.name,
+    }
+}
+
+fn denied(caller: &Caller, place: &str) -> Failure {
+    let user = caller.principal().name();
+    Failure::invalid(format!(
+        "PrivilegeReadHistory: permission deny to {user} {place}"
+    ))
+}
