@@ -199,6 +199,32 @@ def test_a_wrong_delete_is_undone_on_the_time_line(page, open_server):
     client.close()
 
 
+def test_the_administrator_of_a_database_undoes_a_delete_and_a_drop(page, closed_server):
+    root = books(closed_server, "shop", token=f"root:{PASSWORD}")
+    root.create_user("owner", PASSWORD)
+    root.create_role("owners")
+    root.grant_role("owner", "owners")
+    for group in ("DatabaseAdmin", "CollectionAdmin"):
+        root.grant_privilege_v2("owners", group, "*", db_name="shop")
+    root.delete("books", filter="id >= 10")
+    root.upsert("books", {"id": 1, "vector": [1, 0], "title": "corrected"})
+    page.goto(f"{closed_server.http}/ui/")
+    log_in(page, "owner", PASSWORD)
+    link(page, "books").click()
+    link(page.get_by_role("main"), "Time line").click()
+    button(page, "Undo this delete: 40 keys deleted").click()
+    confirm(page, "Bring back")
+    expect(page.get_by_role("cell", name="corrected")).to_be_visible()
+    assert count(root) == 50
+
+    root.drop_collection("books")
+    link(page.get_by_role("navigation", name="Pages"), "Time line").click()
+    button(page, "Bring it back: books").click()
+    confirm(page, "Restore")
+    assert count(root) == 50
+    root.close()
+
+
 def test_html_in_names_and_rows_stays_text(page, open_server):
     books(open_server, "markup", [{"id": 1, "vector": [0, 1], HTML: HTML}]).close()
     page.goto(f"{open_server.http}/ui/#/collection?db=markup&name=books")

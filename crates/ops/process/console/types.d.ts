@@ -148,7 +148,13 @@ interface Backup {
 interface Timeline {
   from: Int64;
   to: Int64;
-  events: { timestamp: Int64; what: string }[];
+  events: { timestamp: Int64; what: string; delete_id: string }[];
+}
+
+interface DroppedCollection {
+  name: string;
+  dropped: Int64;
+  kept_until: Int64;
 }
 
 /** The result of a task of `holdfast.admin.Backups`. */
@@ -159,6 +165,7 @@ interface TaskReport {
   notes: string[];
   rows: { deleted: number; changed: number; unchanged: number };
   history: Timeline;
+  dropped: DroppedCollection[];
 }
 
 interface ScheduleInfo {

@@ -76,6 +76,8 @@ pub struct Client {
     pub login: String,
     /// How long it waits for an answer.
     pub patience: Duration,
+    /// The idempotency key that it sends.
+    pub key: Option<i64>,
 }
 
 impl Client {
@@ -86,6 +88,7 @@ impl Client {
             node: Rc::clone(node),
             login: ROOT_LOGIN.to_owned(),
             patience: Duration::from_secs(20),
+            key: None,
         }
     }
 
@@ -140,6 +143,9 @@ impl Client {
             .parse()
             .expect("base64 is ASCII");
         request.metadata_mut().insert("authorization", login);
+        if let Some(key) = self.key {
+            request.metadata_mut().insert("idempotency-key", key.into());
+        }
         self.cx.count(call);
         let answer = Box::pin(grpc.unary(request, path.parse().expect("it is a path"), Encoded));
         match timeout(self.patience, answer).await {

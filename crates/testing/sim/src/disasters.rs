@@ -6,6 +6,7 @@
 //! | `moments`              | times of the past, and which of them must be restorable          |
 //! | `past`                 | reads and exports of the past, the change stream, trim and purge |
 //! | `restores`             | branches, and restores from the recovery window                  |
+//! | `undo`, `repeats`      | undoing a delete; writes that are sent again with the same key   |
 //! | `backups`, `snapshots` | backups and their schedules; Milvus's snapshots                  |
 //! | `maintenance`          | jobs, channels, and draining nodes                               |
 //! | `objects`              | a folder or a bucket, and which of its objects are needed        |
@@ -25,11 +26,13 @@ mod moments;
 mod objects;
 mod past;
 mod regions;
+mod repeats;
 mod restores;
 mod salvage;
 mod scenarios;
 mod snapshots;
 mod survey;
+mod undo;
 
 use std::{
     cell::{Cell, RefCell},
@@ -59,7 +62,9 @@ pub(crate) const OPERATIONS: &[&[Operation]] = &[
     maintenance::OPERATIONS,
     past::OPERATIONS,
     regions::OPERATIONS,
+    repeats::OPERATIONS,
     restores::OPERATIONS,
+    undo::OPERATIONS,
     snapshots::OPERATIONS,
 ];
 
@@ -94,6 +99,10 @@ pub(crate) struct State {
     may_have_forked: Cell<bool>,
     /// Held by an operation that changes roles or destroys data: the operator handles one at a time.
     incident: Mutex<()>,
+    /// How many have begun.
+    incidents: Cell<u32>,
+    /// Whether a trim or a purge has begun, which may end idempotency keys early.
+    was_trimmed: Cell<bool>,
     /// Whether all steps have ended and all sites work, so that nothing excuses a failure.
     is_settled: Cell<bool>,
 }
@@ -167,6 +176,7 @@ impl Context {
     async fn begin_incident(&self) -> anyhow::Result<MutexGuard<'_, ()>> {
         let turn = tokio::time::timeout(Duration::from_secs(1), self.disasters.incident.lock());
         turn.await
+            .inspect(|_| self.disasters.incidents.update(|count| count + 1))
             .map_err(|_| anyhow::anyhow!("the operator is busy"))
     }
 
@@ -177,11 +187,15 @@ impl Context {
 
     /// Creates and loads a collection that no other operation uses.
     async fn private_table(&self, client: &Client) -> anyhow::Result<Table> {
+        self.private_table_with(client, false).await
+    }
+
+    async fn private_table_with(&self, client: &Client, auto_id: bool) -> anyhow::Result<Table> {
         let (name, spec) = (
             self.new_name("private"),
             Spec {
                 shards: self.range(1..3),
-                auto_id: false,
+                auto_id,
                 partition_key: false,
             },
         );

@@ -118,8 +118,8 @@ function verdicts(status, schedules, sites) {
   ];
 }
 
-/** @param {{tier: string, findings: Row[], unchecked: string[]}} check */
-function tier({ tier, findings, unchecked }) {
+/** @param {{tier: string, findings: Row[], unchecked: string[], advice: string[]}} check */
+function tier({ tier, findings, unchecked, advice }) {
   const lacking = table(findings, [
     ["For the tier", (it) => badge(it.tier)],
     ["What is missing", (it) => it.problem],
@@ -135,6 +135,7 @@ function tier({ tier, findings, unchecked }) {
       muted("docs/resilience.md compares the tiers."),
     ),
     findings.length > 0 && lacking,
+    advice.map((text) => h("footer", {}, muted(`Advice: ${text}`))),
     unchecked.map((text) => h("footer", {}, muted(`Not checked: ${text}`))),
   ];
 }

@@ -67,6 +67,35 @@ export async function restoreRows(target, about, ms, filter) {
 }
 
 /**
+ * Counts first. Nothing is overwritten, so it does not ask for the name.
+ * @param {Target} target
+ * @param {string} id
+ */
+export async function undoDelete(target, id) {
+  const request = { ...scopeOf(target), id };
+  const { rows, damage } = await runTask({ undo_delete: { ...request, is_dry_run: true } });
+  const content = [
+    h("p", {}, "Its rows come back as they were. Keys that were written or deleted again since stay as they are."),
+    stats([
+      ["Come back", number(rows.deleted)],
+      ["Stay as they are", number(rows.changed)],
+    ]),
+    ...damage.map((it) => notice(it, "bad")),
+  ];
+  if (rows.deleted === 0) return void inform("Nothing to bring back", content);
+  ask({
+    title: `Bring back ${count(rows.deleted, "row")}`,
+    content,
+    action: "Bring back",
+    run: async (onProgress) => {
+      const done = await runTask({ undo_delete: request }, onProgress);
+      toast([`Brought back ${count(done.rows.deleted, "row")}.`, ...done.damage, ...done.notes].join(" "));
+      go(hrefOf("collection", target));
+    },
+  });
+}
+
+/**
  * @param {Target} target
  * @param {number} ms
  */

@@ -3,7 +3,7 @@
 import { databasePicker } from "../data/collections.js";
 import { countRows, pastSchema } from "../data/fields.js";
 import { filterInput, rowPages } from "../data/rows.js";
-import { now, rest, runTask } from "../lib/api.js";
+import { now, rest, runTask, session } from "../lib/api.js";
 import { attempt } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
 import { count, duration, exactTime, localIso, msOf, timestampOf } from "../lib/format.js";
@@ -24,9 +24,10 @@ import {
 } from "../lib/widgets.js";
 import { axis } from "./axis.js";
 import { knownLocations, listBackups } from "./backups.js";
-import { restoreCopy, restoreDropped, restoreInPlace, restoreRows, undoRestore } from "./restore.js";
+import { droppedCard } from "./dropped.js";
+import { restoreCopy, restoreDropped, restoreInPlace, restoreRows, undoDelete, undoRestore } from "./restore.js";
 
-/** @typedef {import("./axis.js").Mark} Mark */
+/** @typedef {import("./axis.js").Mark & {deleteId?: string}} Mark */
 
 /** @type {Record<string, number>} How far back deletes are looked for. The server reads all writes of that time. */
 const DELETES_OF = { "the last hour": 3600e3, "the last day": 86400e3, "the whole window": Infinity };
@@ -47,12 +48,13 @@ async function readWindow({ dbName: database, collectionName: collection }, dele
   // A moment includes its whole millisecond, and the last one is not over.
   const to = Math.max(from, end - 1);
   /** @type {Mark[]} */
-  const marks = history.events.map(({ timestamp, what }) => {
+  const marks = history.events.map(({ timestamp, what, delete_id }) => {
     const ms = msOf(timestamp);
     return {
       ms,
       moment: Math.max(from, ms - 1),
       what,
+      deleteId: delete_id,
       kind: /deleted|dropped|truncated/.test(what) ? "loss" : "change",
     };
   });
@@ -64,7 +66,8 @@ async function readWindow({ dbName: database, collectionName: collection }, dele
     }
   };
   const missing = (/** @type {unknown} */ error) => notes.push(`Some backups are not shown: ${messageOf(error)}`);
-  await Promise.all((await knownLocations()).map((location) => addBackups(location).catch(missing)));
+  const locations = session.is_admin ? await knownLocations() : [];
+  await Promise.all(locations.map((location) => addBackups(location).catch(missing)));
   marks.sort((a, b) => b.ms - a.ms);
   const isDropped = history.events.at(-1)?.what === "dropped";
   // The page has its own control for what that note recommends.
@@ -148,10 +151,11 @@ function timeline(target, { from, to, marks, isDropped, notes }, wanted) {
   else move(to);
   zoomIn();
   /** @param {Mark} mark */
-  const event = ({ ms, moment, what, kind }) => {
+  const event = ({ ms, moment, what, kind, deleteId }) => {
     const label = moment < ms ? "Just before" : "Go there";
     const goThere = button(label, () => jump(moment), "quiet", `${label}: ${what}`);
-    return h("li", {}, h("i", { class: kind }), h("div", {}, what, h("time", {}, exactTime(ms))), goThere);
+    const undo = deleteId ? button("Undo", () => attempt(() => undoDelete(target, deleteId)), "quiet", `Undo this delete: ${what}`) : null;
+    return h("li", {}, h("i", { class: kind }), h("div", {}, what, h("time", {}, exactTime(ms))), undo, goThere);
   };
   const controls = toolbar(
     () => jump(new Date(exact.value).getTime()),
@@ -162,7 +166,7 @@ function timeline(target, { from, to, marks, isDropped, notes }, wanted) {
   const events = marks.length
     ? h("ul", { class: "events" }, marks.map(event))
     : h("p", { class: "padded muted" }, "No change, backup or delete was found.");
-  const wasRestored = notes.some((note) => note.includes("was restored in place"));
+  const wasRestored = marks.some((mark) => mark.what === "restored in place");
   return [
     isDropped &&
       notice(
@@ -244,5 +248,6 @@ export function timelinePage(query) {
     heading("Time line", "Go back to any moment of the recovery window. It needs no backup."),
     card("", picker),
     content,
+    !target.collectionName && droppedCard(target.dbName),
   ];
 }

@@ -224,6 +224,7 @@ async fn show_history(cx: Context) -> Done {
 }
 
 async fn trim(cx: Context) -> Done {
+    cx.disasters.was_trimmed.set(true);
     cx.disasters.past.is_shortened.set(true);
     cx.command(
         &cx.client()?.node,
@@ -234,6 +235,7 @@ async fn trim(cx: Context) -> Done {
 }
 
 async fn purge(cx: Context) -> Done {
+    cx.disasters.was_trimmed.set(true);
     let (table, purged) = (cx.pick(cx.model.all_tables())?, &cx.disasters.past.purged);
     let period = purged.open(&table, Duration::ZERO);
     cx.command(&cx.client()?.node, &["store", "purge", &table.to_string()])

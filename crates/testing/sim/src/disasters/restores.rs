@@ -99,7 +99,7 @@ impl Context {
         Ok(rows)
     }
 
-    async fn drop_copy(&self, database: &str, name: &str) -> Done {
+    pub(super) async fn drop_copy(&self, database: &str, name: &str) -> Done {
         let request = request!(DropCollectionRequest {
             db_name: database.to_owned(),
             collection_name: name.to_owned()

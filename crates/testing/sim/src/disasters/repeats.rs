@@ -1,0 +1,76 @@
+//! Writes that are sent again with the same idempotency key, through any proxy.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use holdfast_proto::milvus::milvus::MutationResult;
+
+use super::RECOVERY_TIME;
+use crate::{
+    Client, Context, Done, Invariant, Operation, now,
+    rows::{self, Row},
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[operation!(Admin, 8, repeat_write)];
+
+/// Well within the time for which a key is kept.
+const REPEAT_MAX: Duration = Duration::from_secs(300);
+
+/// A write that counted twice would double rows with generated keys, or bring a deleted one back.
+async fn repeat_write(cx: Context) -> Done {
+    ensure!(
+        cx.disasters.incident.try_lock().is_ok(),
+        "a site may be rebuilt"
+    );
+    let (began, incidents) = (now(), cx.disasters.incidents.get());
+    let table = cx.private_table_with(&cx.client()?, cx.chance(0.6)).await?;
+    // The model does not follow it, because a failover may lose the key with the write.
+    table.is_retired.set(true);
+    let serial = cx.model.serial();
+    let written: Vec<Row> = (0..6).map(|key| Row::new(key, serial, &[])).collect();
+    let request = request!(InsertRequest for table { fields_data: rows::to_columns(&written, table.spec), num_rows: 6 });
+    let send = async |patience: Duration| {
+        let client = Client {
+            key: Some(serial),
+            patience,
+            ..cx.client()?
+        };
+        anyhow::Ok(
+            client
+                .call::<MutationResult>("Insert", request.clone())
+                .await?,
+        )
+    };
+    let persist = async || {
+        cx.retry(RECOVERY_TIME, async || send(Duration::from_secs(20)).await)
+            .await
+    };
+    // One attempt is given up at any point, while the other goes on.
+    let hasty = send(Duration::from_millis(cx.range(1..40)));
+    let (hasty, first) = tokio::join!(Box::pin(hasty), Box::pin(persist()));
+    let first = first?;
+    cx.client()?.delete_keys(&table, &[0]).await?;
+    if cx.chance(0.5) {
+        cx.client()?.flush(&table).await?;
+    }
+    cx.sleep(0..8000).await;
+    let again = Box::pin(persist()).await?;
+    let found = cx
+        .read_restored(&table.database, &table.name(), began)
+        .await?;
+    let mut keys: Vec<i64> = found.iter().map(|row| row.key).collect();
+    keys.sort_unstable();
+    let is_once =
+        again == first && hasty.ok().is_none_or(|it| it == first) && keys == [1, 2, 3, 4, 5];
+    let may_be_forgotten = cx.model.has_loss(began, now())
+        || cx.disasters.incidents.get() != incidents
+        || cx.disasters.was_trimmed.get()
+        || now() > began + REPEAT_MAX;
+    if !is_once && !may_be_forgotten {
+        cx.violation(
+            Invariant::Once,
+            format_args!("{table} has {keys:?} after {first:?} and {again:?}"),
+        );
+    }
+    cx.drop_copy(&table.database, &table.name()).await
+}
