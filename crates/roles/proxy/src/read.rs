@@ -28,13 +28,9 @@
 //! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
 //! | `hybrid`      | several searches, ranked together                                  |
-//! | `collapse`    | turns hits by element into one hit per row; pure                   |
 //! | `rerank`      | the functions of a request that rank its hits                      |
-//! | `rank`        | ranking by places and scores; pure                                 |
-//! | `decay`       | factors that fall with the distance of a value; pure               |
 //! | `boost`       | higher scores for rows that pass a filter                          |
 //! | `model`       | scores by a model server                                           |
-//! | `chain`       | ranking step by step, as a client describes it                     |
 //! | `cells`       | fields of hits, read for the functions above                       |
 //! | `highlight`   | fragments of the texts of hits                                     |
 //! | `query`       | rows by filter or key, counts                                      |
@@ -47,10 +43,7 @@ mod aggregates;
 pub(crate) mod boost;
 mod buckets;
 pub(crate) mod cells;
-pub(crate) mod chain;
-pub(crate) mod collapse;
 mod columns;
-pub(crate) mod decay;
 mod effort;
 pub(crate) mod elements;
 mod explain;
@@ -70,7 +63,6 @@ pub(crate) mod plan_cache;
 mod prefetch;
 pub(crate) mod protect;
 pub(crate) mod query;
-pub(crate) mod rank;
 pub(crate) mod recall;
 mod renamed;
 pub(crate) mod rerank;

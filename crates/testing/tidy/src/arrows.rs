@@ -31,6 +31,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // build the tools for certificates.
     ("tls", ""),
     ("proto", "types geometry tonic-prost-build"),
+    // What the proxy computes from hits. A separate crate, so that it can't wait for anything.
+    ("ranking", "types expr segment proto"),
     // A separate crate, so that the protocol and its simulation need no protobuf.
     ("wal-codec", "types proto wal-protocol"),
     ("meta", "types proto runtime"),
@@ -103,7 +105,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
     ("proxy", "members types text expr index segment runtime proto meta access jobs node-api models \
-        row-files admission"),
+        row-files admission ranking"),
     // REST over the public gRPC service. It knows neither the proxy nor any data.
     ("rest", "types runtime proto"),
     ("testkit", "types expr index segment runtime proto meta wal storage node-api members \

@@ -1,292 +1,109 @@
-//! Aggregations of searches: the hits, divided into buckets level by level, with metrics and top hits.
-//!
-//! The nodes run a grouping search by the fields of all levels. Everything else is computed here from
-//! its hits, so counts and metrics describe those, and not all rows of the collection.
+//! Searches with a `search_aggregation`.
 
-mod parse;
 mod wire;
 
-use std::{collections::HashMap, ops::Range, sync::Arc};
+use std::sync::Arc;
 
-use arrow_array::RecordBatch;
 use holdfast_node_api::read::HitLists;
-use holdfast_segment::{Accumulator, AggregateFunction, Cell, Direction, GroupValue, Hit, RowRef};
-use holdfast_types::{DataType, Failure, FieldSchema, Metric};
+use holdfast_proto::milvus::common::SearchAggregationSpec;
+use holdfast_ranking::{
+    buckets::{SearchAggregation, values_of},
+    groups,
+};
+use holdfast_segment::{Cell, RowRef};
+use holdfast_types::{CollectionSchema, Failure};
 
 use crate::{
     Proxy,
     read::{
-        aggregates,
-        cells::{self, FieldReader},
-        groups,
-        memory::ReadMemory,
-        order_by::is_sortable,
-        output::Output,
-        plan::SearchPlan,
-        results::Results,
-        view::View,
+        cells::FieldReader, memory::ReadMemory, output::Output, plan::SearchPlan, results::Results,
+        search::Search, view::View,
     },
 };
 
 /// What a client can do if there is no memory for the values of hits.
 const REMEDY: &str = "search_aggregation: lower the sizes, or raise memory_budget";
 
-/// A checked `search_aggregation`.
-#[derive(Debug, Default)]
-pub(crate) struct SearchAggregation {
-    /// The outermost first.
-    levels: Vec<Level>,
-    /// The fields that the hits are grouped by: those of all levels.
-    keys: Vec<FieldSchema>,
-    /// The fields that metrics and the order of top hits read.
-    inputs: Vec<FieldSchema>,
+/// Checks a request's aggregation, and changes its search to find the hits for it.
+pub(super) fn plan(
+    spec: &SearchAggregationSpec,
+    schema: &CollectionSchema,
+    search: &mut Search,
+) -> Result<SearchAggregation, Failure> {
+    let invalid = |problem| Failure::invalid(format!("search_aggregation: {problem}"));
+    check_search(search).map_err(invalid)?;
+    let aggregation = SearchAggregation::parse(spec, schema).map_err(invalid)?;
+    let (group_by, limit) = aggregation.groups(search.queries()).map_err(invalid)?;
+    (search.plan.group_by, search.plan.limit) = (Some(group_by), limit);
+    Ok(aggregation)
 }
 
-#[derive(Debug)]
-struct Level {
-    /// Its part of [`SearchAggregation::keys`].
-    keys: Range<usize>,
-    /// Maximum buckets in one bucket of the level above.
-    size: usize,
-    /// The number of buckets that are searched for, from which `order` chooses.
-    search_size: usize,
-    metrics: Vec<BucketMetric>,
-    /// Empty for the order of the buckets' best hits.
-    order: Vec<(BucketOrder, Direction)>,
-    top_hits: Option<TopHits>,
-}
-
-#[derive(Debug)]
-struct BucketMetric {
-    alias: String,
-    function: AggregateFunction,
-    input: Input,
-    result: DataType,
-}
-
-/// A value of a hit.
-#[derive(Clone, Copy, Debug)]
-enum Input {
-    /// 1, for `count(*)`.
-    One,
-    Score,
-    /// This one of [`SearchAggregation::inputs`].
-    Field(usize),
-}
-
-/// What buckets are sorted by.
-#[derive(Clone, Copy, Debug)]
-enum BucketOrder {
-    Count,
-    /// This field of the level.
-    Key(usize),
-    /// This metric of the level.
-    Metric(usize),
-}
-
-#[derive(Debug)]
-struct TopHits {
-    size: usize,
-    sort: Vec<(Input, Direction)>,
-}
-
-/// A hit, with the values that are read of it.
-struct Row {
-    hit: Hit,
-    score: Cell,
-    inputs: Vec<Cell>,
-}
-
-impl Row {
-    fn value(&self, input: Input) -> &Cell {
-        static ONE: Cell = Cell::Int(1);
-        match input {
-            Input::One => &ONE,
-            Input::Score => &self.score,
-            Input::Field(at) => &self.inputs[at],
+/// Refuses what can't have an effect on buckets.
+fn check_search(search: &Search) -> Result<(), String> {
+    let plan = &search.plan;
+    let other = match &plan.grouping {
+        Some(grouping) if grouping.is_legacy => groups::FIELD,
+        Some(_) => groups::FIELDS,
+        None if search.highlighter.is_some() => "highlighter",
+        None if plan.order_by.is_some() => "order_by_fields",
+        None if search.rerank.is_some()
+            || search.boosts.is_some()
+            || search.rescoring.is_some() =>
+        {
+            "function rerank"
         }
-    }
-}
-
-/// The hits that have the same values in the fields of a level.
-struct Bucket {
-    key: Vec<Cell>,
-    count: Cell,
-    /// One for each metric of the level.
-    metrics: Vec<Cell>,
-    top_hits: Vec<Hit>,
-    children: Vec<Bucket>,
-}
-
-impl Bucket {
-    fn value(&self, order: BucketOrder) -> &Cell {
-        match order {
-            BucketOrder::Count => &self.count,
-            BucketOrder::Key(at) => &self.key[at],
-            BucketOrder::Metric(at) => &self.metrics[at],
+        None if plan.explain.is_some() => "explain",
+        None if plan.is_iterator => {
+            return Err("search iterator is not supported with search_aggregation".to_owned());
         }
-    }
-}
-
-impl SearchAggregation {
-    /// The answer with the buckets of each query's hits.
-    pub(crate) async fn answer(
-        self: &Arc<Self>,
-        proxy: &Proxy,
-        view: &View,
-        found: HitLists,
-        (plan, output): (&SearchPlan, &Output),
-    ) -> Result<Results, Failure> {
-        let mut memory = ReadMemory::new(&proxy.budget);
-        let inputs = self.read_inputs(proxy, view, &found, &mut memory).await?;
-        let (this, metric) = (Arc::clone(self), plan.metric);
-        let divide = move || this.of_queries(found, inputs, metric);
-        let buckets = proxy.pool.run(divide).await??;
-        wire::answer(proxy, view, self, buckets, (plan, output)).await
-    }
-
-    /// The values of [`Self::inputs`] in the hits: one list per hit.
-    async fn read_inputs(
-        &self,
-        proxy: &Proxy,
-        view: &View,
-        found: &HitLists,
-        memory: &mut ReadMemory,
-    ) -> Result<Vec<Vec<Cell>>, Failure> {
-        let rows: Vec<RowRef> = found.iter().flatten().map(|hit| hit.row).collect();
-        if self.inputs.is_empty() {
-            return Ok(vec![Vec::new(); rows.len()]);
+        None if plan.offset > 0 => {
+            return Err("offset is not supported with search_aggregation".to_owned());
         }
-        let fields: Vec<_> = self.inputs.iter().map(|field| field.id).collect();
-        let mut reader = FieldReader::new(proxy, view, &rows, &fields);
-        let mut inputs = Vec::with_capacity(rows.len());
-        let copies = 1 + self.text_metrics() as u64;
-        while let Some((batch, _step)) = reader.next().await? {
-            let fields = self.inputs.clone();
-            let read = proxy.pool.run(move || values_of(&batch, &fields)).await??;
-            let bytes: u64 = read.iter().flatten().map(Cell::bytes).sum();
-            memory.reserve(copies * bytes, REMEDY)?;
-            inputs.extend(read);
-        }
-        Ok(inputs)
-    }
-
-    /// The number of metrics that keep a text for each bucket.
-    fn text_metrics(&self) -> usize {
-        let metrics = self.levels.iter().flat_map(|level| &level.metrics);
-        metrics.filter(|metric| metric.result.is_text()).count()
-    }
-
-    fn of_queries(
-        &self,
-        found: HitLists,
-        inputs: Vec<Vec<Cell>>,
-        metric: Metric,
-    ) -> Result<Vec<Vec<Bucket>>, Failure> {
-        let mut inputs = inputs.into_iter();
-        let of_query = |hits: Vec<Hit>| {
-            let rows = hits.into_iter().zip(&mut inputs).map(|(hit, inputs)| Row {
-                score: Cell::Float(f64::from(metric.score(hit.distance)) + 0.0),
-                hit,
-                inputs,
-            });
-            let rows: Vec<Row> = rows.collect();
-            buckets(&self.levels, &rows.iter().collect::<Vec<_>>())
-        };
-        found.into_iter().map(of_query).collect()
-    }
-}
-
-/// The values of fields, row by row. Of a field that can only be counted, whether there is one.
-fn values_of(batch: &RecordBatch, fields: &[FieldSchema]) -> Result<Vec<Vec<Cell>>, Failure> {
-    let mut rows = vec![Vec::new(); batch.num_rows()];
-    for field in fields {
-        let column = cells::column(batch, field.id)?;
-        let presence = |row| match column.is_valid(row) {
-            true => Cell::Int(1),
-            false => Cell::Null,
-        };
-        let values = match is_sortable(&field.data_type) {
-            true => Cell::of_column(column)?,
-            false => (0..column.len()).map(presence).collect(),
-        };
-        for (row, value) in rows.iter_mut().zip(values) {
-            row.push(value);
-        }
-    }
-    Ok(rows)
-}
-
-/// The buckets of the first level, each with those of the other levels.
-fn buckets(levels: &[Level], rows: &[&Row]) -> Result<Vec<Bucket>, Failure> {
-    let Some((level, below)) = levels.split_first() else {
-        return Ok(Vec::new());
+        None => return Ok(()),
     };
-    let mut places: HashMap<&[GroupValue], usize> = HashMap::new();
-    let mut members: Vec<(&[GroupValue], Vec<&Row>)> = Vec::new();
-    for row in rows.iter().copied() {
-        let group = row.hit.group.as_ref().map(GroupValue::values);
-        let key = group.and_then(|values| values.get(level.keys.clone()));
-        let key = key.ok_or_else(|| Failure::internal("a hit lacks values of its group"))?;
-        let place = *places.entry(key).or_insert(members.len());
-        if place == members.len() {
-            members.push((key, Vec::new()));
-        }
-        members[place].1.push(row);
-    }
-    let mut buckets = Vec::with_capacity(members.len());
-    for (key, rows) in members {
-        let metrics = level.metrics.iter().map(|metric| metric.of(&rows));
-        let bucket = Bucket {
-            key: key.iter().map(groups::cell).collect(),
-            count: Cell::Int(rows.len() as i64),
-            metrics: metrics.collect::<Result<_, _>>()?,
-            top_hits: Vec::new(),
-            children: Vec::new(),
-        };
-        buckets.push((bucket, rows));
-    }
-    buckets.sort_by(|(a, _), (b, _)| {
-        Direction::compare_rows(
-            level.order.iter().map(|(_, direction)| *direction),
-            level.order.iter().map(|(order, _)| a.value(*order)),
-            level.order.iter().map(|(order, _)| b.value(*order)),
-        )
-    });
-    buckets.truncate(level.size);
-    let filled = buckets.into_iter().map(|(bucket, rows)| {
-        Ok(Bucket {
-            children: self::buckets(below, &rows)?,
-            top_hits: level.top_hits.as_ref().map_or(Vec::new(), |t| t.of(rows)),
-            ..bucket
-        })
-    });
-    filled.collect()
+    Err(format!(
+        "{other} and search_aggregation cannot be used simultaneously"
+    ))
 }
 
-impl BucketMetric {
-    fn of(&self, rows: &[&Row]) -> Result<Cell, Failure> {
-        let mut accumulator = Accumulator::default();
-        for row in rows {
-            accumulator.add(self.function, row.value(self.input));
-        }
-        aggregates::finish(&accumulator, self.function, (&self.alias, &self.result))
-    }
+/// The answer with the buckets of each query's hits.
+pub(crate) async fn answer(
+    aggregation: &Arc<SearchAggregation>,
+    proxy: &Proxy,
+    view: &View,
+    found: HitLists,
+    (plan, output): (&SearchPlan, &Output),
+) -> Result<Results, Failure> {
+    let mut memory = ReadMemory::new(&proxy.budget);
+    let inputs = read_inputs(aggregation, proxy, view, &found, &mut memory).await?;
+    let (shared, metric) = (Arc::clone(aggregation), plan.metric);
+    let divide = move || shared.of_queries(found, inputs, metric);
+    let buckets = proxy.pool.run(divide).await??;
+    wire::answer(proxy, view, aggregation, buckets, (plan, output)).await
 }
 
-impl TopHits {
-    /// Ties are in the order of a search: the closest first.
-    fn of(&self, mut rows: Vec<&Row>) -> Vec<Hit> {
-        rows.sort_by(|a, b| {
-            let by_fields = Direction::compare_rows(
-                self.sort.iter().map(|(_, direction)| *direction),
-                self.sort.iter().map(|(input, _)| a.value(*input)),
-                self.sort.iter().map(|(input, _)| b.value(*input)),
-            );
-            let by_distance = a.hit.distance.total_cmp(&b.hit.distance);
-            by_fields.then(by_distance).then(a.hit.pk.cmp(&b.hit.pk))
-        });
-        let first = rows.into_iter().take(self.size);
-        first.map(|row| row.hit.clone()).collect()
+/// The values of its inputs in the hits: one list per hit.
+async fn read_inputs(
+    aggregation: &SearchAggregation,
+    proxy: &Proxy,
+    view: &View,
+    found: &HitLists,
+    memory: &mut ReadMemory,
+) -> Result<Vec<Vec<Cell>>, Failure> {
+    let rows: Vec<RowRef> = found.iter().flatten().map(|hit| hit.row).collect();
+    if aggregation.inputs.is_empty() {
+        return Ok(vec![Vec::new(); rows.len()]);
     }
+    let fields: Vec<_> = aggregation.inputs.iter().map(|field| field.id).collect();
+    let mut reader = FieldReader::new(proxy, view, &rows, &fields);
+    let mut inputs = Vec::with_capacity(rows.len());
+    let copies = 1 + aggregation.text_metrics() as u64;
+    while let Some((batch, _step)) = reader.next().await? {
+        let fields = aggregation.inputs.clone();
+        let read = proxy.pool.run(move || values_of(&batch, &fields)).await??;
+        let bytes: u64 = read.iter().flatten().map(Cell::bytes).sum();
+        memory.reserve(copies * bytes, REMEDY)?;
+        inputs.extend(read);
+    }
+    Ok(inputs)
 }

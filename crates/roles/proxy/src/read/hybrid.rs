@@ -9,6 +9,10 @@ use holdfast_proto::{
     kv::{self, Params},
     milvus::{milvus, schema},
 };
+use holdfast_ranking::{
+    order_by::ORDER_BY,
+    rank::{Ranked, Ranker},
+};
 use holdfast_segment::Hit;
 use holdfast_types::{CollectionSchema, Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
 
@@ -19,10 +23,8 @@ use crate::{
         guarantee::{ConsistencyRequest, guarantee},
         memory::ReadMemory,
         nearest::{HIT_BYTES, REMEDY},
-        order_by::ORDER_BY,
         output::Output,
         plan::{self, unsupported},
-        rank::{Ranked, Ranker},
         recall,
         rerank::{Functions, Rerank, ranker_params},
         results::{self, Results},
@@ -114,10 +116,10 @@ async fn hybrid_search_once(
         return Err(params.invalid("strategy", "a decay needs a field: pass it as a function"));
     }
     let digits = plan::round_decimal(&params)?;
-    let grouping = Grouping::of_hybrid(&meta.schema, &params, &searches)?;
+    let grouping = groups::of_hybrid(&meta.schema, &params, &searches)?;
     if let Some(grouping) = &grouping {
         for (i, search) in searches.iter_mut().enumerate() {
-            let grouped = grouping.apply_to(&mut search.plan);
+            let grouped = groups::apply(grouping, &mut search.plan);
             let grouped = grouped.and_then(|()| groups::check_ranking(search));
             grouped.map_err(|f| f.within(format_args!("requests[{i}]")))?;
         }
@@ -200,7 +202,7 @@ impl Hybrid {
             Some(grouping) => {
                 let metrics: Vec<Metric> = self.searches.iter().map(|s| s.plan.metric).collect();
                 let (order, window) = (self.rerank.order(&metrics), (self.offset, self.limit));
-                grouping.pages(proxy, ranked, order, window).await?
+                groups::pages(grouping, proxy, ranked, order, window).await?
             }
         };
         let scores = scores

@@ -57,7 +57,7 @@ impl Output {
                 for field in schema.fields_of(parent.id) {
                     output.add(field.id, name, &mut seen);
                 }
-            } else if super::aggregates::is_aggregate(schema, name) {
+            } else if holdfast_ranking::aggregates::is_aggregate(schema, name) {
                 // A query with aggregates has no `Output`.
                 return Err(Failure::invalid(format!(
                     "aggregates are not supported in search request: ask for {name:.80} in a query, or pass a search_aggregation"

@@ -6,10 +6,14 @@ use holdfast_expr::Predicate;
 use holdfast_index::{DistanceRange, QueryVector, SparseScoring};
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_proto::kv::Params;
+pub(crate) use holdfast_ranking::params::unsupported;
+use holdfast_ranking::{
+    collapse::Collapse, groups::Grouping, order_by::HitOrder, params::round_number,
+};
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{Bm25Params, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType};
 
-use crate::read::{collapse::Collapse, effort, groups::Grouping, order_by::HitOrder, window};
+use crate::read::{effort, groups, order_by, window};
 
 /// The position of a search iterator.
 #[derive(Clone, Debug, PartialEq)]
@@ -112,11 +116,11 @@ impl SearchPlan {
             shows_recall: params.boolean("enable_recall_calculation")? == Some(true),
         };
         if let Some(grouping) = Grouping::of(&meta.schema, params)? {
-            grouping.apply_to(&mut plan)?;
+            groups::apply(&grouping, &mut plan)?;
             plan.grouping = Some(grouping);
         }
         if plan.order_by.is_some() {
-            HitOrder::check(&plan)?;
+            order_by::check(&plan)?;
         }
         Ok(plan)
     }
@@ -160,12 +164,6 @@ pub(crate) fn round(score: f32, digits: Option<u32>) -> f32 {
     )]
     let rounded = round_number(f64::from(score), digits) as f32;
     rounded
-}
-
-/// Rounds to this many decimal places.
-pub(crate) fn round_number(number: f64, digits: u32) -> f64 {
-    let factor = 10f64.powi(digits.cast_signed());
-    (number * factor).round() / factor
 }
 
 /// The requested number of decimal places; `None` for -1.
@@ -403,11 +401,4 @@ fn iterator(params: &Params, is_iterator: bool) -> Result<Option<IteratorState>,
         token,
         last_bound: params.number::<f32>("search_iter_last_bound")?,
     }))
-}
-
-pub(crate) fn unsupported(what: &str) -> Failure {
-    Failure::new(
-        holdfast_types::Code::Unsupported,
-        format!("{what} is not supported by this version of Holdfast"),
-    )
 }

@@ -12,6 +12,7 @@ use holdfast_proto::{
     milvus::{milvus, schema},
     status,
 };
+use holdfast_ranking::aggregates::{Aggregation, is_count};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_segment::{QuerySpec, SortKey};
 use holdfast_types::{DataType, Failure, FieldId, FieldSchema};
@@ -19,7 +20,7 @@ use holdfast_types::{DataType, Failure, FieldId, FieldSchema};
 use crate::{
     Proxy, past,
     read::{
-        aggregates::{Aggregation, is_count},
+        aggregates,
         columns::AnswerColumns,
         elements::{ElementPage, ElementQuery},
         filter,
@@ -225,7 +226,7 @@ async fn answer(
         Wanted::Rows(output) => rows(proxy, view, plan, output).await,
         Wanted::Sorted(output, keys) => sorted::rows(proxy, view, plan, keys, output).await,
         Wanted::Groups(aggregation) => {
-            let columns = aggregation.run(proxy, view, plan).await?;
+            let columns = aggregates::run(proxy, view, aggregation, plan).await?;
             let names = columns.iter().map(|c| c.field_name.clone()).collect();
             Ok(results(view, plan, columns, names).into())
         }

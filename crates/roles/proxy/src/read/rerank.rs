@@ -6,6 +6,12 @@ use holdfast_proto::{
     kv::{self, Params},
     milvus::{common::KeyValuePair, schema},
 };
+use holdfast_ranking::{
+    chain::Chain,
+    decay::Decay,
+    model::{ModelParams, ModelRanker, texts},
+    rank::{Order, Ranked, Ranker, ScoreMode},
+};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{Hit, RowRef};
 use holdfast_types::{
@@ -17,12 +23,9 @@ use crate::{
     read::{
         boost::Boosts,
         cells::{self, Cell},
-        chain::Chain,
-        decay::Decay,
         memory::ReadMemory,
-        model::{self, ModelParams, ModelRanker},
+        model,
         nearest::REMEDY,
-        rank::{Order, Ranked, Ranker, ScoreMode},
         view::View,
     },
 };
@@ -211,11 +214,13 @@ impl Rerank {
                 }
             }
             Self::Model(field, ranker) => {
-                ranker.check(&proxy.models, queries.len())?;
+                model::check(ranker, &proxy.models, queries.len())?;
                 by_model(proxy, view, queries, *field, ranker).await
             }
             Self::Chain(chain) => {
-                chain.check(&proxy.models, queries.len())?;
+                for ranker in chain.models() {
+                    model::check(ranker, &proxy.models, queries.len())?;
+                }
                 let hits = queries.iter().flatten().map(|(_, hits)| hits.len());
                 let mut memory = ReadMemory::new(&proxy.budget);
                 memory.reserve(chain.row_bytes() * hits.sum::<usize>() as u64, REMEDY)?;
@@ -223,8 +228,8 @@ impl Rerank {
                 let (with_values, _memory) =
                     with_cells(proxy, view, scored, chain.fields()).await?;
                 let admit = || proxy.model_waits.admit(&proxy.budget, MemoryKind::Query);
-                let _waiting = chain.asks_model().then(admit).transpose()?;
-                chain.run(&proxy.pool, &proxy.models, with_values).await
+                let _waiting = chain.models().next().is_some().then(admit).transpose()?;
+                by_chain(proxy, Arc::clone(chain), with_values).await
             }
         }
     }
@@ -257,6 +262,22 @@ fn by_new_distances(ranked: Vec<Ranked>) -> Vec<Hit> {
     let mut hits: Vec<(usize, Hit)> = hits.collect();
     hits.sort_by_key(|(place, _)| *place);
     hits.into_iter().map(|(_, hit)| hit).collect()
+}
+
+async fn by_chain(
+    proxy: &Proxy,
+    chain: Arc<Chain>,
+    queries: Vec<Vec<WithCells>>,
+) -> Result<Vec<Vec<Ranked>>, Failure> {
+    let mut run = proxy.pool.run(move || chain.start(queries)).await?;
+    while !run.is_done() {
+        let mut scores = Vec::new();
+        while let Some((ranker, texts)) = run.question(scores.len()) {
+            scores.push(model::scores(ranker, &proxy.models, scores.len(), &texts).await?);
+        }
+        run = proxy.pool.run(move || run.advance(&scores)).await?;
+    }
+    proxy.pool.run(move || run.finish()).await?
 }
 
 async fn by_scores(
@@ -304,7 +325,7 @@ async fn by_model(
     let (with_texts, _memory) = with_cells(proxy, view, all, &[field]).await?;
     let divided = move || {
         let queries = with_texts.into_iter().map(|hits| {
-            let texts = model::texts(hits.iter().flat_map(|(_, cells)| cells));
+            let texts = texts(hits.iter().flat_map(|(_, cells)| cells));
             let hits: Vec<Ranked> = hits.into_iter().map(|(ranked, _)| ranked).collect();
             (hits, texts)
         });
@@ -313,7 +334,10 @@ async fn by_model(
     let _waiting = proxy.model_waits.admit(&proxy.budget, MemoryKind::Query)?;
     let mut scored = Vec::new();
     for (query, (hits, texts)) in proxy.pool.run(divided).await?.into_iter().enumerate() {
-        scored.push((hits, ranker.scores(&proxy.models, query, &texts).await?));
+        scored.push((
+            hits,
+            model::scores(ranker, &proxy.models, query, &texts).await?,
+        ));
     }
     let ranked = move || {
         let queries = scored.into_iter().map(|(hits, scores)| {

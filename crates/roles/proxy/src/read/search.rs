@@ -13,6 +13,10 @@ use holdfast_proto::{
     milvus::{milvus, milvus::search_request::SearchInput},
     placeholder::{self, Queries},
 };
+use holdfast_ranking::{
+    buckets::SearchAggregation,
+    chain::{Chain, Chains},
+};
 use holdfast_runtime::Reservation;
 use holdfast_segment::Hit;
 use holdfast_types::{
@@ -24,14 +28,13 @@ use crate::{
     Proxy, past,
     read::{
         boost::Boosts,
-        buckets::SearchAggregation,
-        chain::{Chain, Chains},
-        filter, groups,
+        buckets, filter, groups,
         guarantee::{ConsistencyRequest, guarantee},
         highlight::Highlighter,
         hybrid, isolation,
         memory::ReadMemory,
         nearest::Compared,
+        order_by,
         output::Output,
         plan::{self, SearchPlan},
         plan_cache::{PlanCache, Planned},
@@ -251,7 +254,7 @@ pub(crate) fn parse(
     };
     groups::check_ranking(&search)?;
     if let Some(spec) = &request.search_aggregation {
-        let aggregation = SearchAggregation::of(spec, &meta.schema, &mut search)?;
+        let aggregation = buckets::plan(spec, &meta.schema, &mut search)?;
         search.aggregation = Some(Arc::new(aggregation));
     }
     // Some clients leave the count to the server and send 0.
@@ -351,11 +354,11 @@ async fn run(
         false => Vec::new(),
     };
     if let Some(aggregation) = &search.aggregation {
-        let results = aggregation.answer(proxy, view, found, (&search.plan, output));
+        let results = buckets::answer(aggregation, proxy, view, found, (&search.plan, output));
         return Ok((Box::pin(results).await?.with_recalls(recalls), view.ts));
     }
     if let Some(order) = &search.plan.order_by {
-        found = Box::pin(order.sort(proxy, view, found)).await?;
+        found = Box::pin(order_by::sort(proxy, view, order, found)).await?;
     }
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
@@ -368,7 +371,7 @@ async fn run(
             (None, _) | (_, Rerank::Chain(_)) => hybrid::page(ranked, 0, usize::MAX),
             (Some(grouping), _) => {
                 let (order, all) = (rerank.order(&[metric]), (0, usize::MAX));
-                grouping.pages(proxy, ranked, order, all).await?
+                groups::pages(grouping, proxy, ranked, order, all).await?
             }
         };
         let digits = search.plan.round_decimal;

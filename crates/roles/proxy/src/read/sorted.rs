@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_proto::{kv::Params, milvus::milvus};
+use holdfast_ranking::order_by::{self, ORDER_BY, is_sortable, type_name};
 use holdfast_segment::{Direction, RowRef, SortKey, SortedRow, Summary, TopRows};
 use holdfast_types::{CollectionSchema, Failure, FieldSchema};
 
@@ -14,31 +15,12 @@ use crate::{
         columns::AnswerColumns,
         elements::ElementPage,
         memory::ReadMemory,
-        order_by::{self, ORDER_BY, is_sortable, type_name},
         output::Output,
         query::{FIELDS_DATA, QueryPlan, REMEDY, results},
         view::View,
     },
     reply::Reply,
 };
-
-/// The items of a query's `order_by_fields`.
-pub(super) fn items(params: &Params) -> Result<Vec<(&str, Direction)>, Failure> {
-    let items = order_by::items(params, "must be")?;
-    if items.is_empty() {
-        return Ok(items);
-    }
-    if params.text("limit").is_none() {
-        return Err(params.invalid(ORDER_BY, "ORDER BY requires explicit limit"));
-    }
-    if params.boolean("iterator")? == Some(true) {
-        return Err(params.invalid(
-            ORDER_BY,
-            "ORDER BY with iterator is not supported: use limit and offset",
-        ));
-    }
-    Ok(items)
-}
 
 /// What the rows of a query are sorted by. The primary key breaks ties. `None` if they stay in key
 /// order.
@@ -47,7 +29,7 @@ pub(super) fn keys(
     params: &Params,
 ) -> Result<Option<Arc<[SortKey]>>, Failure> {
     let mut keys = Vec::new();
-    for (name, direction) in items(params)? {
+    for (name, direction) in order_by::items_of_query(params)? {
         let field = field(schema, name).map_err(|problem| params.invalid(ORDER_BY, problem))?;
         keys.push(SortKey {
             field: field.id,

@@ -6,11 +6,11 @@
 use holdfast_expr::Predicate;
 use holdfast_index::{DistanceRange, QueryVector};
 use holdfast_proto::{kv::Params, placeholder};
+use holdfast_ranking::collapse::{self, Collapse};
 use holdfast_segment::{GroupBy, MaxSimParams};
 use holdfast_types::{CollectionSchema, Failure};
 
 use crate::read::{
-    collapse::{self, Collapse},
     plan::SearchPlan,
     search::{Input, Search},
 };

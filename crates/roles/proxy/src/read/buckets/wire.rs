@@ -1,24 +1,22 @@
-//! Buckets as the messages of an answer, with the output fields of their top hits.
+//! The answer of an aggregation, with the output fields of its top hits.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{Array, ArrayRef, RecordBatch};
 use holdfast_proto::{
     ids,
-    milvus::schema::{
-        AggBucket, AggHit, AggHitField, BucketKeyEntry, MetricValue, SearchResultData, agg_bucket,
-        agg_hit, agg_hit_field, bucket_key_entry, metric_value,
-    },
+    milvus::schema::{AggHitField, SearchResultData, agg_hit_field},
 };
-use holdfast_segment::{Cell, Hit, RowRef};
-use holdfast_types::{Category, DataType, Failure, FieldSchema, Pk, columns};
+use holdfast_ranking::buckets::{
+    Bucket, SearchAggregation,
+    wire::{HitFields, Writer, add_rows},
+};
+use holdfast_segment::{Cell, RowRef};
+use holdfast_types::{Category, DataType, Failure, FieldSchema, columns};
 use prost::Message;
 use serde_json::value::RawValue;
 
-use super::{Bucket, Level, REMEDY, SearchAggregation};
+use super::REMEDY;
 use crate::{
     Proxy,
     read::{
@@ -26,9 +24,6 @@ use crate::{
         view::View,
     },
 };
-
-/// The output fields of each row that is a top hit.
-type HitFields = HashMap<RowRef, Vec<AggHitField>>;
 
 /// The answer with the buckets of each query.
 pub(super) async fn answer(
@@ -43,10 +38,11 @@ pub(super) async fn answer(
     for buckets in &queries {
         add_rows(buckets, &mut rows);
     }
+    let plan = plan.clone();
     let writer = Writer {
         fields: hit_fields(proxy, view, rows, output, &mut memory).await?,
         aggregation: Arc::clone(aggregation),
-        plan: plan.clone(),
+        score: move |distance| plan.score(distance),
     };
     let primary = view.meta.schema.primary();
     let mut data = SearchResultData {
@@ -57,20 +53,8 @@ pub(super) async fn answer(
         primary_field_name: primary.name.clone(),
         ..Default::default()
     };
-    let write = move || {
-        let buckets = queries.into_iter().flatten();
-        let buckets = buckets.map(|bucket| writer.bucket(bucket, &writer.aggregation.levels));
-        buckets.collect::<Vec<AggBucket>>()
-    };
-    data.agg_buckets = proxy.pool.run(write).await?;
+    data.agg_buckets = proxy.pool.run(move || writer.write(queries)).await?;
     Ok(Results::without_columns(data))
-}
-
-fn add_rows(buckets: &[Bucket], rows: &mut Vec<RowRef>) {
-    for bucket in buckets {
-        rows.extend(bucket.top_hits.iter().map(|hit| hit.row));
-        add_rows(&bucket.children, rows);
-    }
 }
 
 /// Reads the output fields. Memory is reserved for each time that a row is among `rows`.
@@ -177,70 +161,4 @@ fn texts(column: &ArrayRef, field: &FieldSchema) -> Result<Vec<Cell>, Failure> {
         })
     };
     objects.iter().enumerate().map(text).collect()
-}
-
-struct Writer {
-    aggregation: Arc<SearchAggregation>,
-    plan: SearchPlan,
-    fields: HitFields,
-}
-
-impl Writer {
-    /// `levels` begins with that of the bucket.
-    fn bucket(&self, bucket: Bucket, levels: &[Level]) -> AggBucket {
-        let (level, below) = (&levels[0], &levels[1..]);
-        let keys = self.aggregation.keys[level.keys.clone()].iter();
-        let metrics = level.metrics.iter().zip(bucket.metrics);
-        // A metric of no values is left out.
-        let metrics = metrics.filter_map(|(metric, value)| {
-            let value = Some(metric_value(value)?);
-            Some(agg_bucket::MetricsEntry {
-                key: metric.alias.clone(),
-                value: Some(MetricValue { value }),
-            })
-        });
-        let children = bucket.children.into_iter();
-        AggBucket {
-            key: keys.zip(bucket.key).map(key_entry).collect(),
-            count: bucket.count.number().map_or(0, |count| count as i64),
-            metrics: metrics.collect(),
-            hits: bucket.top_hits.into_iter().map(|h| self.hit(h)).collect(),
-            sub_groups: children.map(|child| self.bucket(child, below)).collect(),
-        }
-    }
-
-    fn hit(&self, hit: Hit) -> AggHit {
-        AggHit {
-            score: self.plan.score(hit.distance),
-            fields: self.fields.get(&hit.row).cloned().unwrap_or_default(),
-            pk: Some(match hit.pk {
-                Pk::Int(int) => agg_hit::Pk::IntPk(int),
-                Pk::Str(text) => agg_hit::Pk::StrPk(text.into()),
-            }),
-        }
-    }
-}
-
-fn key_entry((field, value): (&FieldSchema, Cell)) -> BucketKeyEntry {
-    use bucket_key_entry::Value;
-    BucketKeyEntry {
-        field_id: field.id.0,
-        field_name: field.name.clone(),
-        value: match value {
-            Cell::Null | Cell::Float(_) => None,
-            Cell::Int(int) if field.data_type == DataType::Bool => Some(Value::BoolVal(int != 0)),
-            Cell::Int(int) => Some(Value::IntVal(int)),
-            Cell::Text(text) => Some(Value::StringVal(text.into())),
-        },
-    }
-}
-
-fn metric_value(value: Cell) -> Option<metric_value::Value> {
-    use metric_value::Value;
-    match value {
-        Cell::Null => None,
-        Cell::Int(int) => Some(Value::IntVal(int)),
-        Cell::Float(float) => Some(Value::DoubleVal(float)),
-        Cell::Text(text) => Some(Value::StringVal(text.into())),
-    }
 }

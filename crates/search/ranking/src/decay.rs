@@ -13,7 +13,7 @@ enum Curve {
 
 /// A function from a value to a factor.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Decay {
+pub struct Decay {
     curve: Curve,
     /// The value with factor 1.
     origin: f64,
@@ -26,7 +26,7 @@ pub(crate) struct Decay {
 
 impl Decay {
     /// Reads the parameters. `text` and `number` look one up; a missing number is `None`.
-    pub(crate) fn of(
+    pub fn of(
         function: Option<&str>,
         number: impl Fn(&str) -> Result<Option<f64>, Failure>,
     ) -> Result<Self, Failure> {
@@ -83,7 +83,7 @@ impl Decay {
     }
 
     /// The factor for a value. A row without a value counts as infinitely far from the origin.
-    pub(crate) fn factor(&self, value: Option<f64>) -> f64 {
+    pub fn factor(&self, value: Option<f64>) -> f64 {
         let distance = value.map_or(f64::INFINITY, |value| (value - self.origin).abs());
         let steps = (distance - self.offset).max(0.0) / self.scale;
         match self.curve {

@@ -16,21 +16,18 @@ mod tests;
 
 use std::sync::Arc;
 
-use holdfast_models::ModelServers;
-use holdfast_runtime::CpuPool;
-use holdfast_segment::Hit;
+use holdfast_segment::{Cell, Hit};
 use holdfast_types::{Failure, FieldId};
 
 use self::expr::Expr;
-use crate::read::{
-    cells::Cell,
+use crate::{
     model::{self, ModelRanker},
     rank::Ranked,
 };
 
 /// A checked function chain.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Chain {
+pub struct Chain {
     /// The fields that it reads.
     fields: Vec<FieldId>,
     steps: Vec<Step>,
@@ -40,9 +37,11 @@ pub(crate) struct Chain {
 
 /// The chains of a search, by stage.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Chains {
-    pub(crate) l0: Option<Arc<Chain>>,
-    pub(crate) l2: Option<Arc<Chain>>,
+pub struct Chains {
+    /// Changes the scores.
+    pub l0: Option<Arc<Chain>>,
+    /// Decides the order.
+    pub l2: Option<Arc<Chain>>,
 }
 
 /// The number of a column: first the score, then the key, the fields, and computed values.
@@ -87,84 +86,95 @@ struct Row {
 
 impl Chain {
     /// The fields that the chain reads.
-    pub(crate) fn fields(&self) -> &[FieldId] {
+    pub fn fields(&self) -> &[FieldId] {
         &self.fields
     }
 
-    /// Whether a step waits for a model server.
-    pub(crate) fn asks_model(&self) -> bool {
-        self.steps.iter().any(|step| !step.computes())
-    }
-
     /// The memory of a hit while the chain runs, without its texts.
-    pub(crate) fn row_bytes(&self) -> u64 {
+    pub fn row_bytes(&self) -> u64 {
         (size_of::<Row>() + self.columns * size_of::<Cell>()) as u64
     }
 
-    /// Checks what depends on the number of queries and on the settings.
-    pub(crate) fn check(&self, servers: &ModelServers, queries: usize) -> Result<(), Failure> {
-        let mut steps = self.steps.iter();
-        steps.try_for_each(|step| match step {
-            Step::Relevance { ranker, .. } => ranker.check(servers, queries),
-            Step::Map { .. } | Step::Sort { .. } | Step::Limit { .. } => Ok(()),
+    /// The models that its steps ask.
+    pub fn models(&self) -> impl Iterator<Item = &ModelRanker> {
+        self.steps.iter().filter_map(|step| match step {
+            Step::Relevance { ranker, .. } => Some(ranker),
+            Step::Map { .. } | Step::Sort { .. } | Step::Limit { .. } => None,
         })
     }
 
-    /// Runs the chain over the hits of each query. Each hit comes with its score, and with the values of
-    /// [`Self::fields`]. Steps that compute run on the CPU pool.
-    ///
-    /// # Errors
-    /// `InvalidArgument` if a hit ends up without a score; those of model servers.
-    pub(crate) async fn run(
-        self: &Arc<Self>,
-        pool: &CpuPool,
-        servers: &ModelServers,
-        queries: Vec<Vec<(Ranked, Vec<Cell>)>>,
-    ) -> Result<Vec<Vec<Ranked>>, Failure> {
-        let columns = self.columns;
-        let rows = move || {
-            let queries = queries.into_iter();
-            queries.map(|hits| rows(hits, columns)).collect()
-        };
-        let mut queries: Vec<Vec<Row>> = pool.run(rows).await?;
-        let steps_max = match queries.iter().map(Vec::len).sum::<usize>() > FEW_HITS {
-            true => 1,
-            false => self.steps.len(),
-        };
-        let mut done = 0;
-        while let Some(step) = self.steps.get(done) {
-            if let Step::Relevance {
-                output,
-                texts,
-                ranker,
-            } = step
-            {
-                for (query, rows) in queries.iter_mut().enumerate() {
-                    let texts = model::texts(rows.iter().map(|row| &row.cells[texts.0]));
-                    let scores = ranker.scores(servers, query, &texts).await?;
-                    for (row, score) in rows.iter_mut().zip(scores) {
-                        row.cells[output.0] = Cell::Float(score.into());
-                    }
-                }
-                done += 1;
-                continue;
-            }
-            let steps = self.steps[done..].iter().take(steps_max);
-            let next = done + steps.take_while(|step| step.computes()).count();
-            let chain = Arc::clone(self);
-            let computed = move || {
-                for rows in &mut queries {
-                    chain.steps[done..next]
-                        .iter()
-                        .for_each(|step| step.run(rows));
-                }
-                queries
-            };
-            queries = pool.run(computed).await?;
-            done = next;
+    /// Starts the chain over the hits of each query. Each hit comes with its score, and with the values
+    /// of [`Self::fields`].
+    pub fn start(self: Arc<Self>, queries: Vec<Vec<(Ranked, Vec<Cell>)>>) -> Run {
+        let queries = queries.into_iter().map(|hits| rows(hits, self.columns));
+        Run {
+            queries: queries.collect(),
+            chain: self,
+            done: 0,
         }
-        let ranked = move || queries.into_iter().map(ranked).collect::<Result<_, _>>();
-        pool.run(ranked).await?
+    }
+}
+
+/// A chain in progress.
+pub struct Run {
+    chain: Arc<Chain>,
+    queries: Vec<Vec<Row>>,
+    /// Number of steps.
+    done: usize,
+}
+
+impl Run {
+    /// Whether only [`Self::finish`] is left.
+    pub fn is_done(&self) -> bool {
+        self.done == self.chain.steps.len()
+    }
+
+    /// The model that the next step asks, and its texts for the query with this number. `None` if the
+    /// step asks none, or after the last query.
+    pub fn question(&self, query: usize) -> Option<(&ModelRanker, Vec<String>)> {
+        let Step::Relevance { texts, ranker, .. } = self.chain.steps.get(self.done)? else {
+            return None;
+        };
+        let cells = self
+            .queries
+            .get(query)?
+            .iter()
+            .map(|row| &row.cells[texts.0]);
+        Some((ranker, model::texts(cells)))
+    }
+
+    /// Does the next step, with the answers to its questions. With few hits it goes on up to the next
+    /// step that asks a model.
+    #[must_use]
+    pub fn advance(mut self, scores: &[Vec<f32>]) -> Self {
+        let left = &self.chain.steps[self.done..];
+        if let Some(Step::Relevance { output, .. }) = left.first() {
+            for (rows, scores) in self.queries.iter_mut().zip(scores) {
+                for (row, score) in rows.iter_mut().zip(scores) {
+                    row.cells[output.0] = Cell::Float(f64::from(*score));
+                }
+            }
+            self.done += 1;
+            return self;
+        }
+        let steps_max = match self.queries.iter().map(Vec::len).sum::<usize>() > FEW_HITS {
+            true => 1,
+            false => left.len(),
+        };
+        for step in left
+            .iter()
+            .take(steps_max)
+            .take_while(|step| step.computes())
+        {
+            self.queries.iter_mut().for_each(|rows| step.run(rows));
+            self.done += 1;
+        }
+        self
+    }
+
+    /// The hits with their final scores. One that has none is an error.
+    pub fn finish(self) -> Result<Vec<Vec<Ranked>>, Failure> {
+        self.queries.into_iter().map(ranked).collect()
     }
 }
 

@@ -6,13 +6,13 @@ use holdfast_types::Failure;
 use serde_json::{Map, Value};
 
 /// The parameter of a search: `{"collapse": {"strategy": "topk_sum", "topk": 3}}`.
-pub(super) const KEY: &str = "element_scope";
+pub const KEY: &str = "element_scope";
 /// Maximum length of its value, in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
 /// How the scores of the elements that were found in a row become one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Collapse {
+pub struct Collapse {
     /// Only this many of the best count. `None` means all.
     best: Option<usize>,
     /// Whether their scores are added, and not averaged.
@@ -21,13 +21,13 @@ pub(crate) struct Collapse {
 
 impl Collapse {
     /// The score of the best element.
-    pub(super) const BEST: Self = Self {
+    pub const BEST: Self = Self {
         best: Some(1),
         is_sum: false,
     };
 
     /// Reads the parameter, if it is there.
-    pub(super) fn of(params: &Params) -> Result<Option<Self>, Failure> {
+    pub fn of(params: &Params) -> Result<Option<Self>, Failure> {
         let parsed = params.text(KEY).map(Self::parse).transpose();
         parsed.map_err(Failure::invalid)
     }
@@ -71,7 +71,7 @@ impl Collapse {
     }
 
     /// The name of the strategy, if it adds scores. That makes no sense for distances.
-    pub(super) fn name_if_sum(self) -> Option<&'static str> {
+    pub fn name_if_sum(self) -> Option<&'static str> {
         self.is_sum.then_some(match self.best {
             None => "sum",
             Some(_) => "topk_sum",
@@ -79,7 +79,7 @@ impl Collapse {
     }
 
     /// One hit for each row among hits that are ordered by distance. Ordered by distance, then key.
-    pub(super) fn rows(self, mut hits: Vec<Hit>) -> Vec<Hit> {
+    pub fn rows(self, mut hits: Vec<Hit>) -> Vec<Hit> {
         // A stable sort, so that the best of each row stay first.
         hits.sort_by(|a, b| a.pk.cmp(&b.pk));
         let rows = hits.chunk_by(|a, b| a.pk == b.pk).map(|elements| {

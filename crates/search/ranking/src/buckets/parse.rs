@@ -8,10 +8,9 @@ use holdfast_segment::{AggregateFunction, Direction, GroupBy};
 use holdfast_types::{CollectionSchema, DataType, Failure, FieldSchema};
 
 use super::{BucketMetric, BucketOrder, Input, Level, SearchAggregation, TopHits};
-use crate::read::{
+use crate::{
     aggregates, groups,
     order_by::{ITEMS_MAX, check_not_struct, is_sortable, type_name},
-    search::Search,
 };
 
 /// Maximum number of levels.
@@ -23,18 +22,8 @@ const HITS_MAX: usize = 10_000;
 const SCORE: &str = "_score";
 
 impl SearchAggregation {
-    /// Checks a request's aggregation, and changes its search to find the hits for it.
-    pub(crate) fn of(
-        spec: &SearchAggregationSpec,
-        schema: &CollectionSchema,
-        search: &mut Search,
-    ) -> Result<Self, Failure> {
-        let checked = check_search(search).and_then(|()| Self::parse(spec, schema));
-        let checked = checked.and_then(|this| this.apply_to(search).map(|()| this));
-        checked.map_err(|problem| Failure::invalid(format!("search_aggregation: {problem}")))
-    }
-
-    fn parse(spec: &SearchAggregationSpec, schema: &CollectionSchema) -> Result<Self, String> {
+    /// Checks a request's aggregation.
+    pub fn parse(spec: &SearchAggregationSpec, schema: &CollectionSchema) -> Result<Self, String> {
         let levels = std::iter::successors(Some(spec), |spec| spec.sub_aggregation.as_deref());
         let levels: Vec<&SearchAggregationSpec> = levels.collect();
         if levels.len() > LEVELS_MAX {
@@ -50,7 +39,8 @@ impl SearchAggregation {
         Ok(this)
     }
 
-    fn apply_to(&self, search: &mut Search) -> Result<(), String> {
+    /// The groups that a search with this many queries must look for, and their number.
+    pub fn groups(&self, queries: usize) -> Result<(GroupBy, usize), String> {
         let sizes = self.levels.iter().map(|level| level.search_size);
         let groups = sizes.fold(1_usize, usize::saturating_mul);
         let top_hits = self.levels.iter().filter_map(|l| l.top_hits.as_ref());
@@ -58,7 +48,7 @@ impl SearchAggregation {
         if i64::try_from(groups).is_err() {
             return Err("search_aggregation derived topK overflows int64".to_owned());
         }
-        let queries = search.queries().max(1);
+        let queries = queries.max(1);
         if groups.saturating_mul(group_size).saturating_mul(queries) > HITS_MAX {
             return Err(format!(
                 "number of search_aggregation result entries is too large: {queries} queries times {groups} buckets times {group_size} hits are more than {HITS_MAX}; lower the sizes"
@@ -67,9 +57,7 @@ impl SearchAggregation {
         let mut accesses: Vec<FieldAccess> = self.keys.iter().map(FieldAccess::column).collect();
         let mut group_by = GroupBy::new(accesses.remove(0), group_size, true);
         group_by.others = accesses;
-        search.plan.group_by = Some(group_by);
-        search.plan.limit = groups;
-        Ok(())
+        Ok((group_by, groups))
     }
 
     fn level(
@@ -225,34 +213,6 @@ impl SearchAggregation {
             self.inputs.len() - 1
         }))
     }
-}
-
-/// Refuses what can't have an effect on buckets.
-fn check_search(search: &Search) -> Result<(), String> {
-    let plan = &search.plan;
-    let other = match &plan.grouping {
-        Some(grouping) if grouping.is_legacy => groups::FIELD,
-        Some(_) => groups::FIELDS,
-        None if search.highlighter.is_some() => "highlighter",
-        None if plan.order_by.is_some() => "order_by_fields",
-        None if search.rerank.is_some()
-            || search.boosts.is_some()
-            || search.rescoring.is_some() =>
-        {
-            "function rerank"
-        }
-        None if plan.explain.is_some() => "explain",
-        None if plan.is_iterator => {
-            return Err("search iterator is not supported with search_aggregation".to_owned());
-        }
-        None if plan.offset > 0 => {
-            return Err("offset is not supported with search_aggregation".to_owned());
-        }
-        None => return Ok(()),
-    };
-    Err(format!(
-        "{other} and search_aggregation cannot be used simultaneously"
-    ))
 }
 
 /// The declared field with this name. `usage` says what it is for.

@@ -2,16 +2,17 @@
 
 use std::collections::HashMap;
 
-use futures::executor::block_on;
 use holdfast_proto::milvus::schema::{
     self as wire, FunctionChainStage, FunctionParamArray, FunctionParamValue,
     function_chain_expr_arg::Arg, function_param_value::Value,
 };
 use holdfast_segment::{Holder, RowRef};
-use holdfast_types::{Code, Pk, RowIdx, SegmentId, Timestamp};
+use holdfast_types::{
+    Code, CollectionSchema, DataType, FieldSchema, Pk, RowIdx, SegmentId, Timestamp,
+    schema::FIRST_USER_FIELD,
+};
 
 use super::*;
-use crate::fakes;
 
 type Params<'p> = &'p [(&'p str, Value)];
 
@@ -68,14 +69,33 @@ fn parse(ops: Vec<wire::FunctionChainOp>) -> Result<Chain, Failure> {
         stage: FunctionChainStage::L2Rerank.into(),
         ops,
     };
-    Chain::parse(&chain, &fakes::schema())
+    let id = |at| FieldId(FIRST_USER_FIELD.0 + at);
+    let schema = CollectionSchema {
+        description: String::new(),
+        fields: vec![
+            FieldSchema {
+                is_primary: true,
+                ..FieldSchema::plain(id(0), "id", DataType::Int64)
+            },
+            FieldSchema::plain(id(1), "vector", DataType::FLOAT_VECTOR),
+            FieldSchema::plain(id(2), "price", DataType::Double),
+            FieldSchema::dynamic(id(3)),
+        ],
+        functions: Vec::new(),
+        structs: Vec::new(),
+        enable_dynamic_field: true,
+        version: 0,
+    };
+    Chain::parse(&chain, &schema)
 }
 
 /// Runs a chain over the hits of one query.
 fn run(chain: Chain, hits: Vec<(Ranked, Vec<Cell>)>) -> Result<Vec<Ranked>, Failure> {
-    let (chain, pool) = (Arc::new(chain), CpuPool::new(1).unwrap());
-    let mut queries = block_on(chain.run(&pool, &ModelServers::default(), vec![hits]))?;
-    Ok(queries.remove(0))
+    let mut run = Arc::new(chain).start(vec![hits]);
+    while !run.is_done() {
+        run = run.advance(&[]);
+    }
+    Ok(run.finish()?.remove(0))
 }
 
 /// Runs a chain over rows with these keys, scores and prices.

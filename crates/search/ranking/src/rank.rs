@@ -14,34 +14,51 @@ use holdfast_types::{Failure, Metric, Pk, limits::MAX_HYBRID_REQUESTS};
 
 /// How the lists of several searches are combined.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Ranker {
+pub enum Ranker {
     /// Sum of 1 / (k + rank), with ranks from 1.
-    Rrf { k: f32 },
+    Rrf {
+        /// The larger it is, the less the first ranks stand out.
+        k: f32,
+    },
     /// Weighted sum of scores.
-    Weighted { weights: Vec<f32>, normalize: bool },
+    Weighted {
+        /// One for each list.
+        weights: Vec<f32>,
+        /// Whether scores are mapped to the range from 0 to 1 first.
+        normalize: bool,
+    },
     /// The scores of a row in several lists become one. Distances become similarities.
-    Combined { mode: ScoreMode, normalize: bool },
+    Combined {
+        /// How they do.
+        mode: ScoreMode,
+        /// Whether scores are mapped to the range from 0 to 1 first.
+        normalize: bool,
+    },
 }
 
 /// How the scores of a row in several lists become one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ScoreMode {
+pub enum ScoreMode {
+    /// The best counts.
     Largest,
+    /// They are added.
     Sum,
+    /// Their mean counts.
     Average,
 }
 
 /// A hit after ranking.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Ranked {
+pub struct Ranked {
     /// Larger is better, except with [`Order::Ascending`].
-    pub(crate) score: f32,
-    pub(crate) hit: Hit,
+    pub score: f32,
+    /// The row, as a search found it.
+    pub hit: Hit,
 }
 
 /// The order of ranked scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub enum Order {
     /// The largest score is the best.
     Descending,
     /// The smallest score is the best: for weighted distances that were not normalized.
@@ -50,7 +67,7 @@ pub(crate) enum Order {
 
 impl Ranker {
     /// Reads the name and the parameters of the ranker. `searches` is the number of lists.
-    pub(crate) fn of(params: &Params, searches: usize) -> Result<Self, Failure> {
+    pub fn of(params: &Params, searches: usize) -> Result<Self, Failure> {
         let name = params.text("strategy").or_else(|| params.text("reranker"));
         match name.unwrap_or("rrf").to_ascii_lowercase().as_str() {
             "rrf" => {
@@ -121,7 +138,7 @@ impl Ranker {
     }
 
     /// Ranks the lists of one query vector together: best first, ties by key.
-    pub(crate) fn rank(&self, lists: Vec<(Metric, Vec<Hit>)>) -> (Order, Vec<Ranked>) {
+    pub fn rank(&self, lists: Vec<(Metric, Vec<Hit>)>) -> (Order, Vec<Ranked>) {
         let order = self.order(lists.iter().map(|(m, _)| *m));
         let mixed = lists.iter().any(|(m, _)| m.larger_is_closer())
             && lists.iter().any(|(m, _)| !m.larger_is_closer());
@@ -177,7 +194,7 @@ impl Ranker {
     }
 
     /// The order of the scores, for searches by these metrics.
-    pub(crate) fn order(&self, mut metrics: impl Iterator<Item = Metric>) -> Order {
+    pub fn order(&self, mut metrics: impl Iterator<Item = Metric>) -> Order {
         match self {
             Self::Weighted {
                 normalize: false, ..

@@ -12,10 +12,10 @@ use super::{
     Chain, Chains, Column, SCORE, Step,
     expr::{Combine, Expr, Nulls},
 };
-use crate::read::{
+use crate::{
     decay::Decay,
     model::{ModelParams, ModelRanker},
-    plan::unsupported,
+    params::unsupported,
 };
 
 /// Maximum number of steps in a chain.
@@ -30,7 +30,7 @@ impl Chains {
     ///
     /// # Errors
     /// Those of [`Chain::parse`]; a stage is given twice, or is not one of searches.
-    pub(crate) fn parse(
+    pub fn parse(
         chains: &[wire::FunctionChain],
         schema: &CollectionSchema,
     ) -> Result<Self, Failure> {
@@ -70,10 +70,7 @@ impl Chain {
     ///
     /// # Errors
     /// A step is invalid, or uses something that is not built. The message has its number.
-    pub(crate) fn parse(
-        chain: &wire::FunctionChain,
-        schema: &CollectionSchema,
-    ) -> Result<Self, Failure> {
+    pub fn parse(chain: &wire::FunctionChain, schema: &CollectionSchema) -> Result<Self, Failure> {
         if chain.ops.is_empty() || chain.ops.len() > STEPS_MAX {
             return Err(Failure::invalid(format!(
                 "function_chains: a chain must contain at least one op, and has 1 to {STEPS_MAX} steps, not {}",

@@ -1,7 +1,9 @@
 //! The functions of a chain that compute a value from the columns of a row.
 
+use holdfast_segment::Cell;
+
 use super::Column;
-use crate::read::{cells::Cell, decay::Decay, plan};
+use crate::{decay::Decay, params};
 
 /// A function with its arguments.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,7 +65,7 @@ impl Expr {
             Self::Decay(Column(at), decay) => Some(decay.factor(cells[*at].number())),
             Self::Round(Column(at), digits) => cells[*at]
                 .number()
-                .map(|number| plan::round_number(number, *digits)),
+                .map(|number| params::round_number(number, *digits)),
         }
     }
 }

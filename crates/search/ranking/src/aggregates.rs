@@ -1,0 +1,358 @@
+//! Queries with aggregates or `group_by_fields`. Each node aggregates its own rows, and the proxy merges
+//! their groups.
+
+use std::sync::Arc;
+
+use holdfast_proto::{field_data, kv::Params, milvus::schema::FieldData};
+use holdfast_segment::{
+    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, Groups, PartialGroup,
+};
+use holdfast_types::{
+    Category, CollectionSchema, DataType, Failure, FieldId, FieldSchema, TimeFormat,
+    limits::MAX_FIELDS,
+};
+
+use crate::{
+    cells, groups,
+    order_by::{ORDER_BY, check_not_struct, is_sortable, items_of_query, type_name},
+};
+
+/// The parameter with the fields whose values are the groups.
+const GROUP_BY: &str = "group_by_fields";
+
+/// The names of the functions.
+const FUNCTIONS: [(&str, AggregateFunction); 5] = [
+    ("count", AggregateFunction::Count),
+    ("sum", AggregateFunction::Sum),
+    ("min", AggregateFunction::Min),
+    ("max", AggregateFunction::Max),
+    ("avg", AggregateFunction::Avg),
+];
+
+/// The function with this name, in any letter case.
+pub(crate) fn function(name: &str) -> Option<AggregateFunction> {
+    let mut functions = FUNCTIONS.into_iter();
+    let found = functions.find(|(known, _)| known.eq_ignore_ascii_case(name.trim()));
+    found.map(|(_, function)| function)
+}
+
+/// The type of what a function makes of values of a type. The error says that it does not take them.
+pub(crate) fn result_type(function: AggregateFunction, of: &DataType) -> Result<DataType, String> {
+    use AggregateFunction::{Avg, Count, Max, Min, Sum};
+    match function {
+        Count => Ok(DataType::Int64),
+        Sum if of.is_integer() => Ok(DataType::Int64),
+        Sum | Avg if of.is_numeric() => Ok(DataType::Double),
+        Min | Max if is_sortable(of) && *of != DataType::Bool => Ok(of.clone()),
+        Sum | Avg | Min | Max => Err(format!(
+            "aggregation operator {} does not support data type {}",
+            format!("{function:?}").to_ascii_lowercase(),
+            type_name(of)
+        )),
+    }
+}
+
+/// The value of the aggregate with this name, which has the type `result`.
+pub(crate) fn finish(
+    accumulator: &Accumulator,
+    function: AggregateFunction,
+    (name, result): (&str, &DataType),
+) -> Result<Cell, Failure> {
+    let value = accumulator.finish(function, result.is_floating());
+    value.ok_or_else(|| {
+        Failure::invalid(format!(
+            "{name}: overflow: the sum is out of the range of {result}: aggregate fewer rows at a time"
+        ))
+    })
+}
+
+/// What a column of the answer has.
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    /// The values of this one of the fields that rows are grouped by.
+    Key(usize),
+    /// The values of this aggregate.
+    Aggregate(usize),
+}
+
+/// The groups and aggregates that a query asks for.
+#[derive(Debug)]
+pub struct Aggregation {
+    spec: Arc<AggregateSpec>,
+    /// The name and the type of each column of the answer, and its values.
+    columns: Vec<(FieldSchema, Source)>,
+    /// How groups are sorted: by the fields of `order_by_fields`, then by all fields. Each is an index
+    /// into their key.
+    order: Vec<(usize, Direction)>,
+    times: TimeFormat,
+}
+
+impl Aggregation {
+    /// `None` if the query has neither aggregates nor groups.
+    pub fn of(
+        schema: &CollectionSchema,
+        params: &Params,
+        output_fields: &[String],
+        times: &TimeFormat,
+    ) -> Result<Option<Self>, Failure> {
+        let keys = group_fields(schema, params)?;
+        if keys.is_empty() && !output_fields.iter().any(|name| call(name).is_some()) {
+            return Ok(None);
+        }
+        if output_fields.len() > MAX_FIELDS {
+            return Err(Failure::invalid(format!(
+                "output_fields: {} names, at most {MAX_FIELDS} are allowed with aggregates or groups",
+                output_fields.len()
+            )));
+        }
+        if !keys.is_empty() && params.boolean("iterator")? == Some(true) {
+            return Err(params.invalid("iterator", "iterators don't go with group_by_fields"));
+        }
+        let order = order(&keys, params)?;
+        let (mut columns, mut aggregates) = (Vec::<(FieldSchema, Source)>::new(), Vec::new());
+        for name in output_fields.iter().map(|name| name.trim()) {
+            if columns.iter().any(|(column, _)| column.name == name) {
+                continue;
+            }
+            if let Some(at) = keys.iter().position(|key| key.name == name) {
+                columns.push((keys[at].clone(), Source::Key(at)));
+                continue;
+            }
+            let (aggregate, data_type) = aggregate(schema, name, &keys)
+                .map_err(|problem| Failure::invalid(format!("output_fields: {problem}")))?;
+            let column = FieldSchema::plain(FieldId(0), name, data_type);
+            columns.push((column, Source::Aggregate(aggregates.len())));
+            aggregates.push(aggregate);
+        }
+        if columns.is_empty() {
+            columns.extend((0..keys.len()).map(|at| (keys[at].clone(), Source::Key(at))));
+        }
+        let counts_rows = output_fields.iter().any(|name| is_count(name));
+        if counts_rows && keys.is_empty() && params.text("limit").is_some() {
+            return Err(Failure::invalid(
+                "limit: count entities with pagination is not allowed",
+            ));
+        }
+        let group_by = keys.iter().map(|key| key.id).collect();
+        Ok(Some(Self {
+            spec: Arc::new(AggregateSpec {
+                group_by,
+                aggregates,
+            }),
+            columns,
+            order,
+            times: times.clone(),
+        }))
+    }
+
+    /// Whether all rows form one group.
+    pub fn is_of_all_rows(&self) -> bool {
+        self.spec.group_by.is_empty()
+    }
+
+    /// Whether anything is computed for the groups.
+    pub fn has_aggregates(&self) -> bool {
+        !self.spec.aggregates.is_empty()
+    }
+
+    /// What the nodes compute.
+    pub fn spec(&self) -> &Arc<AggregateSpec> {
+        &self.spec
+    }
+
+    /// The columns of the answer, from the groups of all nodes.
+    pub fn answer(
+        &self,
+        found: Vec<PartialGroup>,
+        offset: usize,
+        limit: Option<usize>,
+    ) -> Result<Vec<FieldData>, Failure> {
+        let groups = self.merged(found)?.into_iter().skip(offset);
+        let groups: Vec<Group> = groups.take(limit.unwrap_or(usize::MAX)).collect();
+        self.columns_of(&groups)
+    }
+
+    /// The groups of all nodes, each once, in the order of the answer.
+    fn merged(&self, mut found: Vec<PartialGroup>) -> Result<Vec<Group>, Failure> {
+        if self.is_of_all_rows() {
+            // Without fields to group by there is one group, even of no rows.
+            found.push(PartialGroup {
+                key: Box::default(),
+                accumulators: vec![Accumulator::default(); self.spec.aggregates.len()].into(),
+            });
+        }
+        let mut merged = Groups::new(Arc::clone(&self.spec));
+        merged.add_groups(found)?;
+        let merged = merged.into_groups().into_iter().map(|group| Group {
+            key: group.key.iter().map(groups::cell).collect(),
+            accumulators: group.accumulators,
+        });
+        let mut merged: Vec<Group> = merged.collect();
+        merged.sort_unstable_by(|a, b| {
+            Direction::compare_rows(
+                self.order.iter().map(|(_, direction)| *direction),
+                self.order.iter().map(|(at, _)| &a.key[*at]),
+                self.order.iter().map(|(at, _)| &b.key[*at]),
+            )
+        });
+        Ok(merged)
+    }
+
+    fn columns_of(&self, groups: &[Group]) -> Result<Vec<FieldData>, Failure> {
+        let mut columns = Vec::with_capacity(self.columns.len());
+        for (field, source) in &self.columns {
+            let value = |group: &Group| match *source {
+                Source::Key(at) => Ok(group.key[at].clone()),
+                Source::Aggregate(at) => finish(
+                    &group.accumulators[at],
+                    self.spec.aggregates[at].function,
+                    (&field.name, &field.data_type),
+                ),
+            };
+            let values: Vec<Cell> = groups.iter().map(value).collect::<Result<_, _>>()?;
+            let column = cells::to_column(&values, &field.data_type)?;
+            columns.push(field_data::from_column_as(&column, field, &self.times)?);
+        }
+        Ok(columns)
+    }
+}
+
+/// A row of the answer.
+struct Group {
+    key: Vec<Cell>,
+    accumulators: Box<[Accumulator]>,
+}
+
+/// What is before the parentheses of `sum(price)`, and what is in them.
+fn call(name: &str) -> Option<(&str, &str)> {
+    let (function, argument) = name.trim().strip_suffix(')')?.split_once('(')?;
+    Some((function.trim(), argument.trim()))
+}
+
+/// Whether an output field asks for the number of rows.
+pub fn is_count(name: &str) -> bool {
+    call(name).is_some_and(|(f, of)| function(f) == Some(AggregateFunction::Count) && of == "*")
+}
+
+/// Whether an output field is an aggregate of all rows or of a declared field.
+pub fn is_aggregate(schema: &CollectionSchema, name: &str) -> bool {
+    let is_input = |of: &str| of == "*" || schema.field(of).is_some();
+    call(name).is_some_and(|(f, of)| function(f).is_some() && is_input(of))
+}
+
+/// The aggregate that an output field asks for, and the type of its values.
+fn aggregate(
+    schema: &CollectionSchema,
+    name: &str,
+    keys: &[&FieldSchema],
+) -> Result<(Aggregate, DataType), String> {
+    let Some((called, argument)) = call(name) else {
+        return Err(not_an_aggregate(schema, name, keys));
+    };
+    let function = function(called).ok_or_else(|| {
+        format!("field {name} not exist, and the aggregates are count, sum, min, max and avg")
+    })?;
+    let (called, is_count) = (called.to_lowercase(), function == AggregateFunction::Count);
+    check_not_struct(schema, argument, "aggregated").map_err(|problem| {
+        format!("{problem}, or count its elements with count(*) and an element_filter")
+    })?;
+    let (field, data_type) = match schema.field(argument) {
+        // Without nulls there are as many values as rows, and none has to be read.
+        Some(field) if is_count && !field.nullable => (None, DataType::Int64),
+        Some(field) => (Some(field.id), result_type(function, &field.data_type)?),
+        None if argument != "*" => {
+            return Err(format!(
+                "target field {argument} for aggregation:{called} does not exist"
+            ));
+        }
+        None if is_count => (None, DataType::Int64),
+        None => {
+            return Err(format!(
+                "{called}(*) is not supported, only count(*) is allowed"
+            ));
+        }
+    };
+    Ok((Aggregate { function, field }, data_type))
+}
+
+fn not_an_aggregate(schema: &CollectionSchema, name: &str, keys: &[&FieldSchema]) -> String {
+    let is_known = schema.field(name).is_some() || schema.struct_named(name).is_some();
+    if name != "*" && !is_known && schema.dynamic().is_none() {
+        return format!("field {name} not exist");
+    }
+    match keys.is_empty() {
+        true => format!(
+            "output field '{name}' is not allowed: when using aggregation functions (e.g., count(*)), output_fields can only contain aggregation expressions, not regular columns"
+        ),
+        false => format!(
+            "output field '{name}' is not allowed: when using GROUP BY, output_fields can only contain group_by fields ({}) or aggregation expressions",
+            listed(keys)
+        ),
+    }
+}
+
+fn listed(fields: &[&FieldSchema]) -> String {
+    let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+    format!("[{}]", names.join(" "))
+}
+
+/// The fields of `group_by_fields`, each once.
+fn group_fields<'s>(
+    schema: &'s CollectionSchema,
+    params: &Params,
+) -> Result<Vec<&'s FieldSchema>, Failure> {
+    let names = params.text(GROUP_BY).unwrap_or("").split(',');
+    let mut fields: Vec<&FieldSchema> = Vec::new();
+    for name in names.map(str::trim).filter(|name| !name.is_empty()) {
+        check_not_struct(schema, name, "grouped by")
+            .map_err(|problem| params.invalid(GROUP_BY, problem))?;
+        let Some(field) = schema.field(name) else {
+            return Err(params.invalid(GROUP_BY, format_args!("field {name} not exist")));
+        };
+        let is_groupable = match field.data_type.category() {
+            Category::Integer | Category::Timestamp => true,
+            Category::Text => field.data_type == DataType::VarChar,
+            Category::Bool
+            | Category::Floating
+            | Category::Json
+            | Category::Geometry
+            | Category::Array
+            | Category::Vector => false,
+        };
+        if !is_groupable {
+            return Err(params.invalid(
+                GROUP_BY,
+                format_args!(
+                    "group by field {name} has unsupported data type {}: group by integers, VarChar or Timestamptz",
+                    type_name(&field.data_type)
+                ),
+            ));
+        }
+        if !fields.iter().any(|known| known.id == field.id) {
+            fields.push(field);
+        }
+    }
+    Ok(fields)
+}
+
+fn order(keys: &[&FieldSchema], params: &Params) -> Result<Vec<(usize, Direction)>, Failure> {
+    let mut order = Vec::new();
+    for (name, direction) in items_of_query(params)? {
+        let Some(at) = keys.iter().position(|key| key.name == name) else {
+            let problem = match call(name) {
+                Some(_) => format!(
+                    "ORDER BY on aggregate expression '{}' is not yet supported: sort the groups in the client",
+                    name.to_lowercase()
+                ),
+                None => format!(
+                    "ORDER BY field '{name}' is not valid: when using GROUP BY or aggregates, ORDER BY can only reference GROUP BY columns. Valid targets are: {}",
+                    listed(keys)
+                ),
+            };
+            return Err(params.invalid(ORDER_BY, problem));
+        };
+        order.push((at, direction));
+    }
+    order.extend((0..keys.len()).map(|at| (at, Direction::ASCENDING)));
+    Ok(order)
+}

@@ -1,0 +1,294 @@
+//! `order_by_fields`: its syntax, and the order that it gives the hits of a search.
+
+use std::sync::Arc;
+
+use holdfast_expr::FieldAccess;
+use holdfast_proto::kv::Params;
+use holdfast_segment::{Cell, Direction, Hit, RowRef, json_at};
+use holdfast_types::{Category, CollectionSchema, DataType, Failure, FieldId};
+use serde_json::Value as Json;
+
+use crate::groups;
+
+/// The parameter.
+pub const ORDER_BY: &str = "order_by_fields";
+/// Maximum number of its items.
+pub(crate) const ITEMS_MAX: usize = 64;
+
+/// The items of `order_by_fields`, each `name[:direction[:nulls]]`. Nulls count as larger than all
+/// values unless an item says otherwise, as in Postgres.
+///
+/// `expected` introduces the right words in a refusal. Milvus's queries and searches differ in that.
+pub(crate) fn items<'p>(
+    params: &'p Params,
+    expected: &str,
+) -> Result<Vec<(&'p str, Direction)>, Failure> {
+    let items = split(params.text(ORDER_BY).unwrap_or(""), ',');
+    let items: Vec<&str> = items.filter(|item| !item.is_empty()).collect();
+    if items.len() > ITEMS_MAX {
+        let problem = format_args!("{} fields, at most {ITEMS_MAX} are allowed", items.len());
+        return Err(params.invalid(ORDER_BY, problem));
+    }
+    let items = items.into_iter().map(|text| item(text, expected));
+    let items: Result<_, String> = items.collect();
+    items.map_err(|problem| params.invalid(ORDER_BY, problem))
+}
+
+/// The items of a query's `order_by_fields`.
+pub fn items_of_query(params: &Params) -> Result<Vec<(&str, Direction)>, Failure> {
+    let items = items(params, "must be")?;
+    if items.is_empty() {
+        return Ok(items);
+    }
+    if params.text("limit").is_none() {
+        return Err(params.invalid(ORDER_BY, "ORDER BY requires explicit limit"));
+    }
+    if params.boolean("iterator")? == Some(true) {
+        return Err(params.invalid(
+            ORDER_BY,
+            "ORDER BY with iterator is not supported: use limit and offset",
+        ));
+    }
+    Ok(items)
+}
+
+fn item<'t>(text: &'t str, expected: &str) -> Result<(&'t str, Direction), String> {
+    let mut parts = split(text, ':');
+    let [name, direction, nulls] = [(); 3].map(|()| parts.next().unwrap_or(""));
+    if parts.next().is_some() {
+        return Err(format!(
+            "too many order_by field options in '{text}': write it as price:desc:nulls_last"
+        ));
+    }
+    if name.is_empty() {
+        return Err("empty field name in order_by_fields".to_owned());
+    }
+    let descending = match direction.to_ascii_lowercase().as_str() {
+        "" | "asc" | "ascending" => false,
+        "desc" | "descending" => true,
+        _ => {
+            return Err(format!(
+                "invalid order direction '{direction}' for field '{name}', {expected} 'asc' or 'desc'"
+            ));
+        }
+    };
+    let nulls_first = match nulls.to_ascii_lowercase().as_str() {
+        "" => descending,
+        "nulls_first" => true,
+        "nulls_last" => false,
+        _ => {
+            return Err(format!(
+                "invalid null ordering '{nulls}', {expected} 'nulls_first' or 'nulls_last'"
+            ));
+        }
+    };
+    let direction = Direction {
+        descending,
+        nulls_first,
+    };
+    Ok((name, direction))
+}
+
+/// The trimmed parts of a text between separators. Those in the brackets of a JSON path do not count.
+pub(crate) fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    let mut depth = 0_usize;
+    let parts = text.split(move |c: char| {
+        match c {
+            '[' => depth += 1,
+            ']' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        c == separator && depth == 0
+    });
+    parts.map(str::trim)
+}
+
+/// Whether rows can be sorted by a field of this type.
+pub fn is_sortable(data_type: &DataType) -> bool {
+    match data_type.category() {
+        Category::Bool | Category::Integer | Category::Floating | Category::Timestamp => true,
+        Category::Text => *data_type == DataType::VarChar,
+        Category::Json | Category::Geometry | Category::Array | Category::Vector => false,
+    }
+}
+
+/// The name that Milvus's refusals have for a type.
+pub fn type_name(data_type: &DataType) -> &'static str {
+    DataType::name_of(data_type.wire_number()).unwrap_or("Array")
+}
+
+/// The order of the hits of a search. It does not change which rows are hits.
+#[derive(Clone, Debug)]
+pub struct HitOrder {
+    keys: Arc<[(FieldAccess, Direction)]>,
+}
+
+impl HitOrder {
+    /// `None` if hits stay in the order of their scores.
+    pub fn of(schema: &CollectionSchema, params: &Params) -> Result<Option<Self>, Failure> {
+        let mut keys = Vec::new();
+        for (name, direction) in items(params, "expected")? {
+            let access = access(schema, name).map_err(|p| params.invalid(ORDER_BY, p))?;
+            keys.push((access, direction));
+        }
+        Ok((!keys.is_empty()).then(|| Self { keys: keys.into() }))
+    }
+
+    /// Sorts the hits of each query. Groups stay together, and are sorted by their best hit. Ties stay
+    /// in the order of their scores.
+    ///
+    /// `cells` has the values of [`Self::fields`] in the [`best_rows`].
+    pub fn sort(&self, found: &[Vec<Hit>], cells: Vec<Vec<Cell>>) -> Vec<Vec<Hit>> {
+        let fields = self.fields();
+        let mut values = cells.into_iter().map(|row| self.values(&fields, &row));
+        let lists = found.iter().map(|list| self.sorted(list, &mut values));
+        lists.collect()
+    }
+
+    /// The fields that it reads.
+    pub fn fields(&self) -> Vec<FieldId> {
+        let mut fields: Vec<FieldId> = self.keys.iter().map(|(access, _)| access.field).collect();
+        fields.sort_unstable();
+        fields.dedup();
+        fields
+    }
+
+    /// How often it may copy their values: once for each further key in the same field.
+    pub fn copies(&self) -> u64 {
+        (self.keys.len() - self.fields().len()) as u64
+    }
+
+    /// Takes the values of one row from `values` for each group.
+    fn sorted(&self, hits: &[Hit], values: &mut impl Iterator<Item = Vec<Cell>>) -> Vec<Hit> {
+        let mut groups: Vec<(&[Hit], Vec<Cell>)> = groups::each(hits).zip(values).collect();
+        let directions = self.keys.iter().flat_map(|(_, direction)| [*direction; 2]);
+        groups.sort_by(|(_, a), (_, b)| Direction::compare_rows(directions.clone(), a, b));
+        let hits = groups.into_iter().flat_map(|(hits, _)| hits);
+        hits.cloned().collect()
+    }
+
+    /// Two values for each key: the rank of the value's type, which differs only within JSON, and the
+    /// value. `row` has the values of `fields`.
+    fn values(&self, fields: &[FieldId], row: &[Cell]) -> Vec<Cell> {
+        let values = self.keys.iter().flat_map(|(access, _)| {
+            match &row[fields.partition_point(|field| *field < access.field)] {
+                Cell::Text(document) if access.data_type == DataType::Json => {
+                    json_values(json_at(document, &access.path))
+                }
+                value => [Cell::Null, value.clone()],
+            }
+        });
+        values.collect()
+    }
+}
+
+/// The row of each group's best hit.
+pub fn best_rows(found: &[Vec<Hit>]) -> Vec<RowRef> {
+    let groups = found.iter().flat_map(|list| groups::each(list));
+    groups.map(|group| group[0].row).collect()
+}
+
+/// Types are in the order of the first character of their JSON text, as in Milvus.
+fn json_values(value: Option<Json>) -> [Cell; 2] {
+    let (rank, value) = match value {
+        None | Some(Json::Null) => return [Cell::Null, Cell::Null],
+        Some(Json::String(text)) => (0, Cell::Text(text.into())),
+        Some(Json::Number(number)) => match number.as_i64() {
+            Some(int) => (1, Cell::Int(int)),
+            None => (1, Cell::Float(number.as_f64().unwrap_or(f64::INFINITY))),
+        },
+        Some(list @ Json::Array(_)) => (2, Cell::Text(list.to_string().into())),
+        Some(Json::Bool(truth)) => (3, Cell::Int(i64::from(truth))),
+        Some(object @ Json::Object(_)) => (4, Cell::Text(object.to_string().into())),
+    };
+    [Cell::Int(rank), value]
+}
+
+/// Refuses an array of structs where each row needs one value. `usage` completes "it can't be".
+pub fn check_not_struct(schema: &CollectionSchema, name: &str, usage: &str) -> Result<(), String> {
+    match schema.struct_named(name) {
+        None => Ok(()),
+        Some(_) => Err(format!(
+            "field {name} is an array of structs, so it can't be {usage}: name a scalar field outside it"
+        )),
+    }
+}
+
+/// The field, JSON path or dynamic key with this name.
+fn access(schema: &CollectionSchema, name: &str) -> Result<FieldAccess, String> {
+    check_not_struct(schema, name, "sorted by")?;
+    if let Some(field) = schema.field(name) {
+        return match is_sortable(&field.data_type) {
+            true => Ok(FieldAccess::column(field)),
+            false => Err(format!(
+                "order_by field '{name}' has unsortable type {}; supported types: bool, int8/16/32/64, float, double, string, varchar; for JSON fields use path syntax like field[\"key\"]",
+                type_name(&field.data_type)
+            )),
+        };
+    }
+    let base = name.split('[').next().unwrap_or(name);
+    match (schema.field(base), schema.dynamic()) {
+        (Some(field), _) if field.data_type != DataType::Json => Err(format!(
+            "order_by field '{name}' has brackets but is not a JSON type"
+        )),
+        (None, None) if base == name => Err(format!(
+            "order_by field '{name}' does not exist in collection schema"
+        )),
+        (None, None) => Err(format!(
+            "order_by field '{base}' not found in schema and no dynamic field available"
+        )),
+        _ => match holdfast_expr::parse_json_path(name, schema) {
+            Ok(access) if access.data_type == DataType::Json => Ok(access),
+            Ok(_) => Err(format!("order_by field '{name}' is not a JSON path")),
+            Err(error) if base == name => Err(format!(
+                "invalid dynamic field key '{name}': {}",
+                error.message
+            )),
+            Err(error) => Err(format!(
+                "invalid JSON path in order_by field '{name}': {}",
+                error.message
+            )),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::kv::pair;
+
+    use super::*;
+
+    /// Each item as its name, whether it descends, and whether nulls come first.
+    fn read(text: &str) -> Result<Vec<(String, bool, bool)>, Failure> {
+        let params = Params::new("params", &[pair(ORDER_BY, text)])?;
+        let items = items(&params, "expected")?.into_iter();
+        let plain = |(name, d): (&str, Direction)| (name.to_owned(), d.descending, d.nulls_first);
+        Ok(items.map(plain).collect())
+    }
+
+    #[test]
+    fn nulls_are_the_largest_values_unless_an_item_says_otherwise() {
+        let found = read(" a , b:DESC,, j[\"x:y,z\"] : descending : nulls_last,c::nulls_first");
+        let expect = [
+            ("a", false, false),
+            ("b", true, true),
+            ("j[\"x:y,z\"]", true, false),
+            ("c", false, true),
+        ];
+        assert_eq!(found.unwrap(), expect.map(|(n, d, f)| (n.to_owned(), d, f)));
+    }
+
+    #[test]
+    fn wrong_items_are_refused() {
+        for (text, problem) in [
+            ("a:up", "invalid order direction 'up'"),
+            ("a:asc:first", "invalid null ordering 'first'"),
+            ("a:asc:nulls_first:x", "too many"),
+            (":asc", "empty field name"),
+            (&"a,".repeat(ITEMS_MAX + 1), "at most"),
+        ] {
+            let refused = read(text).unwrap_err();
+            assert!(refused.message.contains(problem), "{refused}");
+        }
+    }
+}
