@@ -2,7 +2,7 @@
 
 use holdfast_access::{Place, Privilege, model::PUBLIC, privilege::Level};
 use holdfast_meta::CatalogSnapshot;
-use holdfast_types::CollectionId;
+use holdfast_types::{CollectionId, DatabaseId};
 use tonic::Status;
 
 use crate::{Admission, Caller, audit::Names, past};
@@ -103,6 +103,14 @@ impl<'r> Target<'r> {
                 targets.all(|target| target.allows(admission, caller, privilege))
             }
         }
+    }
+
+    /// The database of a request that is about one collection.
+    pub fn database(&self, snapshot: &CatalogSnapshot, caller: &Caller) -> Option<DatabaseId> {
+        let Self::Collection { database, .. } = self else {
+            return None;
+        };
+        Some(snapshot.database(caller.database(database)).ok()?.id)
     }
 
     /// The refusal of a call, with Milvus's message. It echoes no collection name.

@@ -7,9 +7,13 @@
 //! | module       | what it does                                    |
 //! |--------------|-------------------------------------------------|
 //! | [`threads`]  | runs jobs, and lowers the priority of long ones |
+//! | [`tenants`]  | whom a job is for                               |
+//! | [`queue`]    | which job starts next                           |
 //! | [`priority`] | the priority of a thread                        |
 
 mod priority;
+mod queue;
+mod tenants;
 mod threads;
 
 use std::{
@@ -24,11 +28,12 @@ use std::{
 
 use holdfast_types::{Code, Coded};
 use metrics::{gauge, histogram};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use self::{priority::Thread, threads::Threads};
+use crate::MemoryBudget;
 
-/// Jobs per thread that may be queued. When there are more, [`CpuPool::run`] waits.
+/// Jobs per thread that a tenant may queue. When there are more, [`CpuPool::run`] waits.
 const QUEUED_PER_THREAD: usize = 64;
 /// A job that copies at most this many bytes is short.
 const SHORT_BYTES_MAX: u64 = 128 << 10;
@@ -58,7 +63,7 @@ pub struct PoolError(#[from] std::io::Error);
 #[derive(Debug)]
 pub struct CpuPool {
     threads: Threads,
-    free_slots: Arc<Semaphore>,
+    budget: Option<Arc<MemoryBudget>>,
     jobs_submitted: AtomicU64,
     started: Instant,
     /// Short jobs run in place from this many microseconds after `started`.
@@ -73,17 +78,44 @@ impl CpuPool {
     /// # Errors
     /// When the system refuses the threads.
     pub fn new(threads: usize) -> Result<Arc<Self>, PoolError> {
+        Self::start(threads, None)
+    }
+
+    /// The same for jobs that reserve memory while they run.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn with_budget(threads: usize, budget: &Arc<MemoryBudget>) -> Result<Arc<Self>, PoolError> {
+        Self::start(threads, Some(Arc::clone(budget)))
+    }
+
+    fn start(threads: usize, budget: Option<Arc<MemoryBudget>>) -> Result<Arc<Self>, PoolError> {
         let threads = threads.max(1);
         Ok(Arc::new(Self {
             threads: Threads::start(threads)?,
-            free_slots: Arc::new(Semaphore::new(threads * QUEUED_PER_THREAD)),
+            budget,
             jobs_submitted: AtomicU64::new(0),
             started: Instant::now(),
             in_place_from: AtomicU64::new(0),
         }))
     }
 
-    /// Runs a job, inside the caller's tracing span. Jobs start in the order of the calls. A job
+    /// Where its jobs reserve memory.
+    #[must_use]
+    pub fn budget(&self) -> Option<&Arc<MemoryBudget>> {
+        self.budget.as_ref()
+    }
+
+    /// Runs a call, whose jobs count as those of `tenant`. Tenants take turns, and while several use
+    /// the pool, none gets all its threads.
+    pub async fn serve<F: Future + Unpin>(&self, tenant: Option<i64>, call: F) -> F::Output {
+        match tenant {
+            Some(tenant) => self.threads.tenants().serve(tenant, call).await,
+            None => call.await,
+        }
+    }
+
+    /// Runs a job, inside the caller's tracing span. Those of one tenant start in order. A job
     /// that takes longer than a few milliseconds gives way to all others from then on.
     ///
     /// # Errors
@@ -103,22 +135,27 @@ impl CpuPool {
     /// Not generic, because there are hundreds of types of jobs.
     async fn run_any(&self, job: AnyJob) -> Result<Box<dyn Any + Send>, Cancelled> {
         let pending = Pending::new();
-        let slot = Arc::clone(&self.free_slots)
+        let tenant = self.threads.tenants().note_job();
+        let permits = self.threads.tenants().permits(tenant);
+        let slot = Arc::clone(&permits.slots)
             .acquire_owned()
             .await
             .map_err(|_| Cancelled)?;
         self.jobs_submitted.fetch_add(1, Ordering::Relaxed);
         let span = tracing::Span::current();
         let (tx, rx) = oneshot::channel();
-        self.threads.push(Box::new(move || {
-            drop(slot);
-            let _pending = pending.started();
-            if tx.is_closed() {
-                return;
-            }
-            // Fails if the caller has stopped waiting.
-            drop(tx.send(span.in_scope(job)));
-        }));
+        self.threads.push(
+            tenant,
+            Box::new(move || {
+                drop(slot);
+                let _pending = pending.started();
+                if tx.is_closed() {
+                    return;
+                }
+                // Fails if the caller has stopped waiting.
+                drop(tx.send(span.in_scope(job)));
+            }),
+        );
         rx.await.map_err(|_| Cancelled)
     }
 
@@ -137,6 +174,7 @@ impl CpuPool {
         if micros(before) < self.in_place_from.load(Ordering::Relaxed) {
             return self.run(job).await;
         }
+        self.threads.tenants().note_job();
         let done = catch_unwind(AssertUnwindSafe(job)).map_err(|panic| {
             log_panic(&*panic);
             Cancelled

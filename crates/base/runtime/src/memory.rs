@@ -14,6 +14,8 @@
 //! applied, and for a flush, which frees memory. It is charged instead ([`MemoryBudget::charge`]).
 //! A charge may exceed the total; reservations then wait until enough is released.
 
+mod working;
+
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -22,6 +24,8 @@ use std::{
 use holdfast_types::{Code, Coded};
 use metrics::{Gauge, counter, gauge};
 use tokio::sync::Notify;
+
+pub use self::working::WorkingMemory;
 
 /// What memory is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -120,6 +124,7 @@ type Used = [u64; MemoryKind::ALL.len()];
 pub struct MemoryBudget {
     total: u64,
     used: Mutex<Used>,
+    holders: working::Holders,
     released: Notify,
     /// By kind. Cached, because finding a metric by its name costs more than a reservation.
     gauges: [Gauge; MemoryKind::ALL.len()],
@@ -139,6 +144,7 @@ impl MemoryBudget {
         Arc::new(Self {
             total,
             used: Mutex::default(),
+            holders: working::Holders::default(),
             released: Notify::new(),
             gauges,
         })

@@ -22,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// This process's catalog, and whether it is worth waiting for.
 pub(crate) struct CatalogSync {
-    catalog: Arc<Catalog>,
+    pub(crate) catalog: Arc<Catalog>,
     /// A revision that did not arrive in time. Until the catalog has it, no other call waits.
     given_up: AtomicU64,
 }

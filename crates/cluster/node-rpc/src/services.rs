@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, Importer, QueryNode, StreamNode, Worker};
 use holdfast_proto::{internal::node::clock_server::ClockServer, unary::Outgoing};
-use holdfast_runtime::{SteadyClock, trace_context};
+use holdfast_runtime::{CpuPool, SteadyClock, trace_context};
 use holdfast_types::{CollectionId, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
 use tonic::{Response, Status, metadata::MetadataMap, service::Routes, transport::Server};
@@ -41,6 +41,8 @@ pub struct Services {
     pub importer: Option<Arc<dyn Importer>>,
     /// The clock, which other processes compare with their own.
     pub clock: Option<Arc<SteadyClock>>,
+    /// The pool of these services, in which databases take turns.
+    pub pool: Option<Arc<CpuPool>>,
 }
 
 /// The settings of a server for clients that use [`crate::RemoteNodes`]. If the server is given
@@ -71,9 +73,11 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
         worker,
         importer,
         clock,
+        pool,
     } = services;
     let gate = Arc::new(Gate {
         cluster,
+        pool,
         catalog_sync: CatalogSync::new(catalog),
     });
     let mut routes = Routes::builder();
@@ -105,6 +109,7 @@ pub(crate) struct Work {
 pub(crate) struct Gate {
     cluster: ClusterId,
     catalog_sync: CatalogSync,
+    pool: Option<Arc<CpuPool>>,
 }
 
 impl Gate {
@@ -140,7 +145,21 @@ impl Gate {
         })?;
         let span = tracing::debug_span!("call", from = caller.node);
         *only = work.only;
-        let answer = work.answer.instrument(span).await?;
+        let answer = work.answer.instrument(span);
+        let database = |id| {
+            Some(
+                self.catalog_sync
+                    .catalog
+                    .snapshot()
+                    .collection(id)?
+                    .database
+                    .0,
+            )
+        };
+        let answer = match &self.pool {
+            Some(pool) => pool.serve(work.only.and_then(database), answer).await?,
+            None => answer.await?,
+        };
         let bytes = answer.bytes();
         if bytes > MESSAGE_BYTES_MAX {
             return Err(Failure::invalid(format!(

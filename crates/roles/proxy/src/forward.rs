@@ -148,7 +148,9 @@ pub(crate) async fn run<'h>(
                 .limiter
                 .admit_definition(caller, denials, &request.subject())?;
         }
-        let failure = match handler(request).await {
+        let database = request.subject().database(&proxy.snapshot(), caller);
+        let answer = proxy.pool.serve(database.map(|id| id.0), handler(request));
+        let failure = match answer.await {
             Err(failure) => failure,
             Ok(reply) => {
                 let change = match &attempts {

@@ -58,7 +58,9 @@ pub use max_sim::ListQuery;
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};
-pub use search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats};
+pub use search::{
+    Cancel, Cancelled, DistanceRange, MemorySource, Neighbor, SearchMethod, SearchStats,
+};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,
     flat_term_statistics, sparse_build_memory,

@@ -107,14 +107,37 @@ impl Default for DistanceRange {
 }
 
 /// A flag that cancels searches and builds, which check it regularly. Clones share the flag.
+///
+/// It reaches all parts of a read, so it also leads to the memory that these may take.
 #[derive(Clone, Debug, Default)]
-pub struct Cancel(Arc<AtomicBool>);
+pub struct Cancel(Arc<AtomicBool>, Option<Arc<dyn MemorySource>>);
+
+/// Where work reserves memory that only the stored values tell the size of.
+pub trait MemorySource: std::fmt::Debug + Send + Sync {
+    /// Reserves bytes until the result is dropped. It may block, so drop an earlier one first.
+    ///
+    /// # Errors
+    /// Why they do not fit.
+    fn reserve(&self, bytes: u64, cancel: &Cancel) -> Result<Box<dyn Send>, String>;
+}
 
 impl Cancel {
     /// A flag that is not set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The same flag, for work whose memory is limited.
+    #[must_use]
+    pub fn with_memory(self, memory: Arc<dyn MemorySource>) -> Self {
+        Self(self.0, Some(memory))
+    }
+
+    /// Where the work reserves memory, if that is limited.
+    #[must_use]
+    pub fn memory(&self) -> Option<&dyn MemorySource> {
+        self.1.as_deref()
     }
 
     /// Sets the flag. Work that uses it ends soon with [`Cancelled`].

@@ -9,7 +9,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SegmentError, TermSpec, gather};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx, SegmentId};
 
-use crate::{CancelOnDrop, Readable, ranges};
+use crate::{CancelOnDrop, Readable, memory::within_budget, ranges};
 
 /// A fetch is short if it has at most this many values, and [`SHORT_BYTES_MAX`].
 const SHORT_VALUES_MAX: usize = 2_048;
@@ -23,7 +23,7 @@ pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     let cancel = CancelOnDrop::new();
     let work = Arc::new(work);
     let runs = items.into_iter().map(|item| {
-        let (work, cancel) = (Arc::clone(&work), cancel.flag());
+        let (work, cancel) = (Arc::clone(&work), within_budget(pool, cancel.flag()));
         pool.run(move || work(item, &cancel))
     });
     let results = try_join_all(runs).await?;

@@ -21,6 +21,7 @@ mod best_hits;
 mod deletes;
 mod fan_out;
 mod index_kind;
+mod memory;
 mod open;
 mod query;
 mod ranges;

@@ -19,7 +19,7 @@ use holdfast_types::{Failure, FieldId, RowIdx};
 
 pub use self::open::{open_by_ranges, whole_file_bytes};
 pub(crate) use self::search::search;
-use crate::{Readable, readable::read_files_of};
+use crate::{Readable, memory::within_budget, readable::read_files_of};
 
 /// Work that can be divided is done in parts that need about this many bytes of the cache.
 const PART_BYTES: usize = 16 << 20;
@@ -77,7 +77,7 @@ async fn in_rounds<T: Send + 'static>(
     let (cancel, mut pinned) = (CancelOnDrop::new(), PinnedBlocks::default());
     let shared = Arc::new((segments, read));
     loop {
-        let (shared, cancel) = (Arc::clone(&shared), cancel.flag());
+        let (shared, cancel) = (Arc::clone(&shared), within_budget(pool, cancel.flag()));
         let round = pool.run(move || {
             let (segments, read) = &*shared;
             let segments: Vec<&SealedSegment> = segments.iter().map(|s| &**s).collect();

@@ -45,6 +45,9 @@ pub enum SegmentError {
         /// Number of rows in the segment.
         rows: usize,
     },
+    /// The memory budget has no room for the work.
+    #[error("{0}")]
+    OverBudget(String),
     /// The local disk did not take a file that is being written.
     #[error("a temporary file can't be written: {0}")]
     Scratch(String),
@@ -65,6 +68,7 @@ impl Coded for SegmentError {
             Self::Cancelled => Code::DeadlineExceeded,
             Self::UnknownField(_) | Self::Invalid(_) => Code::InvalidArgument,
             Self::Unsupported(_) => Code::Unsupported,
+            Self::OverBudget(_) => Code::QuotaExceeded,
             Self::Scratch(_) => Code::Unavailable,
             Self::Damaged(damaged) => damaged.code(),
             Self::NoSuchRow { .. } | Self::Missing(_) | Self::Internal(_) => Code::Internal,

@@ -8,11 +8,13 @@
 //! | `lines`    | the same for lines alone, without rounding                       |
 //! | `distance` | distances in metres, as Milvus measures them                     |
 //! | `validity` | the rules of the OGC's simple features                           |
+//! | `memory`   | how much memory a comparison takes                               |
 //! | `work`     | refuses what would take `geo` quadratic time or memory           |
 
 mod distance;
 mod lines;
 mod matcher;
+mod memory;
 mod relate;
 mod shape;
 #[cfg(test)]

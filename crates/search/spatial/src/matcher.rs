@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_geometry::{Bounds, Geometry, Relation, SpatialCondition};
 
-use crate::{distance, relate::Contact, shape::Shape, validity};
+use crate::{distance, memory::Size, relate::Contact, shape::Shape, validity};
 
 /// Why a condition has no answer for a geometry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +34,7 @@ pub enum SpatialError {
 pub struct Matcher<'c> {
     condition: &'c SpatialCondition,
     bounds: Option<Bounds>,
+    size: Size,
     windows: Option<Vec<Bounds>>,
     shape: OnceCell<Result<Shape, SpatialError>>,
 }
@@ -44,9 +45,29 @@ impl<'c> Matcher<'c> {
         Self {
             condition,
             bounds: condition.call().1.and_then(Geometry::bounds),
+            size: condition.call().1.map(Size::of).unwrap_or_default(),
             windows: windows(condition),
             shape: OnceCell::new(),
         }
+    }
+
+    /// The memory that [`Self::holds`] takes for a row, if that is more than `bytes`.
+    pub fn memory_above(&self, bytes: u64, row: &Geometry) -> Option<u64> {
+        let size = Size::of(row);
+        let with_graphs = match self.condition {
+            SpatialCondition::Relates(..) => size.needs_graphs(self.size),
+            SpatialCondition::DWithin { .. } => false,
+            SpatialCondition::IsValid => true,
+        };
+        let needed = size.bytes(self.size, with_graphs);
+        (needed > bytes && self.is_near(row.bounds())).then_some(needed)
+    }
+
+    /// Whether a row with these bounds can pass.
+    fn is_near(&self, bounds: Option<Bounds>) -> bool {
+        self.windows.as_ref().is_none_or(|windows| {
+            bounds.is_some_and(|row| windows.iter().any(|window| window.intersects(&row)))
+        })
     }
 
     /// Whether the condition holds for the geometry of a row. For a polygon that is not valid, only
@@ -56,9 +77,7 @@ impl<'c> Matcher<'c> {
     /// One of the geometries is beyond a limit.
     pub fn holds(&self, row: &Geometry) -> Result<bool, SpatialError> {
         let bounds = row.bounds();
-        if let Some(windows) = &self.windows
-            && !bounds.is_some_and(|row| windows.iter().any(|window| window.intersects(&row)))
-        {
+        if !self.is_near(bounds) {
             return Ok(false);
         }
         // `geo` asserts what rounding can break in a graph of nearly parallel edges.

@@ -13,7 +13,7 @@ use crate::SpatialError;
 /// Pairs of edges whose bounds intersect.
 const NEAR_PAIRS_MAX: usize = 8_000_000;
 /// Pairs of edges that meet, each of which takes memory; and so many more for each edge.
-const MEETINGS_MAX: usize = 100_000;
+pub(crate) const MEETINGS_MAX: usize = 100_000;
 const MEETINGS_PER_EDGE: usize = 8;
 /// Steps of loops that compare a few numbers each.
 const STEPS_MAX: usize = 200_000_000;

@@ -22,13 +22,15 @@ async fn a_panic_cancels_one_job_and_the_pool_goes_on() {
     let panicked: Result<(), Cancelled> = pool.run(|| panic!("on purpose")).await;
     assert_eq!(panicked, Err(Cancelled));
     assert_eq!(pool.run(|| 7).await, Ok(7));
-    assert_eq!(pool.free_slots.available_permits(), QUEUED_PER_THREAD);
+    let permits = pool.threads.tenants().permits(None);
+    assert_eq!(permits.slots.available_permits(), QUEUED_PER_THREAD);
 }
 
 #[tokio::test]
 async fn a_full_queue_makes_the_next_caller_wait() {
     let pool = CpuPool::new(1).unwrap();
-    let all = Arc::clone(&pool.free_slots)
+    let permits = pool.threads.tenants().permits(None);
+    let all = Arc::clone(&permits.slots)
         .acquire_many_owned(u32::try_from(QUEUED_PER_THREAD).unwrap())
         .await
         .unwrap();
@@ -37,6 +39,10 @@ async fn a_full_queue_makes_the_next_caller_wait() {
         std::task::Poll::Ready(std::future::Future::poll(waiting.as_mut(), cx).is_pending())
     });
     assert!(first_poll.await, "the queue is full");
+    for tenant in [1, 2, 1] {
+        let other = pool.serve(Some(tenant), Box::pin(pool.run(|| 2)));
+        assert_eq!(other.await, Ok(2), "each tenant has its own");
+    }
     drop(all);
     assert_eq!(waiting.await, Ok(1));
 }

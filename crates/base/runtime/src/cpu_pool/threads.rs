@@ -13,7 +13,6 @@
 //! that.
 
 use std::{
-    collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     thread,
@@ -25,14 +24,19 @@ use metrics::gauge;
 use super::{
     log_panic,
     priority::{Priority, Thread},
+    queue::{Limits, Queue},
+    tenants::{Tenant, Tenants, share_of},
 };
 
 /// A job that has taken this long is a long one.
 const LONG_AFTER: Duration = Duration::from_millis(10);
+/// The same in a shared pool, unless another job needs the thread. Each long job makes room for one
+/// more of its tenant, which would soon fill the core that is kept free.
+const LONG_AFTER_SHARED: Duration = Duration::from_millis(100);
 /// Time between two checks of the running jobs.
 const WATCH_PERIOD: Duration = Duration::from_millis(5);
 /// Maximum number of concurrent long jobs per ordinary thread. Beyond that, long jobs keep the
-/// ordinary threads, and short ones wait for them.
+/// ordinary threads, and short ones wait for them. One tenant never starts more jobs than that.
 const LONG_PER_THREAD: usize = 32;
 
 pub(super) type Job = Box<dyn FnOnce() + Send>;
@@ -46,6 +50,7 @@ struct Shared {
     ordinary: usize,
     /// The priority of ordinary threads.
     priority: Priority,
+    tenants: Tenants,
     state: Mutex<State>,
     /// Wakes an ordinary thread.
     queued: Condvar,
@@ -55,7 +60,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    queue: VecDeque<Job>,
+    queue: Queue<Job>,
     /// The jobs on ordinary threads.
     running: Vec<Running>,
     /// The number of the next job.
@@ -71,6 +76,7 @@ struct State {
 
 struct Running {
     number: u64,
+    tenant: Tenant,
     thread: Thread,
     since: Instant,
 }
@@ -92,6 +98,7 @@ impl Threads {
         let threads = Self(Arc::new(Shared {
             ordinary,
             priority: Priority::current(),
+            tenants: Tenants::new(ordinary),
             state: Mutex::default(),
             queued: Condvar::new(),
             busy: Condvar::new(),
@@ -107,9 +114,13 @@ impl Threads {
     }
 
     /// Appends a job to the queue.
-    pub(super) fn push(&self, job: Job) {
-        self.0.lock().queue.push_back(job);
+    pub(super) fn push(&self, tenant: Tenant, job: Job) {
+        self.0.lock().queue.push(tenant, job);
         self.0.queued.notify_one();
+    }
+
+    pub(super) fn tenants(&self) -> &Tenants {
+        &self.0.tenants
     }
 
     /// Number of ordinary threads.
@@ -132,6 +143,16 @@ impl Drop for Threads {
 }
 
 impl Shared {
+    fn limits(&self) -> Limits {
+        Limits {
+            short: match self.tenants.is_shared() {
+                true => share_of(self.ordinary),
+                false => self.ordinary,
+            },
+            all: self.ordinary * LONG_PER_THREAD,
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         // No code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -151,7 +172,8 @@ fn work(shared: &Shared) {
     let thread = Thread::current();
     let mut state = shared.lock();
     loop {
-        let Some(job) = state.queue.pop_front() else {
+        let limits = shared.limits();
+        let Some((tenant, job)) = state.queue.start(limits) else {
             if state.stopped {
                 return;
             }
@@ -165,16 +187,23 @@ fn work(shared: &Shared) {
         state.next += 1;
         state.running.push(Running {
             number,
+            tenant,
             thread,
             since: Instant::now(),
         });
+        // A limit may have kept a thread idle.
+        if state.running.len() < shared.ordinary && state.queue.can_start(limits) {
+            shared.queued.notify_one();
+        }
         if !std::mem::replace(&mut state.watched, true) {
             shared.busy.notify_one();
         }
         drop(state);
         run(job);
         state = shared.lock();
-        match state.running.iter().position(|r| r.number == number) {
+        let place = state.running.iter().position(|r| r.number == number);
+        state.queue.note_end(tenant, place.is_none());
+        match place {
             Some(at) => {
                 state.running.swap_remove(at);
             }
@@ -182,6 +211,7 @@ fn work(shared: &Shared) {
             None => {
                 state.long -= 1;
                 publish(state.long);
+                shared.queued.notify_one();
                 if state.missing == 0 {
                     return;
                 }
@@ -244,11 +274,17 @@ impl State {
     fn take_long(&mut self, shared: &Shared) -> usize {
         let free = (shared.ordinary * LONG_PER_THREAD).saturating_sub(self.long);
         let mut found = 0;
+        let long_after = match shared.tenants.is_shared() && !self.queue.can_start(shared.limits())
+        {
+            true => LONG_AFTER_SHARED,
+            false => LONG_AFTER,
+        };
         self.running.retain(|running| {
-            let is_long = found < free && running.since.elapsed() >= LONG_AFTER;
+            let is_long = found < free && running.since.elapsed() >= long_after;
             if is_long {
                 // The thread still exists, because it needs the lock before it can exit.
                 shared.priority.lower(running.thread);
+                self.queue.note_long(running.tenant);
                 found += 1;
             }
             !is_long

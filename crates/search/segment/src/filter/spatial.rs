@@ -8,6 +8,9 @@ use holdfast_spatial::Matcher;
 use super::{Evaluation, Truth};
 use crate::{SegmentError, fields::downcast};
 
+/// A comparison that takes no more memory than this does not reserve it.
+const UNRESERVED_BYTES: u64 = 512 << 10;
+
 impl Evaluation<'_> {
     /// Unknown for a row without a geometry.
     pub(super) fn spatial(
@@ -17,10 +20,28 @@ impl Evaluation<'_> {
         selected: &[u64],
     ) -> Result<Truth, SegmentError> {
         let column: &BinaryArray = downcast(self.column(access)?)?;
-        let matcher = Matcher::new(condition);
-        let holds = |row| {
-            let answer = matcher.holds(&stored_geometry(column.value(row))?);
-            answer.map_err(|e| SegmentError::Invalid(format!("{}: {e}", condition.call().0)))
+        let function = condition.call().0;
+        let (mut reserved, mut memory) = (UNRESERVED_BYTES, None);
+        let mut matcher = Matcher::new(condition);
+        let mut holds = |row| {
+            let geometry = stored_geometry(column.value(row))?;
+            if let Some(source) = self.cancel.memory()
+                && let Some(bytes) = matcher.memory_above(reserved, &geometry)
+            {
+                // Nothing is held during the wait, not even what was prepared of the condition.
+                matcher = Matcher::new(condition);
+                drop(memory.take());
+                // With room to spare, so that rows of growing size do not repeat that each time.
+                reserved = bytes + bytes / 8;
+                memory = Some(source.reserve(reserved, &self.cancel).map_err(|over| {
+                    SegmentError::OverBudget(format!(
+                        "{function}: {over}; ask again later, simplify the geometries, or raise memory_budget"
+                    ))
+                })?);
+                self.cancel.check()?;
+            }
+            let answer = matcher.holds(&geometry);
+            answer.map_err(|e| SegmentError::Invalid(format!("{function}: {e}")))
         };
         let mut failure = None;
         let truth = self.each(selected, |row| {
