@@ -145,10 +145,11 @@ impl Process<'_> {
         } = backends;
         self.fence.start(&catalog, shutdown).await?;
         let clock: Arc<dyn Clock> = self.clock.clone();
-        let pool = CpuPool::new(match config.cpu_threads {
+        let threads = match config.cpu_threads {
             0 => machine::cores(),
             threads => threads,
-        })?;
+        };
+        let pool = CpuPool::with_budget(threads, &budget)?;
         let manifests = Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(&store)));
         if cluster.is_none() {
             store.space().set_reserve(config.wal.reserve_bytes);
@@ -159,6 +160,7 @@ impl Process<'_> {
         let coordinates = config.has(ConfiguredRole::Coordinator);
         let mut services = Services {
             clock: Some(Arc::clone(&self.clock)),
+            pool: Some(Arc::clone(&pool)),
             ..Services::default()
         };
         let (mut streams, mut queries) = (None, None);
@@ -336,6 +338,7 @@ impl Process<'_> {
             },
         )
         .with_replicas(nodes.replicas)
+        .with_window_min(config.recovery.window_min_of_tenants())
         .with_limits(config.limits.clone(), reporter.members.clone());
         let region = Region {
             window: config.recovery.window,

@@ -15,8 +15,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::{
-    Access, Account, Options, Place, Privilege, credentials::Credentials, model::ROOT, operator,
-    password,
+    Access, Account, Options, Place, Privilege,
+    credentials::Credentials,
+    model::{ApiKey, ROOT},
+    operator, password,
 };
 use refusals::RefusalLog;
 use throttle::LoginThrottle;
@@ -259,6 +261,31 @@ impl Gate {
             self.refusals
                 .note(*why, &user, address, self.clock.monotonic());
         })
+    }
+
+    /// The same caller with the privileges of this moment, for a call that lasts.
+    ///
+    /// # Errors
+    /// The user is gone, or the password or key with which it logged in.
+    pub fn renew(&self, principal: &Principal) -> Result<Principal, Refused> {
+        let Principal::Account(before, key) = principal else {
+            return Ok(Principal::Anybody);
+        };
+        let directory = self.access.directory();
+        let account = directory.account(&before.user.name);
+        let account = match key {
+            None => account
+                .filter(|now| now.user.password_hash == before.user.password_hash)
+                .ok_or(Refused::WrongPassword),
+            Some(id) => {
+                let is_valid =
+                    |key: &ApiKey| key.id == *id && self.clock.earliest_ms() < key.expires;
+                account
+                    .filter(|now| now.user.keys.iter().any(is_valid))
+                    .ok_or(Refused::WrongKey)
+            }
+        };
+        Ok(Principal::Account(Arc::clone(account?), key.clone()))
     }
 
     /// The user as whom an `authorization` tries to log in. Empty if there is no such user, because

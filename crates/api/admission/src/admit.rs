@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Outcome of a call whose caller is not known.
-const UNAUTHENTICATED: &str = "unauthenticated";
+pub(crate) const UNAUTHENTICATED: &str = "unauthenticated";
 /// Outcome of a call that its caller may not make.
 pub(crate) const PERMISSION_DENIED: &str = "permission_denied";
 

@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use holdfast_access::Principal;
+use holdfast_access::{Gate, Principal};
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_types::Failure;
 use http::Extensions;
-use tonic::{metadata::MetadataMap, transport::server::TcpConnectInfo};
+use tonic::{Status, metadata::MetadataMap, transport::server::TcpConnectInfo};
 
 /// As in Milvus.
 const KEY_BYTES_MAX: usize = 256;
@@ -54,6 +54,16 @@ impl Caller {
             )));
         }
         Ok(str::from_utf8(key).ok().filter(|key| !key.is_empty()))
+    }
+
+    /// Takes the privileges of this moment, for a call that lasts.
+    ///
+    /// # Errors
+    /// Its login is not valid any more.
+    pub fn renew(&mut self, gate: &Gate) -> Result<(), Status> {
+        let renewed = gate.renew(&self.principal);
+        self.principal = renewed.map_err(|why| Status::unauthenticated(why.to_string()))?;
+        Ok(())
     }
 
     /// The user who makes the call.

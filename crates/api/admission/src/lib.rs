@@ -5,6 +5,7 @@
 //! | `admit`     | signs callers in, and checks their privileges                |
 //! | `caller`    | who makes a call, and with which database                    |
 //! | `needs`     | the privilege that each call of Milvus needs, and for what   |
+//! | `details`   | what the audit log says of such a call beside its target     |
 //! | `target`    | what a request is about, and whether its caller may do that  |
 //! | [`resolve`] | finds a collection by name, unless it is hidden              |
 //! | [`past`]    | names with a time                                            |
@@ -20,6 +21,7 @@ mod admin;
 mod admit;
 pub mod audit;
 mod caller;
+mod details;
 mod history;
 pub mod limits;
 mod needs;

@@ -9,11 +9,15 @@
 //! | `rates`   | token buckets                                    |
 //! | `disk`    | how many bytes collections have, and their quota |
 //! | `denials` | which calls a database denies                    |
+//! | `reservations` | room for what imports have yet to store     |
+//! | `tasks`   | restores, branches and snapshots of tenants      |
 
 mod denials;
 mod disk;
 mod options;
 mod rates;
+mod reservations;
+mod tasks;
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -31,6 +35,7 @@ use prost::Message;
 
 pub use denials::denial_of;
 pub use options::{DefaultLimits, LimitOptions};
+pub use reservations::DiskReservation;
 
 const MIB: f64 = (1 << 20) as f64;
 /// Databases that the metric of refusals names. Further ones share one label.
@@ -56,6 +61,9 @@ pub struct Limiter {
     members: Option<Members>,
     buckets: rates::Buckets,
     usage: disk::Usage,
+    reservations: reservations::Reservations,
+    /// Held from the check of a restore until it is a job, which the next check then sees.
+    starting: tokio::sync::Mutex<()>,
     labels: Mutex<HashSet<String>>,
 }
 
@@ -97,6 +105,8 @@ impl Limiter {
             members,
             buckets: rates::Buckets::default(),
             usage: disk::Usage::default(),
+            reservations: reservations::Reservations::default(),
+            starting: tokio::sync::Mutex::default(),
             labels: Mutex::default(),
         })
     }
@@ -151,15 +161,23 @@ impl Limiter {
         tenant.charge(&[limit], || count as f64)
     }
 
-    /// Admits a read of rows that no rate limits.
+    /// Checks that a stream, which was admitted as a query, may go on.
     ///
     /// # Errors
-    /// The database denies reading.
+    /// The database denies reading, or the rate of queries is zero.
     pub fn check_reading(self: &Arc<Self>, collection: &CollectionMeta) -> Result<(), Failure> {
         let tenant = Tenant::of(self, collection);
         tenant.map_or(Ok(()), |t| {
-            denials::check(self, &t.database, Denial::Reading)
+            denials::check(self, &t.database, Denial::Reading)?;
+            t.check_not_zero(&t.rules(Limit::Query).collect::<Vec<_>>())
         })
+    }
+
+    /// The bytes of files per second that may be imported into a collection; infinite without a limit.
+    pub fn import_rate(self: &Arc<Self>, collection: &CollectionMeta) -> f64 {
+        let tenant = Tenant::of(self, collection);
+        let rules = tenant.iter().flat_map(|it| it.rules(Limit::BulkLoad));
+        rules.fold(f64::INFINITY, |rate, rule| rate.min(rule.value * MIB))
     }
 
     /// Admits the next `bytes` of the files of an import. `false` if it has to wait for its rate.

@@ -7,7 +7,11 @@
 use holdfast_access::Privilege;
 use holdfast_proto::milvus::milvus;
 
-use crate::{Target, audit::Class};
+use crate::{
+    Caller, Target,
+    audit::{Class, Details},
+    details,
+};
 
 /// A request that says what its sender must be allowed to do.
 pub trait Needs {
@@ -18,15 +22,21 @@ pub trait Needs {
 
     /// What the request is about.
     fn target(&self) -> Target<'_>;
+
+    /// What else the audit log records.
+    fn details(&self, _: &Caller) -> Details {
+        Details::new()
+    }
 }
 
 /// Each row has a request, the privilege that it needs (`-` for none), and what it is about: the
-/// name of a rule at the end of this macro, or of a function below.
+/// name of a rule at the end of this macro, or of a function below. Details for the audit log may
+/// follow: a function of [`details`], or a key and its field.
 macro_rules! needs {
-    ($($class:ident { $($request:ident: $privilege:tt $about:ident;)* })*) => {
-        $($(needs!(@row $class milvus::$request, $privilege $about);)*)*
+    ($($class:ident { $($request:ident: $privilege:tt $about:ident $(, $details:tt)?;)* })*) => {
+        $($(needs!(@row $class milvus::$request, $privilege $about $($details)?);)*)*
     };
-    (@row $class:ident $request:ty, $privilege:tt $about:ident) => {
+    (@row $class:ident $request:ty, $privilege:tt $about:ident $($details:tt)?) => {
         impl Needs for $request {
             const PRIVILEGE: Option<Privilege> = needs!(@privilege $privilege);
             const CLASS: Class = Class::$class;
@@ -34,7 +44,15 @@ macro_rules! needs {
             fn target(&self) -> Target<'_> {
                 needs!(@target self $about)
             }
+
+            $(fn details(&self, caller: &Caller) -> Details {
+                needs!(@details self caller $details)
+            })?
         }
+    };
+    (@details $r:ident $caller:ident $function:ident) => { details::$function($r, $caller) };
+    (@details $r:ident $caller:ident ($key:ident = $field:ident)) => {
+        { let _ = $caller; vec![(stringify!($key), $r.$field.clone())] }
     };
     (@privilege -) => { None };
     (@privilege $privilege:ident) => { Some(Privilege::$privilege) };
@@ -118,12 +136,12 @@ needs! {
     Definition {
         CreateDatabaseRequest: CreateDatabase database;
         DropDatabaseRequest: DropDatabase database;
-        AlterDatabaseRequest: AlterDatabase database;
+        AlterDatabaseRequest: AlterDatabase database, altered_database;
         CreateCollectionRequest: CreateCollection collection;
         DropCollectionRequest: DropCollection collection;
         TruncateCollectionRequest: DropCollection collection;
-        RenameCollectionRequest: RenameCollection both_names;
-        AlterCollectionRequest: CreateCollection collection_or_id;
+        RenameCollectionRequest: RenameCollection both_names, (to_database = new_db_name);
+        AlterCollectionRequest: CreateCollection collection_or_id, altered_collection;
         AlterCollectionFieldRequest: CreateCollection collection;
         AlterCollectionSchemaRequest: AlterCollectionSchema collection_or_id;
         AddCollectionFieldRequest: AddCollectionField collection_or_id;
@@ -131,14 +149,14 @@ needs! {
         AddCollectionFunctionRequest: CreateCollection collection_or_id;
         AlterCollectionFunctionRequest: CreateCollection collection_or_id;
         DropCollectionFunctionRequest: CreateCollection collection_or_id;
-        CreateAliasRequest: CreateAlias collection;
+        CreateAliasRequest: CreateAlias collection, (alias = alias);
         AlterAliasRequest: CreateAlias both_collections;
         DropAliasRequest: DropAlias dropped_alias;
-        CreatePartitionRequest: CreatePartition collection;
-        DropPartitionRequest: DropPartition collection;
-        CreateIndexRequest: CreateIndex collection;
+        CreatePartitionRequest: CreatePartition collection, (partition = partition_name);
+        DropPartitionRequest: DropPartition collection, (partition = partition_name);
+        CreateIndexRequest: CreateIndex collection, (field = field_name);
         AlterIndexRequest: CreateIndex collection;
-        DropIndexRequest: DropIndex collection;
+        DropIndexRequest: DropIndex collection, (index = index_name);
         LoadCollectionRequest: Load collection;
         LoadPartitionsRequest: Load collection;
         PrewarmRequest: Load collection;
@@ -149,11 +167,11 @@ needs! {
         FlushAllRequest: FlushAll database;
         ManualCompactionRequest: Compaction collection_or_id;
         ImportRequest: Import collection;
-        AddFileResourceRequest: AddFileResource cluster;
-        RemoveFileResourceRequest: RemoveFileResource cluster;
-        CreateSnapshotRequest: CreateSnapshot collection;
-        DropSnapshotRequest: DropSnapshot collection;
-        RestoreSnapshotRequest: RestoreSnapshot source_and_target;
+        AddFileResourceRequest: AddFileResource cluster, (resource = name);
+        RemoveFileResourceRequest: RemoveFileResource cluster, (resource = name);
+        CreateSnapshotRequest: CreateSnapshot collection, (snapshot = name);
+        DropSnapshotRequest: DropSnapshot collection, (snapshot = name);
+        RestoreSnapshotRequest: RestoreSnapshot source_and_target, restored_snapshot;
         PinSnapshotDataRequest: PinSnapshotData cluster;
         UnpinSnapshotDataRequest: UnpinSnapshotData cluster;
         CreateResourceGroupRequest: CreateResourceGroup resource_group;
@@ -165,24 +183,24 @@ needs! {
     }
     Access {
         CreateCredentialRequest: CreateOwnership created_user;
-        UpdateCredentialRequest: UpdateUser user;
+        UpdateCredentialRequest: UpdateUser user, credential;
         DeleteCredentialRequest: DropOwnership dropped_user;
         ListCredUsersRequest: SelectOwnership cluster;
         SelectUserRequest: SelectUser selected_user;
         CreateRoleRequest: CreateOwnership created_role;
         AlterRoleRequest: CreateOwnership named_role;
         DropRoleRequest: DropOwnership dropped_role;
-        OperateUserRoleRequest: ManageOwnership user_and_role;
+        OperateUserRoleRequest: ManageOwnership user_and_role, membership;
         SelectRoleRequest: SelectOwnership selected_role;
-        OperatePrivilegeRequest: ManageOwnership granted_role;
-        OperatePrivilegeV2Request: ManageOwnership granted_role_v2;
+        OperatePrivilegeRequest: ManageOwnership granted_role, grant;
+        OperatePrivilegeV2Request: ManageOwnership granted_role_v2, grant_v2;
         SelectGrantRequest: SelectOwnership role_of_grants;
         BackupRbacMetaRequest: BackupRBAC cluster;
-        RestoreRbacMetaRequest: RestoreRBAC cluster;
+        RestoreRbacMetaRequest: RestoreRBAC cluster, restored_access;
         CreatePrivilegeGroupRequest: CreatePrivilegeGroup privilege_group;
         DropPrivilegeGroupRequest: DropPrivilegeGroup privilege_group;
         ListPrivilegeGroupsRequest: ListPrivilegeGroups cluster;
-        OperatePrivilegeGroupRequest: OperatePrivilegeGroup privilege_group;
+        OperatePrivilegeGroupRequest: OperatePrivilegeGroup privilege_group, group;
     }
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use holdfast_access::Privilege;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_proto::status::tonic_status;
 use tonic::{Request, Status};
 
 use crate::{
     Admission, Caller, Target,
-    admit::{PERMISSION_DENIED, record_refusal},
+    admit::{PERMISSION_DENIED, UNAUTHENTICATED, record_refusal},
     audit::{Class, Pending},
     resolve,
 };
@@ -20,6 +20,7 @@ pub struct CollectionReader {
     caller: Caller,
     call: &'static str,
     event: Option<Pending>,
+    is_charged: bool,
 }
 
 impl Admission {
@@ -43,6 +44,7 @@ impl Admission {
             caller,
             call,
             event,
+            is_charged: false,
         };
         Ok((reader, request))
     }
@@ -118,12 +120,43 @@ impl CollectionReader {
         self.admission.allows_any_history(&self.caller)
     }
 
+    /// Counts the call as one query of a collection, however often it looks for changes.
+    ///
+    /// # Errors
+    /// A rate refuses it.
+    pub fn charge(&mut self, meta: &CollectionMeta) -> Result<(), Status> {
+        if std::mem::replace(&mut self.is_charged, true) {
+            return Ok(());
+        }
+        let admitted = self.admission.limiter.admit_read(meta, Limit::Query, 1);
+        admitted.map_err(|failure| tonic_status(&failure))
+    }
+
+    /// Like [`Self::check`], with every change of access that any process has acknowledged. Call it
+    /// after rows were read and before they are sent: then none that followed a revocation is.
+    ///
+    /// # Errors
+    /// The caller has lost its login or its privilege, or the metadata store can't tell.
+    pub async fn check_again(&mut self, meta: &CollectionMeta) -> Result<(), Status> {
+        let gate = &self.admission.gate;
+        if gate.requires_login() {
+            let refreshed = gate.access().refresh().await;
+            refreshed.map_err(|failure| tonic_status(&failure))?;
+        }
+        self.caller.renew(gate)?;
+        let snapshot = self.admission.snapshot();
+        self.check(snapshot.collection(meta.id).map_or(meta, |now| now))
+    }
+
     /// Records the outcome of the call.
     pub fn done<T>(self, outcome: &Result<T, Status>) {
         let result = match outcome.as_ref().map_err(Status::code) {
             Ok(_) => "ok",
             Err(tonic::Code::PermissionDenied) => {
                 return record_refusal(self.call, self.event, PERMISSION_DENIED);
+            }
+            Err(tonic::Code::Unauthenticated) => {
+                return record_refusal(self.call, self.event, UNAUTHENTICATED);
             }
             Err(_) => "failed",
         };

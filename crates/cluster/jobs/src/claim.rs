@@ -7,7 +7,10 @@ use holdfast_meta::{Catalog, Job, JobState};
 use holdfast_runtime::{Backoff, Clock, Shutdown};
 use holdfast_types::{Code, Failure, backup::BackupJob};
 
-use crate::Executor;
+use crate::{
+    Executor,
+    slot::{Slot, SlotState},
+};
 
 /// Maximum backoff between retries of a job after a transient failure.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -28,6 +31,7 @@ pub struct Claim {
     job: Job,
     /// Whether [`Job::starts`] includes this process.
     is_counted: bool,
+    pub(crate) slot: Slot,
 }
 
 impl Claim {
@@ -37,6 +41,7 @@ impl Claim {
             clock,
             job: job.clone(),
             is_counted: false,
+            slot: Slot::default(),
         }
     }
 
@@ -50,6 +55,14 @@ impl Claim {
     #[must_use]
     pub fn is_resumed(&self) -> bool {
         self.job.attempt > 1
+    }
+
+    /// Lets another job run during a wait for a rate or a quota. Returns once this one may go on.
+    pub async fn without_slot<T>(&self, wait: impl Future<Output = T>) -> T {
+        self.slot.set(SlotState::Free);
+        let outcome = wait.await;
+        self.slot.take_again().await;
+        outcome
     }
 
     /// Changes the record, and returns it.
@@ -118,7 +131,12 @@ impl Claim {
             };
             let error = logged(&failure);
             tracing::warn!(job = job.id, error, "a job can't go on; trying again");
-            tokio::time::sleep(Backoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(failures)).await;
+            let pause =
+                tokio::time::sleep(Backoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(failures));
+            match failure.code {
+                Code::QuotaExceeded | Code::RateLimited => self.without_slot(pause).await,
+                _ => pause.await,
+            }
             let now = self.save_patiently(|_| {}).await?;
             // Only progress that lasts resets `starts`.
             failures = match now.starts == 0 && now.work != job.work {

@@ -4,6 +4,7 @@
 //! |----------|------------------------------------------------------------------------|
 //! | `runner` | which jobs run, and when those that have ended are forgotten           |
 //! | `claim`  | one job in one process: who may save it, how it is retried, how it ends |
+//! | `slot`   | a job's place among those that run at once                             |
 //! | `stranded` | which jobs fail when another site becomes the primary                |
 //!
 //! **Invariant:** only the process that claimed a job last can save or end it. An [`Executor`] may
@@ -12,6 +13,7 @@
 
 mod claim;
 mod runner;
+mod slot;
 mod stranded;
 #[cfg(test)]
 mod tests;

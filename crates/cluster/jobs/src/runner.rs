@@ -11,11 +11,14 @@ use futures::StreamExt;
 use holdfast_meta::{Catalog, Job, Work};
 use holdfast_runtime::{Clock, Shutdown};
 use holdfast_types::{Code, Failure, backup::BackupJob};
-use tokio::task::JoinSet;
+use tokio::{sync::Notify, task::JoinSet};
 
-use crate::claim::{Claim, PAUSE_MIN};
+use crate::{
+    claim::{Claim, PAUSE_MIN},
+    slot::{Slot, SlotState},
+};
 
-/// Maximum concurrent jobs of one kind. The others wait.
+/// Maximum jobs of one kind that hold a slot, and that have started for one database. The others wait.
 const RUNNING_MAX: usize = 4;
 /// Maximum finished jobs of one kind that are listed.
 const ENDED_MAX: usize = 1_000;
@@ -65,6 +68,7 @@ pub async fn run(
         shutdown: shutdown.clone(),
         tasks: JoinSet::new(),
         running: HashMap::new(),
+        slots_changed: Arc::default(),
         counts: HashMap::new(),
     };
     while !shutdown.is_triggered() {
@@ -83,6 +87,16 @@ pub async fn run(
 /// A concurrency limit that a job counts against.
 type Limit = (&'static str, usize);
 
+/// A job that has started.
+struct Running {
+    cancel: Shutdown,
+    kind: &'static str,
+    database: Option<String>,
+    /// It counts against these while it holds its slot.
+    limits: Vec<Limit>,
+    slot: Slot,
+}
+
 struct Runner {
     catalog: Arc<Catalog>,
     clock: Arc<dyn Clock>,
@@ -90,8 +104,8 @@ struct Runner {
     shutdown: Shutdown,
     /// Each returns the number of its job.
     tasks: JoinSet<i64>,
-    /// Each running job's cancellation handle, and the limits that it counts against.
-    running: HashMap<i64, (Shutdown, Vec<Limit>)>,
+    running: HashMap<i64, Running>,
+    slots_changed: Arc<Notify>,
     /// Unfinished jobs by kind and state. Entries stay, so that their gauges return to 0.
     counts: HashMap<(&'static str, &'static str), u32>,
 }
@@ -106,10 +120,18 @@ impl Runner {
         let mut look_again = std::pin::pin!(tokio::time::sleep(LOOK_PERIOD));
         loop {
             jobs.retain(|_, job| !job.has_ended());
-            jobs.values().for_each(|job| self.schedule(job));
+            // A free slot goes to the database that has the fewest, and there to the oldest job.
+            let mut in_turn: Vec<&Job> = jobs.values().collect();
+            in_turn.sort_by_cached_key(|job| {
+                self.beside(job)
+                    .filter(|it| it.slot.state() == SlotState::Held)
+                    .count()
+            });
+            in_turn.into_iter().for_each(|job| self.schedule(job));
             self.count(&jobs);
             tokio::select! {
                 () = &mut look_again => return Ok(()),
+                () = self.slots_changed.notified() => {}
                 Some(done) = self.tasks.join_next() => {
                     let id = done.map_err(|e| Failure::internal(format!("a job stopped: {e}")))?;
                     self.running.remove(&id);
@@ -137,11 +159,28 @@ impl Runner {
         all.find(|executor| executor.executes(&job.work)).cloned()
     }
 
-    /// Starts a job if the limits allow it, or passes its cancellation on.
+    /// The jobs of the same kind and database that have started.
+    fn beside<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Running> {
+        let (kind, database) = (job.work.kind(), job.work.database());
+        let running = self.running.values();
+        running.filter(move |it| it.kind == kind && it.database.as_deref() == database)
+    }
+
+    fn has_room(&self, limits: &[Limit]) -> bool {
+        limits.iter().all(|limit| {
+            let counts =
+                |it: &&Running| it.slot.state() == SlotState::Held && it.limits.contains(limit);
+            self.running.values().filter(counts).count() < limit.1
+        })
+    }
+
+    /// Starts or continues a job if the limits allow it, or passes its cancellation on.
     fn schedule(&mut self, job: &Job) {
-        if let Some((cancel, _)) = self.running.get(&job.id) {
+        if let Some(running) = self.running.get(&job.id) {
             if job.is_cancelled {
-                cancel.trigger();
+                running.cancel.trigger();
+            } else if running.slot.state() == SlotState::Wanted && self.has_room(&running.limits) {
+                running.slot.set(SlotState::Held);
             }
             return;
         }
@@ -156,14 +195,18 @@ impl Runner {
         );
         // Jobs whose processes died repeatedly run one at a time, which isolates the culprit.
         limits.extend((job.starts > 1).then_some(("suspect", 1)));
-        let is_reached = |limit: &Limit| {
-            let running = self.running.values();
-            running.filter(|(_, its)| its.contains(limit)).count() >= limit.1
-        };
-        if job.is_cancelled || !limits.iter().any(is_reached) {
-            let claim = Claim::new(Arc::clone(&self.catalog), Arc::clone(&self.clock), job);
+        if job.is_cancelled || self.has_room(&limits) && self.beside(job).count() < RUNNING_MAX {
+            let mut claim = Claim::new(Arc::clone(&self.catalog), Arc::clone(&self.clock), job);
             let cancel = Shutdown::new();
-            self.running.insert(job.id, (cancel.clone(), limits));
+            claim.slot = Slot::new(Arc::clone(&self.slots_changed));
+            let running = Running {
+                cancel: cancel.clone(),
+                kind: job.work.kind(),
+                database: job.work.database().map(str::to_owned),
+                limits,
+                slot: claim.slot.clone(),
+            };
+            self.running.insert(job.id, running);
             self.tasks
                 .spawn(claim.run(executor, cancel, self.shutdown.clone()));
         }

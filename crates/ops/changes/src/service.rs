@@ -66,7 +66,7 @@ impl ChangeStream {
 
     async fn answer(
         &self,
-        reader: &CollectionReader,
+        reader: &mut CollectionReader,
         request: &ReadChanges,
     ) -> Result<ChangeBatch, Refusal> {
         check_limit("wait_ms", request.wait_ms, WAIT_MS_MAX)?;
@@ -120,7 +120,7 @@ impl ChangeStream {
 
     async fn batch(
         &self,
-        reader: &CollectionReader,
+        reader: &mut CollectionReader,
         request: &ReadChanges,
         start: Start,
     ) -> Result<ChangeBatch, Refusal> {
@@ -195,6 +195,7 @@ impl ChangeStream {
             return Err(in_lost_tail("the collection had other fields or partitions").into());
         }
 
+        reader.charge(&today).map_err(Refusal)?;
         let room = match request.bytes_max {
             0 => BATCH_BYTES,
             bytes => bytes,
@@ -234,6 +235,10 @@ impl ChangeStream {
             let earlier = region.coordinator.definitions(&asked).await?;
             check_past(reader, &today, &Definitions::decode(earlier)?)?;
         }
+
+        if !batch.changes.is_empty() {
+            reader.check_again(&today).await.map_err(Refusal)?;
+        }
         Ok(batch)
     }
 
@@ -254,8 +259,8 @@ impl ChangeStream {
 impl Changes for ChangeStream {
     async fn read(&self, request: Request<ReadChanges>) -> Result<Response<ChangeBatch>, Status> {
         let admitted = (self.region.proxy.admission).admit_reader("ReadChanges", request, names_in);
-        let (reader, request) = admitted.await?;
-        let batch = self.answer(&reader, &request).await;
+        let (mut reader, request) = admitted.await?;
+        let batch = self.answer(&mut reader, &request).await;
         let batch = batch.map_err(|Refusal(status)| status);
         reader.done(&batch);
         batch.map(Response::new)

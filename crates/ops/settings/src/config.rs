@@ -382,6 +382,7 @@ impl Config {
             "second_bucket.location: it gets its writes from the archive, and stream_node.archive is false"
         );
         table("region", self.region.validate())?;
+        table("recovery", self.recovery.validate())?;
         table("models", self.models.validate())?;
         table("import", self.import.validate())?;
         table("coordinator", self.coordinator.validate())?;

@@ -43,6 +43,8 @@ pub const TIMEZONE: &str = "timezone";
 pub const SKIP_LOAD: &str = "field.skipLoad";
 /// Of a database: maximum number of collections.
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
+/// Of a collection: its own recovery window.
+pub const WINDOW: &str = "recovery.window";
 
 /// Whether the text means "yes", in any spelling that clients use.
 #[must_use]

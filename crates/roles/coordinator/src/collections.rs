@@ -52,6 +52,14 @@ impl CoordinatorService {
         changed.await.map(drop)
     }
 
+    fn check_collection_property(&self, key: &str, value: &str) -> Result<(), Failure> {
+        properties::check_collection(key, value)?;
+        if key == holdfast_restore::WINDOW {
+            self.restore.check_window(value)?;
+        }
+        self.check_level_of_property(key, value)
+    }
+
     /// Refuses a property that the previous release would ignore after a rollback.
     fn check_level_of_property(&self, key: &str, value: &str) -> Result<(), Failure> {
         let snapshot = self.parts.catalog.snapshot();
@@ -88,8 +96,7 @@ impl CoordinatorService {
             )));
         }
         for (key, value) in &properties {
-            properties::check_collection(key, value)?;
-            self.check_level_of_property(key, value)?;
+            self.check_collection_property(key, value)?;
         }
         let of_fields = schema.fields.iter().flat_map(|f| &f.type_params);
         for (key, value) in of_fields.chain(schema.structs.iter().flat_map(|s| &s.type_params)) {
@@ -199,8 +206,7 @@ impl CoordinatorService {
                 properties::CONSISTENCY => consistency = Some(properties::consistency(value)?),
                 properties::DESCRIPTION => description = Some(value.clone()),
                 _ => {
-                    properties::check_collection(key, value)?;
-                    self.check_level_of_property(key, value)?;
+                    self.check_collection_property(key, value)?;
                     kept.push((key.clone(), value.clone()));
                 }
             }

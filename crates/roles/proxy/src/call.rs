@@ -31,6 +31,8 @@ pub(crate) trait AnyRequest: Any + Send + Sync {
     fn kind(&self) -> (Class, Option<Privilege>);
     /// What it is about.
     fn subject(&self) -> Target<'_>;
+    /// What the audit log records of it.
+    fn names(&self, caller: &Caller) -> audit::Names;
     /// Its bytes, and the function that decodes them.
     fn encoded(&self) -> (Bytes, Decode);
 }
@@ -44,6 +46,13 @@ impl<Q: Needs + Message + Default + 'static> AnyRequest for Q {
 
     fn subject(&self) -> Target<'_> {
         self.target()
+    }
+
+    fn names(&self, caller: &Caller) -> audit::Names {
+        audit::Names {
+            details: self.details(caller),
+            ..self.target().names(caller)
+        }
     }
 
     fn encoded(&self) -> (Bytes, Decode) {
@@ -108,7 +117,7 @@ pub(crate) async fn admit(
     let caller = admission.caller(call, request.metadata(), request.extensions());
     let (caller, request) = (caller.await?, request.into_inner());
     let ((class, privilege), target) = (request.kind(), request.subject());
-    let event = admission.event(call, class, &caller, || target.names(&caller));
+    let event = admission.event(call, class, &caller, || request.names(&caller));
     if !cut_off
         && let Some(privilege) = privilege
         && !admission.allows(&caller, privilege, &target)

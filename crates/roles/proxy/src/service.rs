@@ -1,8 +1,11 @@
 //! The proxy and its components.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicI64, AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use holdfast_access::Gate;
@@ -78,6 +81,8 @@ pub struct Proxy {
     pub(crate) models: Arc<ModelServers>,
     pub(crate) model_waits: Arc<ModelWaits>,
     pub(crate) files: Files,
+    /// Only the role `admin` may shorten the recovery window of a collection to less.
+    pub(crate) window_min: Duration,
     /// Absent if every call runs here.
     pub(crate) sites: Option<Arc<dyn Sites>>,
     pub(crate) running: Arc<Running>,
@@ -141,6 +146,7 @@ impl Proxy {
             },
             models,
             files,
+            window_min: Duration::ZERO,
             replicas: None,
             sites: None,
             running: Arc::default(),
@@ -167,6 +173,12 @@ impl Proxy {
         };
         self.admission.limiter = Limiter::new(measured, options, Some(members));
         self
+    }
+
+    /// Sets how far users without the role `admin` may shorten a recovery window.
+    #[must_use]
+    pub fn with_window_min(self, window_min: Duration) -> Self {
+        Self { window_min, ..self }
     }
 
     /// Sets how reads reach the replicas of a cluster.

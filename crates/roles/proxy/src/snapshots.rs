@@ -357,7 +357,7 @@ async fn find(
 
 /// Has the coordinator start a job, and returns its number.
 async fn start(proxy: &Proxy, task: BackupTask) -> Result<i64, Failure> {
-    let job = proxy.coordinator.start_backup_task(task).await?;
+    let job = proxy.admission.limiter.start_task(task).await?;
     Ok(job.id.cast_signed())
 }
 

@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::{RestoreService, backups};
 
-/// Tasks of one kind that may run or wait at the same time. Backups never block a restore.
+/// Tasks of one kind and database that may run or wait at the same time. Backups never block a restore.
 const UNFINISHED_MAX: usize = 16;
 /// Answers to reads that a client may ask for again, as for the report of a job.
 const READS_KEPT: usize = 16;
@@ -59,7 +59,7 @@ impl RestoreService {
             return self.backup_job_of(same.id, Some(same)).await;
         }
         let work = Work::Backup(task, Progress::new(None).now());
-        jobs.retain(|job| job.work.kind() == work.kind());
+        jobs.retain(|job| job.work.kind() == work.kind() && job.work.database() == work.database());
         if jobs.len() >= UNFINISHED_MAX {
             let full = format!(
                 "{UNFINISHED_MAX} tasks about backups are running or waiting: try again later"

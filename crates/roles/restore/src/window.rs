@@ -44,6 +44,7 @@ use std::{
 };
 
 use holdfast_meta::CollectionMeta;
+pub use holdfast_meta::property::WINDOW;
 use holdfast_storage::{
     Manifests,
     gc::Pin,
@@ -63,8 +64,8 @@ pub(crate) use self::{
 use self::{moments::Past, recording::Written};
 use crate::RestoreService;
 
-/// Of a collection: its own recovery window.
-pub const WINDOW: &str = "recovery.window";
+/// The window of the collections of a trial restore, which no minimum applies to. No client can set it.
+pub(crate) const NO_WINDOW: &str = "none";
 /// Number of history objects that are read concurrently.
 const READS: usize = 16;
 
@@ -81,9 +82,13 @@ pub struct RecoveryOptions {
     /// it, the oldest history is given up. With 0, there is no limit.
     pub history_bytes_max: u64,
     /// History younger than this is not given up for `history_bytes_max`, nor for a local disk that
-    /// fills up: writes are refused instead.
+    /// fills up: writes are refused instead. No collection can have a shorter window of its own.
     #[serde(with = "humantime_serde")]
     pub window_min: Duration,
+    /// No collection can have a longer window, for which the writes of all others would stay in the
+    /// archive too. With `"0s"`, there is no limit.
+    #[serde(with = "humantime_serde")]
+    pub window_max: Duration,
 }
 
 impl Default for RecoveryOptions {
@@ -92,6 +97,38 @@ impl Default for RecoveryOptions {
             window: Duration::from_secs(24 * 3_600),
             history_bytes_max: 0,
             window_min: Duration::ZERO,
+            window_max: Duration::ZERO,
+        }
+    }
+}
+
+impl RecoveryOptions {
+    /// Checks what the types can't express.
+    ///
+    /// # Errors
+    /// The key and what is wrong with its value.
+    pub fn validate(&self) -> Result<(), String> {
+        match self.window_max.is_zero() || self.window_max >= self.window {
+            true => Ok(()),
+            false => Err("window_max: it is shorter than window".to_owned()),
+        }
+    }
+
+    /// How far users without the role `admin` may shorten the window of a collection.
+    #[must_use]
+    pub fn window_min_of_tenants(&self) -> Duration {
+        match self.window_min.is_zero() {
+            true => self.window,
+            false => self.clamp(Duration::ZERO),
+        }
+    }
+
+    /// The nearest window that a collection can have.
+    fn clamp(&self, window: Duration) -> Duration {
+        let window = window.max(self.window_min.min(self.window));
+        match self.window_max.is_zero() {
+            true => window,
+            false => window.min(self.window_max),
         }
     }
 }
@@ -140,8 +177,30 @@ impl RestoreService {
     /// The window of a collection. An invalid stored value counts as unset.
     pub(crate) fn window_of(&self, meta: &CollectionMeta) -> Duration {
         let own = meta.properties.get(WINDOW);
+        if own.is_some_and(|value| value == NO_WINDOW) {
+            return Duration::ZERO;
+        }
         let own = own.and_then(|value| parse_window(value).ok());
-        own.unwrap_or(self.parts.recovery.window)
+        let options = &self.parts.recovery;
+        own.map_or(options.window, |own| options.clamp(own))
+    }
+
+    /// Checks a new value of [`WINDOW`].
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the settings do not allow it.
+    pub fn check_window(&self, value: &str) -> Result<(), Failure> {
+        let asked = parse_window(value)?;
+        let allowed = self.parts.recovery.clamp(asked);
+        let (bound, setting) = match asked.cmp(&allowed) {
+            std::cmp::Ordering::Equal => return Ok(()),
+            std::cmp::Ordering::Less => ("least", "window_min"),
+            std::cmp::Ordering::Greater => ("most", "window_max"),
+        };
+        let allowed = humantime_serde::re::humantime::format_duration(allowed);
+        Err(Failure::invalid(format!(
+            "invalid {WINDOW} value: {value}, expected: at {bound} {allowed}, by the server's setting recovery.{setting}"
+        )))
     }
 
     /// Where a window of this length begins now.

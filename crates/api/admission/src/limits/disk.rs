@@ -1,4 +1,4 @@
-//! Disk quotas: how many bytes the partitions of collections have, flushed or not, without indexes.
+//! Disk quotas: how many bytes the live rows of partitions have, flushed or not, without indexes.
 //!
 //! Only collections that have a quota and are written are measured, about once a second, and writes
 //! go by the last result. So a quota can be exceeded by what is written in that time, and a
@@ -7,7 +7,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use holdfast_meta::{
-    CollectionMeta,
+    CollectionMeta, DatabaseMeta,
     limits::{Limit, PARTITION_QUOTA},
 };
 use holdfast_node_api::coordinator::CollectionName;
@@ -15,7 +15,7 @@ use holdfast_types::{Code, CollectionId, Failure, PartitionId};
 use metrics::counter;
 use parking_lot::Mutex;
 
-use super::{Limiter, MIB, Rule, Scope, Tenant};
+use super::{Limiter, MIB, Rule, Scope, Tenant, reservations::Coming};
 use crate::resolve::DEFAULT_PARTITION;
 
 /// The time between two measurements is this many times what the first took, within these bounds.
@@ -43,6 +43,11 @@ struct Measurement {
 impl Tenant<'_> {
     /// Refuses rows for the partition of this name if it, its collection or its database is full.
     pub(super) async fn check_disk(&self, partition: &str) -> Result<(), Failure> {
+        self.check_room(partition, Coming::default()).await
+    }
+
+    /// The same if one of them would be full with what is `coming`.
+    pub(super) async fn check_room(&self, partition: &str, coming: Coming) -> Result<(), Failure> {
         let rules: Vec<Rule> = self.rules(Limit::Disk).collect();
         let limiter = self.limiter;
         let of_partition = self.collection.limit(PARTITION_QUOTA);
@@ -52,7 +57,10 @@ impl Tenant<'_> {
             (None, Some(_)) => Scope::Collection(self.collection.id),
             (None, None) => return Ok(()),
         };
-        if limiter
+        if coming.in_partition > 0 {
+            let database = self.database.name.clone();
+            Box::pin(measure(Arc::clone(limiter), database, scope)).await;
+        } else if limiter
             .usage
             .begin(scope, self.limiter.parts.clock.monotonic())
         {
@@ -60,37 +68,35 @@ impl Tenant<'_> {
             let measuring = tokio::spawn(measure(shared, database, scope));
             drop(tokio::time::timeout(WAIT_MAX, measuring).await);
         }
-        let Some((key, what, bytes)) = self.find_full(scope, &rules, of_partition, partition)
+        let Some((key, message)) = self.find_full(scope, &rules, of_partition, partition, coming)
         else {
             return Ok(());
         };
-        let message = format!(
-            "quota exceeded[reason=disk quota exceeded, please allocate more resources: disk quota \
-             exceeded]: {what}, and {:.2} MiB are used; delete rows and compact, drop data, or \
-             raise the quota",
-            bytes as f64 / MIB
-        );
         Err(limiter.refuse(&self.database, key, Code::QuotaExceeded, message))
     }
 
-    /// A quota that is used up: its property, what it is, and the bytes that count.
+    /// A quota that is used up: its property, and the message.
     fn find_full(
         &self,
         scope: Scope,
         rules: &[Rule],
         of_partition: Option<f64>,
         partition: &str,
-    ) -> Option<(&'static str, String, u64)> {
+        coming: Coming,
+    ) -> Option<(&'static str, String)> {
         let usage = self.limiter.usage.0.lock();
         let measured = usage.get(&scope)?;
         let own = measured.collections.get(&self.collection.id);
         for rule in rules {
-            let bytes = match rule.scope {
-                Scope::Database(_) => measured.total,
-                Scope::Collection(_) => own.map_or(0, |partitions| partitions.values().sum()),
+            let (bytes, coming) = match rule.scope {
+                Scope::Database(_) => (measured.total, coming.in_database),
+                Scope::Collection(_) => (
+                    own.map_or(0, |partitions| partitions.values().sum()),
+                    coming.in_collection,
+                ),
             };
-            if bytes as f64 >= rule.value * MIB {
-                return Some((rule.key(), self.describe(*rule), bytes));
+            if (bytes + coming) as f64 >= rule.value * MIB {
+                return Some((rule.key(), full(&self.describe(*rule), bytes, coming)));
             }
         }
         let quota = of_partition?;
@@ -98,17 +104,64 @@ impl Tenant<'_> {
         let has_key = self.collection.schema.partition_key().is_some();
         let name = Some(partition).filter(|name| !name.is_empty());
         let partitions = self.collection.partitions.iter();
+        let coming = coming.in_partition
+            / if has_key {
+                partitions.len().max(1) as u64
+            } else {
+                1
+            };
         let mut written =
             partitions.filter(|p| has_key || p.name == name.unwrap_or(DEFAULT_PARTITION));
         written.find_map(|partition| {
             let bytes = own.and_then(|own| own.get(&partition.id)).map_or(0, |b| *b);
-            (bytes as f64 >= quota * MIB).then(|| {
+            ((bytes + coming) as f64 >= quota * MIB).then(|| {
                 let name = &partition.name;
                 let what = format!("{PARTITION_QUOTA} of partition {name} is {quota}");
-                (PARTITION_QUOTA, what, bytes)
+                (PARTITION_QUOTA, full(&what, bytes, coming))
             })
         })
     }
+}
+
+impl Limiter {
+    pub(super) fn disk_quota(&self, database: &DatabaseMeta) -> Option<f64> {
+        let own = database.limit(Limit::Disk.of_database());
+        own.or(self.options.get().database.get(Limit::Disk))
+    }
+
+    /// Admits a whole collection into a database. That may add much, so it is measured afresh.
+    ///
+    /// # Errors
+    /// The database is full.
+    pub async fn admit_collection(
+        self: &Arc<Self>,
+        database: &DatabaseMeta,
+    ) -> Result<(), Failure> {
+        let Some(quota) = self.disk_quota(database) else {
+            return Ok(());
+        };
+        let (scope, name) = (Scope::Database(database.id), &database.name);
+        let bytes = Box::pin(measure(Arc::clone(self), name.clone(), scope)).await;
+        if (bytes as f64) < quota * MIB {
+            return Ok(());
+        }
+        let key = Limit::Disk.of_database();
+        let message = full(&format!("{key} of database {name} is {quota}"), bytes, 0);
+        Err(self.refuse(database, key, Code::QuotaExceeded, message))
+    }
+}
+
+fn full(quota: &str, used: u64, coming: u64) -> String {
+    let coming = match coming {
+        0 => String::new(),
+        bytes => format!(", imports would add {:.2} MiB", bytes as f64 / MIB),
+    };
+    format!(
+        "quota exceeded[reason=disk quota exceeded, please allocate more resources: disk quota \
+         exceeded]: {quota}{coming}, and {:.2} MiB are used; delete rows, flush and compact, drop \
+         data, or raise the quota",
+        used as f64 / MIB
+    )
 }
 
 impl Usage {
@@ -130,8 +183,8 @@ impl Usage {
     }
 }
 
-/// A collection that can't be measured keeps its last result.
-async fn measure(limiter: Arc<Limiter>, database: String, scope: Scope) {
+/// Returns the total. A collection that can't be measured keeps its last result.
+async fn measure(limiter: Arc<Limiter>, database: String, scope: Scope) -> u64 {
     let began = limiter.parts.clock.monotonic();
     let collections = match scope {
         Scope::Database(_) => limiter.snapshot().collections_of(&database).ok(),
@@ -159,6 +212,7 @@ async fn measure(limiter: Arc<Limiter>, database: String, scope: Scope) {
     measured.collections = results.into_iter().filter_map(known).collect();
     measured.total = measured.collections.values().flat_map(|c| c.values()).sum();
     measured.due = now + (now.saturating_sub(began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+    measured.total
 }
 
 async fn partitions_of(
@@ -184,7 +238,15 @@ async fn partitions_of(
     let stored = stored.iter().flat_map(|segment| {
         let whole = (segment.mixed.is_empty()).then_some((segment.partition, segment.bytes));
         let parts = segment.mixed.iter().map(|it| (it.partition, it.bytes));
-        parts.chain(whole)
+        // Merges keep dead rows for a while, and no tenant can hasten that.
+        let live = segment.rows.saturating_sub(segment.deleted_rows);
+        let live = if segment.rows == 0 {
+            1.0
+        } else {
+            live as f64 / segment.rows as f64
+        };
+        let parts = parts.chain(whole);
+        parts.map(move |(partition, bytes)| (partition, (bytes as f64 * live) as u64))
     });
     let stored = stored.map(|(partition, bytes)| (PartitionId(partition), bytes));
     let mut partitions: Partitions = collection.partitions.iter().map(|p| (p.id, 0)).collect();

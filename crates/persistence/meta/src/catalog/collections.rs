@@ -344,7 +344,10 @@ impl Catalog {
     }
 
     /// Refuses another collection in a database that has its maximum number of them.
-    fn check_limit(&self, database: &DatabaseMeta) -> Result<(), Failure> {
+    ///
+    /// # Errors
+    /// `TooManyCollections`.
+    pub fn check_limit(&self, database: &DatabaseMeta) -> Result<(), Failure> {
         let Some(limit) = database.collections_max() else {
             return Ok(());
         };

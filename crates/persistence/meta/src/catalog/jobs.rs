@@ -169,6 +169,40 @@ impl Work {
         self.describe().0
     }
 
+    /// The database that it is for, if it names one.
+    #[must_use]
+    pub fn database(&self) -> Option<&str> {
+        let task = match self {
+            Self::Import(it) => return Some(&it.database),
+            Self::Compaction(it) => return Some(&it.database),
+            Self::Transition(_) => return None,
+            Self::Backup(task, _) => task,
+        };
+        let (scope, to) = match task {
+            BackupTask::Restore(it) => (it.scope.as_ref(), &it.to_database),
+            BackupTask::RestoreAt(it) => (it.scope.as_ref(), &it.to_database),
+            BackupTask::RestoreDropped {
+                scope, to_database, ..
+            } => (Some(scope), to_database),
+            BackupTask::Undo { database, .. } | BackupTask::History { database, .. } => {
+                return Some(database);
+            }
+            BackupTask::RestoreRows(it) => return Some(&it.database),
+            BackupTask::UndoDelete(it) => return Some(&it.database),
+            BackupTask::Branch(it) => return Some(&it.to_database),
+            BackupTask::RestoreSnapshot(it) => return Some(&it.to_database),
+            BackupTask::Create(_)
+            | BackupTask::List { .. }
+            | BackupTask::ListDropped { .. }
+            | BackupTask::Verify(_)
+            | BackupTask::VerifyByRestore(_)
+            | BackupTask::Delete(_)
+            | BackupTask::CreateSnapshot(_) => return None,
+        };
+        let (BackupScope::Database(database) | BackupScope::Collection { database, .. }) = scope?;
+        Some(to.as_ref().unwrap_or(database))
+    }
+
     /// Its kind, and the collection or the backup that it is about.
     #[must_use]
     pub fn describe(&self) -> (&'static str, String) {

@@ -6,6 +6,7 @@ use holdfast_meta::{
     CollectionMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
     database_not_found,
     model::CONSISTENCY_MAX,
+    property::WINDOW,
     property::{DYNAMIC, TIMEZONE},
 };
 use holdfast_node_api::coordinator::{CollectionName, CreateCollection, LoadState};
@@ -22,6 +23,7 @@ use holdfast_types::{
     Code, CollectionSchema, DatabaseId, Failure, Zone,
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
+use humantime_serde::re::humantime::{format_duration, parse_duration};
 
 use super::{analyzer_versions, change::change, channel};
 use crate::{
@@ -410,8 +412,37 @@ pub(crate) async fn alter(
         &request.collection_name,
         request.collection_id,
     )?;
+    for window in change.set.iter().filter(|pair| pair.key == WINDOW) {
+        check_window(proxy, caller, &name, &window.value)?;
+    }
     proxy.coordinator.alter_collection(&name, &change).await?;
     Ok(status::ok())
+}
+
+/// A shorter window deletes history, as a purge does, and so would defeat the operator's recovery.
+fn check_window(
+    proxy: &Proxy,
+    caller: &Caller,
+    name: &CollectionName,
+    value: &str,
+) -> Result<(), Failure> {
+    if caller.is_admin() {
+        return Ok(());
+    }
+    let meta = resolve::collection(proxy, caller, &name.database, &name.collection)?;
+    let own = meta
+        .properties
+        .get(WINDOW)
+        .and_then(|own| parse_duration(own).ok());
+    let least = own.map_or(proxy.window_min, |own| own.min(proxy.window_min));
+    // The coordinator refuses what is no duration.
+    if parse_duration(value).is_ok_and(|window| window < least) {
+        return Err(Failure::invalid(format!(
+            "{WINDOW}: only the role admin may shorten it to less than {}; the setting recovery.window_min allows others to",
+            format_duration(least)
+        )));
+    }
+    Ok(())
 }
 
 /// Removes all rows of a collection.
@@ -442,6 +473,12 @@ pub(crate) async fn rename(
         &request.new_db_name
     };
     let to = resolve::target(caller, database, &request.new_name)?;
+    let snapshot = proxy.snapshot();
+    if to.database != from.database
+        && let Ok(database) = snapshot.database(&to.database)
+    {
+        proxy.admission.limiter.admit_collection(database).await?;
+    }
     proxy.coordinator.rename_collection(&from, &to).await?;
     Ok(status::ok())
 }

@@ -1,5 +1,6 @@
 //! The calls that start imports and report their progress.
 
+use holdfast_access::{Place, Privilege};
 use holdfast_meta::{FormatLevel, Import, ImportFile, Job, JobState, KEY_BLOCK_ROWS, Work};
 use holdfast_proto::{
     kv::pair,
@@ -67,12 +68,14 @@ pub(crate) async fn start(
     let database = caller.database(&request.db_name);
     open(proxy, database, &request.files[0]).await?;
     let mut jobs = proxy.catalog.jobs().await?;
-    jobs.retain(|job| !job.has_ended() && import_of(&job.work).is_some());
+    jobs.retain(|job| {
+        !job.has_ended() && import_of(&job.work).is_some_and(|it| it.database == database)
+    });
     if jobs.len() >= limits.unfinished_max {
         return Err(Failure::new(
             Code::QuotaExceeded,
             format!(
-                "{} imports run or wait already (import.unfinished_max): try again later",
+                "{} imports run or wait already in this database (import.unfinished_max): try again later",
                 limits.unfinished_max
             ),
         ));
@@ -158,7 +161,7 @@ pub(crate) async fn state(
 ) -> Result<milvus::GetImportStateResponse, Failure> {
     let job = proxy.catalog.job(request.task).await?;
     let found = job.as_ref().and_then(with_import);
-    let found = found.filter(|(_, import)| is_visible(caller, import));
+    let found = found.filter(|(_, import)| is_visible(proxy, caller, import));
     let found = found.ok_or_else(|| {
         Failure::invalid(format!(
             "there is no import {}, or it ended long ago",
@@ -183,7 +186,7 @@ pub(crate) async fn list(
     let imports = jobs.iter().rev().filter_map(with_import);
     let imports = imports.filter(|(_, import)| match collection {
         Some(collection) => import.collection == collection,
-        None => import.database == database && is_visible(caller, import),
+        None => import.database == database && is_visible(proxy, caller, import),
     });
     let limit = match usize::try_from(request.limit) {
         Ok(0) | Err(_) => usize::MAX,
@@ -198,15 +201,26 @@ pub(crate) async fn list(
     })
 }
 
-/// Whether the caller may know the collection.
-fn is_visible(caller: &Caller, import: &Import) -> bool {
-    let Import {
+/// Whether the caller may follow the imports of its collection. The reason of a failure quotes values.
+fn is_visible(proxy: &Proxy, caller: &Caller, import: &Import) -> bool {
+    // Privileges are for the names of today.
+    let snapshot = proxy.snapshot();
+    let present = snapshot.collection(import.collection);
+    let names =
+        present.and_then(|meta| Some((&snapshot.database_by_id(meta.database)?.name, &meta.name)));
+    let (database, collection) = names.unwrap_or((&import.database, &import.collection_name));
+    let place = Place::Collection {
         database,
-        collection_name,
-        ..
-    } = import;
-    let principal = caller.principal();
-    caller.sees_database(database) && principal.sees_collection(database, collection_name)
+        collection,
+    };
+    let enough = [
+        Privilege::GetImportProgress,
+        Privilege::ListImport,
+        Privilege::Import,
+    ];
+    enough
+        .into_iter()
+        .any(|it| caller.principal().allows(it, place))
 }
 
 fn with_import(job: &Job) -> Option<(&Job, &Import)> {

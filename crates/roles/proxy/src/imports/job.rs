@@ -7,6 +7,7 @@
 use std::{collections::VecDeque, ops::Range, pin::pin, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::RemoteHandle};
+use holdfast_admission::limits::DiskReservation;
 use holdfast_jobs::Claim;
 use holdfast_meta::{FormatLevel, Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
 use holdfast_node_api::{
@@ -32,6 +33,8 @@ const FILES_PER_PERIOD: u64 = 32;
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 /// A batch is counted against the rate in steps of about this many bytes.
 const RATE_STEP_BYTES: f64 = (1 << 20) as f64;
+/// An import whose rate takes longer for a chunk is stored piece by piece.
+const CHUNK_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The smallest import that writes segments directly may be divided into this many tasks.
 const TASKS_OF_DIRECT_MIN: u64 = 4;
 
@@ -44,6 +47,8 @@ pub(super) struct Importing<'j> {
     workers: Workers,
     /// The fewest rows of a stripe. Chosen when the files are checked, and kept in the checkpoint.
     stripe_rows: u64,
+    /// The mean size of a row. It is in the checkpoint too.
+    row_bytes: u64,
     saved_ms: u64,
 }
 
@@ -93,6 +98,7 @@ impl<'j> Importing<'j> {
             percent: job.percent,
             workers,
             stripe_rows: job.checkpoint.first().copied().unwrap_or(u64::MAX),
+            row_bytes: job.checkpoint.get(1).copied().unwrap_or(0),
             saved_ms: 0,
         })
     }
@@ -149,7 +155,8 @@ impl<'j> Importing<'j> {
                     self.import.files.len() as u64,
                 );
                 self.import.files[group].clone_from_slice(&files);
-                self.choose_stripes((bytes / rows.max(1)).max(1))?;
+                self.row_bytes = (bytes / rows.max(1)).max(1);
+                self.choose_stripes(self.row_bytes)?;
                 self.save().await?;
             }
         }
@@ -217,7 +224,9 @@ impl<'j> Importing<'j> {
     async fn write(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
         let (mut waiting, mut begin) = (groups.iter(), 0);
         let mut writers = Vec::new();
+        let disk = self.reserve_disk().await?;
         while self.import.rows < self.import.rows_total() {
+            disk.shrink_to(self.bytes_left());
             let row = self.import.rows;
             writers.retain(|writer: &Writer| writer.next_row(row).is_some());
             while (writers.len() as u64) < self.workers.count()
@@ -327,6 +336,16 @@ impl<'j> Importing<'j> {
         bytes_of(&self.import.files) >= self.proxy.files.options().direct_bytes_min
             && self.proxy.snapshot().format_level() >= FormatLevel::V2
             && !asks_model(self.proxy, &self.import)
+            && !self.is_slow()
+    }
+
+    /// Whether its rate would keep whole chunks waiting in memory for long.
+    fn is_slow(&self) -> bool {
+        collection(self.proxy, self.import.collection.0).is_ok_and(|meta| {
+            let chunk = chunk::bytes_max(self.proxy, meta.shards.len() as u64);
+            let rate = self.proxy.admission.limiter.import_rate(&meta);
+            chunk.min(bytes_of(&self.import.files)) as f64 > rate * CHUNK_WAIT_MAX.as_secs_f64()
+        })
     }
 
     /// Waits until the limits of the collection allow so many rows. Each counts for an equal share
@@ -336,21 +355,46 @@ impl<'j> Importing<'j> {
         let bytes =
             bytes_of(&import.files) as f64 * rows as f64 / import.rows_total().max(1) as f64;
         let steps = (bytes / RATE_STEP_BYTES).floor().max(1.0);
-        let mut left = steps as u64;
-        while left > 0 {
+        let admit = || async {
             self.check_deadline()?;
             let meta = collection(proxy, import.collection.0)?;
-            match proxy
-                .admission
-                .limiter
+            let limiter = &proxy.admission.limiter;
+            limiter
                 .admit_import(&meta, &import.partition, bytes / steps)
-                .await?
-            {
-                true => left -= 1,
-                false => tokio::time::sleep(LOOK_PERIOD).await,
-            }
+                .await
+        };
+        let mut left = steps as u64;
+        while left > 0 && admit().await? {
+            left -= 1;
         }
-        Ok(())
+        if left == 0 {
+            return Ok(());
+        }
+        let waiting = async {
+            while left > 0 {
+                match admit().await? {
+                    true => left -= 1,
+                    false => tokio::time::sleep(LOOK_PERIOD).await,
+                }
+            }
+            Ok(())
+        };
+        self.claim.without_slot(Box::pin(waiting)).await
+    }
+
+    /// Reserves room within the disk quotas for the rows that are left. Waiting would hardly make any,
+    /// so a refusal ends the import.
+    async fn reserve_disk(&self) -> Result<DiskReservation, Failure> {
+        let meta = collection(self.proxy, self.import.collection.0)?;
+        let limiter = &self.proxy.admission.limiter;
+        let reserved = limiter.reserve_disk(&meta, &self.import.partition, self.bytes_left());
+        reserved
+            .await
+            .map_err(|full| Failure::invalid(full.message))
+    }
+
+    fn bytes_left(&self) -> u64 {
+        self.import.rows_total().saturating_sub(self.import.rows) * self.row_bytes
     }
 
     /// Records that this many rows are stored.
@@ -399,7 +443,7 @@ impl<'j> Importing<'j> {
             let work = Work::Import(self.import.clone());
             if job.work != work {
                 (job.work, job.percent, job.starts) = (work, self.percent, 0);
-                job.checkpoint = vec![self.stripe_rows];
+                job.checkpoint = vec![self.stripe_rows, self.row_bytes];
             }
         });
         saved.await.map(drop)

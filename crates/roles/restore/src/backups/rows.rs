@@ -130,7 +130,8 @@ impl RestoreService {
             new_spec,
             fields,
             is_dry_run: *is_dry_run,
-            pool: CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?,
+            pool: CpuPool::with_budget(1, &self.parts.budget)
+                .map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
         };
         progress.enter("comparing rows");

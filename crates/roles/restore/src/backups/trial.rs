@@ -148,7 +148,10 @@ impl RestoreService {
             meta.properties.remove(TTL);
             meta.properties.remove(TTL_FIELD);
             // Otherwise each trial would keep its copy in the store for the whole window.
-            let window = (crate::window::WINDOW.to_owned(), "0s".to_owned());
+            let window = (
+                crate::window::WINDOW.to_owned(),
+                crate::window::NO_WINDOW.to_owned(),
+            );
             meta.properties.extend([window]);
             meta.load = load;
             let mut report = BackupReport::default();

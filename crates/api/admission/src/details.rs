@@ -1,0 +1,143 @@
+//! What the audit log says of Milvus's calls beside their target: who got what, and what went where.
+
+use holdfast_proto::milvus::{common::KeyValuePair, milvus};
+
+use crate::{Caller, audit::Details};
+
+/// Items of a list beyond this many would not fit into a line.
+const ITEMS_MAX: usize = 1_000;
+
+fn of(pairs: &[(&'static str, &str)]) -> Details {
+    pairs
+        .iter()
+        .map(|(key, value)| (*key, (*value).to_owned()))
+        .collect()
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    items.take(ITEMS_MAX).collect::<Vec<_>>().join(",")
+}
+
+/// Each of these requests gives with 0, and takes with 1.
+fn action(number: i32) -> (&'static str, &'static str) {
+    let name = match number {
+        0 => "grant",
+        1 => "revoke",
+        _ => "invalid",
+    };
+    ("action", name)
+}
+
+fn role(role: Option<&milvus::RoleEntity>) -> &str {
+    role.map_or("", |role| &role.name)
+}
+
+fn privilege(grantor: Option<&milvus::GrantorEntity>) -> &str {
+    let privilege = grantor.and_then(|grantor| grantor.privilege.as_ref());
+    privilege.map_or("", |privilege| &privilege.name)
+}
+
+pub(crate) fn membership(request: &milvus::OperateUserRoleRequest, _: &Caller) -> Details {
+    of(&[
+        action(request.r#type),
+        ("user", &request.username),
+        ("role", &request.role_name),
+    ])
+}
+
+pub(crate) fn grant(request: &milvus::OperatePrivilegeRequest, _: &Caller) -> Details {
+    let Some(grant) = &request.entity else {
+        return Details::new();
+    };
+    of(&[
+        action(request.r#type),
+        ("role", role(grant.role.as_ref())),
+        ("privilege", privilege(grant.grantor.as_ref())),
+        ("database", &grant.db_name),
+        (
+            "object_type",
+            grant.object.as_ref().map_or("", |it| &it.name),
+        ),
+        ("object", &grant.object_name),
+    ])
+}
+
+pub(crate) fn grant_v2(request: &milvus::OperatePrivilegeV2Request, _: &Caller) -> Details {
+    of(&[
+        action(request.r#type),
+        ("role", role(request.role.as_ref())),
+        ("privilege", privilege(request.grantor.as_ref())),
+        ("database", &request.db_name),
+        ("object", &request.collection_name),
+    ])
+}
+
+pub(crate) fn group(request: &milvus::OperatePrivilegeGroupRequest, _: &Caller) -> Details {
+    let privileges = list(request.privileges.iter().map(|it| it.name.clone()));
+    of(&[action(request.r#type), ("privileges", &privileges)])
+}
+
+pub(crate) fn credential(request: &milvus::UpdateCredentialRequest, _: &Caller) -> Details {
+    let changed = match request.new_password.is_empty() {
+        true => "description",
+        false => "password",
+    };
+    of(&[("changed", changed)])
+}
+
+pub(crate) fn restored_access(request: &milvus::RestoreRbacMetaRequest, _: &Caller) -> Details {
+    let Some(all) = &request.rbac_meta else {
+        return Details::new();
+    };
+    let roles = all.users.iter().flat_map(|user| {
+        user.roles
+            .iter()
+            .map(move |role| format!("{:.256}:{:.256}", user.user, role.name))
+    });
+    let grants = all.grants.iter().map(|it| {
+        let (role, privilege) = (role(it.role.as_ref()), privilege(it.grantor.as_ref()));
+        format!("{role}:{privilege}:{}.{}", it.db_name, it.object_name)
+    });
+    vec![
+        ("users", list(all.users.iter().map(|it| it.user.clone()))),
+        ("roles", list(roles)),
+        ("grants", list(grants)),
+    ]
+}
+
+/// A client can store anything as a property, so only numbers, durations and switches are shown.
+fn properties(set: &[KeyValuePair], removed: &[String]) -> Details {
+    let set = set.iter().map(|KeyValuePair { key, value }| {
+        let is_known = ["database.", "collection.", "partition."]
+            .iter()
+            .any(|start| key.starts_with(start));
+        let is_plain =
+            value.parse::<f64>().is_ok() || value.to_ascii_lowercase().parse::<bool>().is_ok();
+        match is_known && is_plain || key == holdfast_meta::property::WINDOW {
+            true => format!("{key}={value}"),
+            false => key.clone(),
+        }
+    });
+    vec![
+        ("set", list(set)),
+        ("removed", list(removed.iter().cloned())),
+    ]
+}
+
+pub(crate) fn altered_database(request: &milvus::AlterDatabaseRequest, _: &Caller) -> Details {
+    properties(&request.properties, &request.delete_keys)
+}
+
+pub(crate) fn altered_collection(request: &milvus::AlterCollectionRequest, _: &Caller) -> Details {
+    properties(&request.properties, &request.delete_keys)
+}
+
+pub(crate) fn restored_snapshot(
+    request: &milvus::RestoreSnapshotRequest,
+    caller: &Caller,
+) -> Details {
+    of(&[
+        ("snapshot", &request.name),
+        ("to_database", caller.database(&request.target_db_name)),
+    ])
+}

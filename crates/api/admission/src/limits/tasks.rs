@@ -1,0 +1,128 @@
+//! The limits of restores, branches and snapshots that tenants ask for.
+
+use std::sync::Arc;
+
+use holdfast_meta::{
+    DatabaseMeta, Work,
+    limits::{Denial, Limit},
+    property::COLLECTIONS_MAX,
+};
+use holdfast_types::{
+    Code, Failure,
+    backup::{BackupJob, BackupProgress, BackupScope, BackupTask},
+};
+
+use super::{Limiter, Tenant, denials};
+
+/// What a task adds to its database.
+enum Adds<'t> {
+    Nothing,
+    /// To the collection of this name.
+    Rows(&'t str),
+    /// Also if it replaces one, which is kept under another name.
+    Collection,
+    Collections,
+}
+
+fn adds(task: &BackupTask) -> Adds<'_> {
+    let of = |scope: Option<&BackupScope>| match scope {
+        Some(BackupScope::Collection { .. }) => Adds::Collection,
+        Some(BackupScope::Database(_)) | None => Adds::Collections,
+    };
+    match task {
+        BackupTask::RestoreRows(it) if !it.is_dry_run => Adds::Rows(&it.collection),
+        BackupTask::UndoDelete(it) if !it.is_dry_run => Adds::Rows(&it.collection),
+        BackupTask::Branch(_) | BackupTask::RestoreSnapshot(_) => Adds::Collection,
+        BackupTask::Restore(it) => of(it.scope.as_ref()),
+        BackupTask::RestoreAt(it) => of(it.scope.as_ref()),
+        BackupTask::RestoreDropped { scope, .. } => of(Some(scope)),
+        BackupTask::RestoreRows(_)
+        | BackupTask::UndoDelete(_)
+        | BackupTask::Undo { .. }
+        | BackupTask::Create(_)
+        | BackupTask::CreateSnapshot(_)
+        | BackupTask::List { .. }
+        | BackupTask::ListDropped { .. }
+        | BackupTask::Verify(_)
+        | BackupTask::VerifyByRestore(_)
+        | BackupTask::Delete(_)
+        | BackupTask::History { .. } => Adds::Nothing,
+    }
+}
+
+impl Limiter {
+    /// Has the coordinator start a task of a tenant. Like an insert, one of any size passes while
+    /// there is room.
+    ///
+    /// # Errors
+    /// A limit refuses it; any error of the coordinator.
+    pub async fn start_task(self: &Arc<Self>, task: BackupTask) -> Result<BackupJob, Failure> {
+        let (snapshot, coordinator) = (self.snapshot(), &self.parts.coordinator);
+        if let BackupTask::CreateSnapshot(new) = &task {
+            let meta = snapshot.require_collection(new.collection)?;
+            if let Some(database) = snapshot.database_by_id(meta.database) {
+                self.admit_collection(database).await?;
+            }
+        }
+        let work = Work::Backup(task.clone(), BackupProgress::default());
+        let Some(database) = work
+            .database()
+            .and_then(|name| snapshot.database(name).ok())
+        else {
+            return coordinator.start_backup_task(task).await;
+        };
+        let added = adds(&task);
+        if matches!(added, Adds::Collection | Adds::Collections)
+            || matches!(task, BackupTask::Undo { .. })
+        {
+            denials::check(self, database, Denial::CollectionDdl)?;
+        } else if matches!(added, Adds::Nothing) {
+            return coordinator.start_backup_task(task).await;
+        }
+        denials::check(self, database, Denial::Writing)?;
+        let mut _turn = None;
+        if database.collections_max().is_some() || self.disk_quota(database).is_some() {
+            _turn = Some(self.starting.lock().await);
+            self.check_no_other(database, &task).await?;
+        }
+        match added {
+            Adds::Nothing => {}
+            Adds::Rows(name) => {
+                if let Some(tenant) = Tenant::of(self, snapshot.resolve(&database.name, name)?) {
+                    tenant.check_disk("").await?;
+                    tenant.charge(&[Limit::Insert, Limit::Upsert], || 0.0)?;
+                }
+            }
+            Adds::Collections if database.collections_max().is_some() => {
+                let message = format!(
+                    "database {} has {COLLECTIONS_MAX}: restore its collections one by one",
+                    database.name
+                );
+                return Err(Failure::new(Code::TooManyCollections, message));
+            }
+            Adds::Collection | Adds::Collections => {
+                self.parts.catalog.check_limit(database)?;
+                self.admit_collection(database).await?;
+            }
+        }
+        coordinator.start_backup_task(task).await
+    }
+
+    /// What a restore adds is known only at its end, so a database with a quota runs one at a time.
+    async fn check_no_other(
+        &self,
+        database: &DatabaseMeta,
+        task: &BackupTask,
+    ) -> Result<(), Failure> {
+        let jobs = self.parts.catalog.jobs().await?;
+        let other = jobs.iter().find(|job| {
+            !job.has_ended()
+                && job.work.database() == Some(&*database.name)
+                && matches!(&job.work, Work::Backup(its, _) if its != task && !matches!(adds(its), Adds::Nothing))
+        });
+        other.map_or(Ok(()), |job| {
+            let message = format!("database {} has a quota, so it runs one restore at a time: try again when job {} has ended", database.name, job.id);
+            Err(Failure::new(Code::RateLimited, message))
+        })
+    }
+}
