@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use heck::ToShoutySnakeCase;
 use prost::Message;
 use prost_types::{
     DescriptorProto, FileDescriptorSet,
@@ -45,6 +46,18 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         let tables = Path::new(descriptor).with_extension("layouts.rs");
         fs::write(out_dir.join(tables), layouts::of_services(&set))?;
+        if descriptor == "admin.bin" {
+            // `set` has lost the options of call.proto.
+            let mut compiler = protox::Compiler::new([&folder])?;
+            compiler
+                .include_source_info(true)
+                .open_files(proto_files(&folder)?)?;
+            fs::write(
+                out_dir.join("declarations.bin"),
+                compiler.descriptor_pool().encode_to_vec(),
+            )?;
+            fs::write(out_dir.join("methods.rs"), take_admin_methods(&mut set))?;
+        }
         if descriptor == "internal.bin" {
             prepare_calls_between_roles(&mut set);
         }
@@ -79,6 +92,32 @@ fn proto_files(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     }
     files.sort();
     Ok(files)
+}
+
+/// A constant for each declared call. It replaces tonic's code, unless sites or the change stream use that.
+fn take_admin_methods(set: &mut FileDescriptorSet) -> String {
+    let mut text = String::new();
+    for file in &mut set.file {
+        if !file.dependency.iter().any(|name| name == "call.proto") {
+            continue;
+        }
+        for service in &file.service {
+            for method in &service.method {
+                let path = format!("{}/{}", service.name(), method.name());
+                let name = path.to_shouty_snake_case();
+                let types = [method.input_type(), method.output_type()].join(", ");
+                let types = types.replace(".holdfast.admin.", "super::");
+                text += &format!(
+                    "pub const {name}: Method<{types}> = Method {{ path: \"/holdfast.admin.{path}\", types: PhantomData }};\n"
+                );
+            }
+        }
+        let name = file.name().trim_end_matches(".proto");
+        if !["changes", "cluster", "regions", "upgrade"].contains(&name) {
+            file.service.clear();
+        }
+    }
+    text
 }
 
 /// Leaves out the services that `holdfast-node-api` generates, and makes the nested messages in the

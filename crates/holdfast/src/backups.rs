@@ -262,7 +262,7 @@ async fn run(
     let (mut report, progress) = match local {
         Some(local) if local.no_server => run_here(local, &task).await?,
         _ => match (remote::run(flags, task.clone()).await, local) {
-            (Err(silent), Some(local)) if silent.is::<remote::NoServer>() => {
+            (Err(silent), Some(local)) if silent.is::<holdfast_client::NoServer>() => {
                 let server = &flags.server;
                 let instead = format!(
                     "no server answers at {server}, so the place is read from this machine"

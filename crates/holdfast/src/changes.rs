@@ -8,23 +8,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use clap::Args;
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_proto::admin::{
     Change, ChangeBatch, ReadChanges,
     change::{Key, Kind},
-    changes_client::ChangesClient,
+    method::CHANGES_READ,
     read_changes::From,
 };
 use holdfast_types::Timestamp;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::{
-    backups::remote,
-    cli::{RemoteFlags, parse_time, split_collection},
-};
+use crate::cli::{RemoteFlags, parse_time, split_collection};
 
 const WAIT_MS: u32 = 10_000;
 /// How long a server may be unable to answer, and the pause between tries.
@@ -68,23 +65,19 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
         wait_ms: if flags.follow { WAIT_MS } else { 0 },
         bytes_max: flags.batch_bytes,
     };
-    let client = ChangesClient::new(remote::open(server).await?);
-    let mut client = client.max_decoding_message_size(usize::MAX);
+    let client = server.connect().await?;
     let (mut answered, mut printed) = (None::<Instant>, Instant::now());
     loop {
-        let answer = tokio::time::timeout(PATIENCE, client.read(request.clone())).await;
+        let answer =
+            tokio::time::timeout(PATIENCE, client.try_call(CHANGES_READ, request.clone())).await;
         let answer = answer.map_err(|_| anyhow!("the server has not answered for {PATIENCE:?}"));
         let batch = match answer? {
-            Ok(batch) => batch.into_inner(),
+            Ok(batch) => batch,
             Err(lost) if is_passing(&lost) && answered.is_some_and(|t| t.elapsed() < PATIENCE) => {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            Err(no) if matches!(no.code(), Code::Unauthenticated | Code::PermissionDenied) => {
-                let advice = "give --token-file the login of a user who may query the collection";
-                bail!("{}: {advice}", no.message())
-            }
-            Err(refused) => return Err(remote::explain(server, &refused)),
+            Err(refused) => return Err(client.explain(&refused)),
         };
         let is_dropped = batch
             .changes

@@ -46,8 +46,6 @@ pub(crate) enum Command {
     Ctl {
         #[command(flatten)]
         cluster: ClusterFlags,
-        #[command(flatten)]
-        proxy: ProxyFlags,
         #[command(subcommand)]
         command: CtlCommand,
     },
@@ -391,25 +389,15 @@ pub(crate) struct ClusterFlags {
     /// when etcd does not answer, and `check` always.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address, global = true)]
     pub(crate) http_address: Option<SocketAddr>,
-    /// File with `user:password` or an API key. If a login is required, `status` needs it with
-    /// --server, for a standalone server, and when etcd does not answer; `check` always.
-    #[arg(long, value_name = "FILE", global = true)]
-    pub(crate) token_file: Option<PathBuf>,
+    /// The public gRPC API of a standalone server, or of any proxy of a cluster, in place of
+    /// --config, --etcd and --http-address. A Unix socket is named as unix:PATH.
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    pub(crate) server: Option<String>,
+    #[command(flatten)]
+    pub(crate) login: backups::LoginFlags,
     /// Print JSON.
     #[arg(long, global = true)]
     pub(crate) json: bool,
-}
-
-/// Selects a proxy that is asked instead of etcd.
-#[derive(Debug, Args)]
-pub(crate) struct ProxyFlags {
-    /// For `status`, `check` and `channels`: the public gRPC API of a standalone server, or of any
-    /// proxy of a cluster. A Unix socket is named as unix:PATH.
-    #[arg(long, value_name = "HOST:PORT", global = true)]
-    pub(crate) server: Option<String>,
-    /// CAs of the certificate of --server, in PEM, if it requires TLS.
-    #[arg(long, value_name = "FILE", global = true)]
-    pub(crate) ca_file: Option<PathBuf>,
 }
 
 impl ClusterFlags {

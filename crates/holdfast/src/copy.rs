@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_copy::{Address, Options, Server};
+use holdfast_client::Address;
+use holdfast_copy::{Options, Server};
 use holdfast_runtime::escape;
 
 use crate::{backups::remote::ProgressLine, cli::RemoteFlags};
@@ -43,12 +44,6 @@ pub(crate) struct CopyFlags {
     /// Private key of --from-cert-file.
     #[arg(long, value_name = "FILE", requires = "from_cert_file")]
     from_key_file: Option<PathBuf>,
-    /// Client certificate for --server, in PEM.
-    #[arg(long, value_name = "FILE", requires_all = ["key_file", "ca_file"])]
-    cert_file: Option<PathBuf>,
-    /// Private key of --cert-file.
-    #[arg(long, value_name = "FILE", requires = "cert_file")]
-    key_file: Option<PathBuf>,
 }
 
 /// Runs `holdfast copy`. Returns its output, and whether everything is verified.
@@ -63,15 +58,9 @@ pub(crate) async fn run(
         server_name: flags.from_server_name,
         identity: flags.from_cert_file.zip(flags.from_key_file),
         flags: "--from-",
+        is_holdfast: false,
     };
-    let target = Address {
-        uri: server.server,
-        token_file: server.token_file,
-        ca_file: server.ca_file,
-        server_name: None,
-        identity: flags.cert_file.zip(flags.key_file),
-        flags: "--",
-    };
+    let target = server.login.at(&server.server);
     let options = Options {
         databases: flags.database,
         collections: flags.collection,

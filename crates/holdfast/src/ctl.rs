@@ -5,55 +5,40 @@ mod status;
 pub(crate) mod table;
 mod wal;
 
-use std::{path::Path, time::Duration};
+use std::io::Write;
 
 use anyhow::{Context, anyhow, ensure};
-use holdfast_admin::{ClusterClient, channels, nodes, status::Status};
-use holdfast_proto::admin::{ChannelCount, GetStatusRequest, cluster_client};
-use serde_json::json;
+use holdfast_admin::{ClusterClient, status::Status};
+use holdfast_client::Client;
+use holdfast_proto::admin::{self as pb, method, method::Method};
+use prost::Message;
+use serde_json::{Value, json};
 
-use crate::{
-    backups::remote,
-    cli::{ClusterFlags, CtlCommand, ProxyFlags, RemoteFlags},
-};
-
-/// Timeout for the answer of a proxy.
-const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::cli::{ClusterFlags, CtlCommand};
 
 /// Runs a command. Returns its output, and an error if the output is incomplete.
 pub(crate) async fn run(
     flags: &ClusterFlags,
-    proxy: ProxyFlags,
-    command: &CtlCommand,
+    command: CtlCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let uses_etcd = flags.config.is_some() || flags.etcd.is_some() || flags.http_address.is_some();
-    ensure!(
-        proxy.server.is_some() || proxy.ca_file.is_none(),
-        "--ca-file needs --server"
-    );
-    ensure!(
-        proxy.server.is_none()
-            || matches!(
-                command,
-                CtlCommand::Status | CtlCommand::Check { .. } | CtlCommand::Channels { .. }
-            ) && !uses_etcd,
-        "--server is only for `status`, `check` and `channels`, in place of --etcd, --config and --http-address"
-    );
-    let server = proxy.server.map(|server| RemoteFlags {
-        server,
-        token_file: flags.token_file.clone(),
-        ca_file: proxy.ca_file,
-        json: flags.json,
-    });
-    let config = || flags.sources().load_client(None);
-    let connect = async || ClusterClient::connect(&config()?).await;
+    match flags.server {
+        Some(_) => ensure!(
+            !uses_etcd,
+            "--server replaces --etcd, --config and --http-address"
+        ),
+        None => ensure!(flags.login.ca_file.is_none(), "--ca-file needs --server"),
+    }
     let mut complete = Ok(());
     let answer = match command {
         CtlCommand::Status => {
-            let status = match &server {
-                Some(server) => ask_server(server).await?,
+            let status = match flags.connect().await? {
+                Some(server) => {
+                    let asking = server.call(method::CLUSTER_GET_STATUS, pb::GetStatusRequest {});
+                    serde_json::from_str(&asking.await?.json)?
+                }
                 None => {
-                    Status::read(config()?, authorization(flags.token_file.as_deref())?).await?
+                    Status::read(flags.sources().load_client(None)?, flags.authorization()?).await?
                 }
             };
             if let Some(problem) = &status.etcd_problem {
@@ -65,30 +50,48 @@ pub(crate) async fn run(
             }
         }
         CtlCommand::Check { expect } => {
-            let (answer, verdict) = check::run(flags, server.as_ref(), *expect).await?;
+            let (answer, verdict) = check::run(flags, expect).await?;
             complete = verdict;
             answer
         }
-        CtlCommand::Drain { node, cancel, .. } if *cancel => {
-            nodes::cancel_drain(&connect().await?, node).await?;
-            Answer {
-                json: json!({ "node": node, "drained": false }),
-                text: format!("{node} gets new work again\n"),
-            }
+        CtlCommand::Drain { node, cancel, wait } => {
+            let how = pb::DrainNode {
+                node: node.clone(),
+                cancel,
+                wait,
+                force: false,
+            };
+            let json = flags.call(method::NODES_DRAIN, how).await?;
+            let text = match (list(&json["owns"]).len(), &json["segments"]) {
+                _ if cancel => format!("{node} gets new work again\n"),
+                (0, left) if left == 0 => format!("{node} has no work left: it can be stopped\n"),
+                (channels, segments) => format!(
+                    "{node} gets no new work; other nodes are taking over {channels} channels and {segments} segments\n"
+                ),
+            };
+            Answer { json, text }
         }
-        CtlCommand::Drain { node, wait, .. } => drain(&connect().await?, node, *wait).await?,
         CtlCommand::Move { channel, node } => {
-            nodes::move_channel(&connect().await?, *channel, node).await?;
-            Answer {
-                json: json!({ "channel": channel, "owner": node }),
-                text: format!("{node} owns channel {channel}\n"),
-            }
+            let text = format!("{node} owns channel {channel}\n");
+            let owner = pb::ChannelOwner { channel, node };
+            let json = flags.call(method::NODES_MOVE_CHANNEL, owner).await?;
+            Answer { json, text }
         }
-        CtlCommand::Rebalance => rebalance(&connect().await?).await?,
+        CtlCommand::Rebalance => {
+            let json = flags.call(method::NODES_REBALANCE, pb::Empty {}).await?;
+            let line =
+                |m: &Value| format!("channel {} moves to {}\n", m["channel"], cell(&m["to"]));
+            let text = match list(&json["moves"]) {
+                [] => "every stream-node has its share of the channels\n".to_owned(),
+                moves => moves.iter().map(line).collect(),
+            };
+            Answer { json, text }
+        }
         CtlCommand::Channels { count } => {
-            match &server {
-                Some(server) => grow_channels_of(server, *count).await?,
-                None => channels::grow(&connect().await?, *count).await?,
+            let (grow, wanted) = (method::CLUSTER_GROW_CHANNELS, pb::ChannelCount { count });
+            match flags.connect().await? {
+                Some(server) => server.call(grow, wanted).await.map(drop)?,
+                None => flags.call_by_etcd(grow.path, wanted).await.map(drop)?,
             }
             Answer {
                 json: json!({ "channels": count }),
@@ -96,7 +99,7 @@ pub(crate) async fn run(
             }
         }
         CtlCommand::Wal { command } => {
-            let (answer, verdict) = wal::run(&connect().await?, command).await?;
+            let (answer, verdict) = wal::run(flags, command).await?;
             complete = verdict;
             answer
         }
@@ -104,64 +107,55 @@ pub(crate) async fn run(
     Ok((answer.shown(flags.json), complete))
 }
 
-/// Asks a proxy for the status.
-async fn ask_server(flags: &RemoteFlags) -> anyhow::Result<Status> {
-    let client = cluster_client::ClusterClient::new(remote::open(flags).await?);
-    let mut client = client.max_decoding_message_size(usize::MAX);
-    let asking = tokio::time::timeout(SERVER_TIMEOUT, client.get_status(GetStatusRequest {}));
-    let silent = || format!("{} does not answer", flags.server);
-    let answer = asking.await.with_context(silent)?;
-    let answer = answer.map_err(|refused| remote::explain(flags, &refused))?;
-    serde_json::from_str(&answer.into_inner().json).context("invalid answer from the server")
-}
-
-/// Has a proxy add channels.
-async fn grow_channels_of(flags: &RemoteFlags, count: u32) -> anyhow::Result<()> {
-    let mut client = cluster_client::ClusterClient::new(remote::open(flags).await?);
-    let asking = tokio::time::timeout(SERVER_TIMEOUT, client.grow_channels(ChannelCount { count }));
-    let silent = || format!("{} does not answer", flags.server);
-    let answer = asking.await.with_context(silent)?;
-    answer.map_err(|refused| remote::explain(flags, &refused))?;
-    Ok(())
-}
-
-async fn drain(client: &ClusterClient, node: &str, wait: bool) -> anyhow::Result<Answer> {
-    let left = nodes::drain(client, node, wait).await?;
-    let (channels, segments) = (&left.channels, left.segments);
-    let text = match left.is_empty() {
-        true => format!("{node} has no work left: it can be stopped\n"),
-        false => format!(
-            "{node} gets no new work; other nodes are taking over {} channels and {segments} segments\n",
-            channels.len()
-        ),
-    };
-    Ok(Answer {
-        json: json!({ "node": node, "drained": true, "owns": channels, "segments": segments }),
-        text,
-    })
-}
-
-async fn rebalance(client: &ClusterClient) -> anyhow::Result<Answer> {
-    let (mut text, mut moves) = (String::new(), Vec::new());
-    for (id, node) in nodes::rebalance(client).await? {
-        text += &format!("channel {id} moves to {node}\n");
-        moves.push(json!({ "channel": id.0, "to": &*node }));
+impl ClusterFlags {
+    /// The connection to `--server`, if that is given.
+    async fn connect(&self) -> anyhow::Result<Option<Client>> {
+        match &self.server {
+            Some(server) => Client::connect(self.login.at(server)).await.map(Some),
+            None => Ok(None),
+        }
     }
-    if moves.is_empty() {
-        text += "every stream-node has its share of the channels\n";
+
+    async fn call<Q: Message + 'static>(
+        &self,
+        method: Method<Q, pb::Json>,
+        request: Q,
+    ) -> anyhow::Result<Value> {
+        let Some(server) = self.connect().await? else {
+            return Box::pin(self.call_by_etcd(method.path, request)).await;
+        };
+        let answer = server.call(method, request).await?;
+        Ok(serde_json::from_str(&answer.json)?)
     }
-    let json = json!({ "moves": moves });
-    Ok(Answer { json, text })
+
+    async fn call_by_etcd(&self, path: &str, request: impl Message) -> anyhow::Result<Value> {
+        let client = ClusterClient::connect(&self.sources().load_client(None)?).await?;
+        let warn = |text: &str| drop(writeln!(std::io::stderr(), "warning: {text}"));
+        client.call(path, request, warn).await
+    }
+
+    /// The `Authorization` header for the HTTP port.
+    fn authorization(&self) -> anyhow::Result<Option<String>> {
+        let Some(file) = &self.login.token_file else {
+            return Ok(None);
+        };
+        let text = std::fs::read_to_string(file);
+        let text = text.with_context(|| format!("--token-file: {}", file.display()))?;
+        Ok(Some(format!("Bearer {}", text.trim())))
+    }
 }
 
-/// The `Authorization` header for a `--token-file`.
-pub(crate) fn authorization(token_file: Option<&Path>) -> anyhow::Result<Option<String>> {
-    let Some(file) = token_file else {
-        return Ok(None);
-    };
-    let text = std::fs::read_to_string(file);
-    let text = text.with_context(|| format!("--token-file: {}", file.display()))?;
-    Ok(Some(format!("Bearer {}", text.trim())))
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A value as people read it.
+fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
 }
 
 /// The output of a command, in both formats.

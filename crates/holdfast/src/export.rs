@@ -2,12 +2,12 @@
 
 use std::{path::PathBuf, time::Instant};
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use holdfast_admin::export::{self, Export, Exported, Format, Progress};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::Timestamp;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
     backups::{remote, shown::rows_progress},
@@ -56,22 +56,18 @@ pub(crate) async fn run(
         format: flags.format.as_deref().and_then(Format::of_extension),
         overwrite: flags.overwrite,
     };
-    let (connection, began) = (remote::open(server).await?, Instant::now());
+    let (client, began) = (server.connect().await?, Instant::now());
     let mut line = remote::ProgressLine::default();
     let show = |p: Progress| line.show_text(&rows_progress(p.rows, p.rows_done, began.elapsed()));
     let done = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Err(anyhow!("the export is cancelled")),
-        done = export::run(connection, &export, show) => done,
+        done = export::run(client.service(), &export, show) => done,
     };
     line.clear();
     match done.map_err(anyhow::Error::downcast::<Status>) {
         Ok(done) => Ok((report(&done, server.json), check_complete(&done))),
-        Err(Ok(no)) if matches!(no.code(), Code::Unauthenticated | Code::PermissionDenied) => {
-            let advice = "give --token-file the login of a user who may read the collection";
-            bail!("{}: {advice}", no.message())
-        }
-        Err(Ok(refused)) => Err(remote::explain(server, &refused)),
+        Err(Ok(refused)) => Err(client.explain(&refused)),
         Err(Err(other)) => Err(other),
     }
 }

@@ -5,19 +5,14 @@ use std::{fmt::Write, time::Duration};
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use holdfast_proto::{
-    admin::{JobId, JobInfo, ListJobs, jobs_client::JobsClient},
+    admin::{JobId, JobInfo, ListJobs, method},
     backup,
 };
 use holdfast_runtime::escape::one_line;
 use holdfast_types::{Timestamp, backup::BackupOutcome};
 use serde_json::{Value, json};
-use tonic::Status;
 
-use crate::{
-    backups::{remote, shown},
-    cli::RemoteFlags,
-    ctl::table::Table,
-};
+use crate::{backups::shown, cli::RemoteFlags, ctl::table::Table};
 
 /// Polling interval for a job that is being cancelled.
 const ASK_PERIOD: Duration = Duration::from_millis(100);
@@ -43,17 +38,10 @@ pub(crate) enum JobsCommand {
 
 /// Runs `holdfast jobs`. Returns its output.
 pub(crate) async fn run(flags: &RemoteFlags, command: JobsCommand) -> anyhow::Result<String> {
-    let client = JobsClient::new(remote::open(flags).await?);
-    let mut client = client.max_decoding_message_size(usize::MAX);
-    let refused = |status: Status| remote::explain(flags, &status);
+    let client = flags.connect().await?;
     let job = match command {
         JobsCommand::List => {
-            let jobs = client
-                .list(ListJobs {})
-                .await
-                .map_err(refused)?
-                .into_inner()
-                .jobs;
+            let jobs = client.call(method::JOBS_LIST, ListJobs {}).await?.jobs;
             return Ok(match flags.json {
                 true => format!(
                     "{:#}\n",
@@ -62,26 +50,22 @@ pub(crate) async fn run(flags: &RemoteFlags, command: JobsCommand) -> anyhow::Re
                 false => table(&jobs),
             });
         }
-        JobsCommand::Show { id } => client
-            .get(JobId { id })
-            .await
-            .map_err(refused)?
-            .into_inner(),
+        JobsCommand::Show { id } => client.call(method::JOBS_GET, JobId { id }).await?,
         JobsCommand::Cancel { id } => {
             let stopping = async {
-                let mut job = client.cancel(JobId { id }).await?.into_inner();
+                let mut job = client.call(method::JOBS_CANCEL, JobId { id }).await?;
                 while job.ended_ms.is_none() {
                     tokio::time::sleep(ASK_PERIOD).await;
-                    job = client.get(JobId { id }).await?.into_inner();
+                    job = client.call(method::JOBS_GET, JobId { id }).await?;
                 }
-                Ok::<_, Status>(job)
+                anyhow::Ok(job)
             };
             let Ok(job) = tokio::time::timeout(STOP_MAX, stopping).await else {
                 bail!(
                     "job {id} has not stopped yet: it does once a coordinator has cleaned up after it, as `holdfast jobs show {id}` will say"
                 );
             };
-            let job = job.map_err(refused)?;
+            let job = job?;
             let state = &job.state;
             ensure!(
                 state == "cancelled",

@@ -54,11 +54,7 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Server(flags) => serve(host, &flags.sources(), Kind::Node, |config| {
             server::run(host, config)
         }),
-        cli::Command::Ctl {
-            cluster,
-            proxy,
-            command,
-        } => answer(ctl::run(&cluster, proxy, &command)),
+        cli::Command::Ctl { cluster, command } => answer(ctl::run(&cluster, command)),
         cli::Command::Store {
             command: cli::StoreCommand::Scrub(flags),
         } => answer(scrub::run(&flags)),
@@ -94,7 +90,7 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Health {
             http_address,
             restart,
-        } => print(&holdfast_admin::http::check(http_address, restart)?),
+        } => print(&runtime(Some(1))?.block_on(holdfast_admin::http::check(http_address, restart))?),
         cli::Command::Certs {
             command: cli::CertsCommand::Dev(flags),
         } => print(&certs::write_dev_set(&flags)?),

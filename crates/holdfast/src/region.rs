@@ -3,11 +3,11 @@
 use anyhow::{Context, anyhow};
 use bytesize::ByteSize;
 use clap::Subcommand;
-use holdfast_proto::admin::{RegionCommand as Request, regions_client::RegionsClient};
+use holdfast_proto::admin::{RegionCommand as Request, method::REGIONS_RUN};
 use holdfast_region::{Applied, GroupStatus, Role, RoleChange, SalvageList, SiteStatus, Verified};
 use serde_json::{Value, json};
 
-use crate::{backups::remote, cli::RemoteFlags, ctl::table::Table};
+use crate::{cli::RemoteFlags, ctl::table::Table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionCommand {
@@ -114,11 +114,10 @@ pub(crate) async fn run(
         name: name.to_owned(),
         json: options.to_string(),
     };
-    let mut client = RegionsClient::new(remote::open(flags).await?);
-    let answer = client.run(request).await;
-    let answer = answer.map_err(|refused| remote::explain(flags, &refused))?;
+    let client = flags.connect().await?;
+    let answer = client.call(REGIONS_RUN, request).await?;
     let unknown = "the answer is not understood: use the server's release of holdfast";
-    let json = &answer.get_ref().json;
+    let json = &answer.json;
     let value: Value = serde_json::from_str(json).context(unknown)?;
     let mut outcome = Ok(());
     let text = match name {
@@ -157,10 +156,8 @@ pub(crate) async fn run(
                 name: "salvage/list".to_owned(),
                 json: "{}".to_owned(),
             };
-            let listed = client.run(request).await;
-            let listed = listed.map_err(|refused| remote::explain(flags, &refused))?;
-            let mut list: SalvageList =
-                serde_json::from_str(&listed.get_ref().json).context(unknown)?;
+            let listed = client.call(REGIONS_RUN, request).await?;
+            let mut list: SalvageList = serde_json::from_str(&listed.json).context(unknown)?;
             list.salvages
                 .retain(|it| options["id"] == "" || options["id"] == it.id);
             applied(&all, &list)

@@ -4,13 +4,10 @@ use anyhow::anyhow;
 use bytesize::ByteSize;
 use clap::Args;
 use holdfast_admin::scrub::Scrubbed;
-use holdfast_proto::admin::{ScrubStoreRequest, cluster_client::ClusterClient};
+use holdfast_proto::admin::{ScrubStoreRequest, method::CLUSTER_SCRUB_STORE};
 use holdfast_runtime::escape::one_line;
 
-use crate::{
-    backups::remote,
-    cli::{RemoteFlags, parse_size},
-};
+use crate::cli::{RemoteFlags, parse_size};
 
 #[derive(Debug, Args)]
 pub(crate) struct ScrubFlags {
@@ -39,13 +36,9 @@ pub(crate) async fn run(flags: &ScrubFlags) -> anyhow::Result<(String, anyhow::R
         bytes_per_second: flags.rate.unwrap_or(0),
         locations: flags.from.clone(),
     };
-    let client = ClusterClient::new(remote::open(&flags.server).await?);
-    let reply = client
-        .max_decoding_message_size(usize::MAX)
-        .scrub_store(request)
-        .await;
-    let reply = reply.map_err(|refused| remote::explain(&flags.server, &refused))?;
-    let done: Scrubbed = serde_json::from_str(&reply.get_ref().json)?;
+    let client = flags.server.connect().await?;
+    let reply = client.call(CLUSTER_SCRUB_STORE, request).await?;
+    let done: Scrubbed = serde_json::from_str(&reply.json)?;
     let left = done
         .findings
         .iter()

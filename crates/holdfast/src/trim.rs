@@ -5,15 +5,12 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::Args;
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_proto::admin::{CollectionName, Trim, backups_client::BackupsClient, trim::What};
+use holdfast_proto::admin::{CollectionName, Trim, method::BACKUPS_TRIM_HISTORY, trim::What};
 use holdfast_types::Timestamp;
 use humantime_serde::re::humantime::parse_duration;
 use serde_json::json;
 
-use crate::{
-    backups::remote,
-    cli::{RemoteFlags, split_collection},
-};
+use crate::cli::{RemoteFlags, split_collection};
 
 /// How much history stays.
 #[derive(Debug, Args)]
@@ -59,16 +56,9 @@ async fn run(flags: &RemoteFlags, what: What, only_dropped: bool) -> anyhow::Res
         What::KeepMs(_) => "the",
         What::Purge(_) => "its",
     };
-    let mut client = BackupsClient::new(remote::open(flags).await?);
-    let answer = client
-        .trim_history(Trim {
-            what: Some(what),
-            only_dropped,
-        })
-        .await;
-    let done = answer
-        .map_err(|refused| remote::explain(flags, &refused))?
-        .into_inner();
+    let (client, what) = (flags.connect().await?, Some(what));
+    let trim = Trim { what, only_dropped };
+    let done = client.call(BACKUPS_TRIM_HISTORY, trim).await?;
     let begin = (done.begin > 0).then(|| Timestamp(done.begin).to_utc());
     let freed = ByteSize(done.freed_bytes);
     Ok(match begin {

@@ -1,36 +1,24 @@
 //! `holdfast upgrade`: shows the format level of a server, or raises it.
 
-use std::time::Duration;
-
-use anyhow::Context;
-use holdfast_proto::admin::{UpgradeRequest, UpgradeStatus, upgrade_client::UpgradeClient};
+use holdfast_proto::admin::{UpgradeRequest, UpgradeStatus, method};
 use serde_json::json;
 
 use crate::{
-    backups::remote,
     cli::{RemoteFlags, UpgradeCommand},
     ctl::table::Table,
 };
 
-/// Timeout for the server's response.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
 /// Runs the command. Returns its output.
 pub(crate) async fn run(flags: &RemoteFlags, command: UpgradeCommand) -> anyhow::Result<String> {
-    let mut client = UpgradeClient::new(remote::open(flags).await?);
-    let asking = async {
-        match command {
-            UpgradeCommand::Status => client.status(UpgradeRequest {}).await,
-            UpgradeCommand::Finish => client.finish(UpgradeRequest {}).await,
-        }
+    let method = match command {
+        UpgradeCommand::Status => method::UPGRADE_STATUS,
+        UpgradeCommand::Finish => method::UPGRADE_FINISH,
     };
-    let silent = || format!("{} does not answer: try again", flags.server);
-    let answer = tokio::time::timeout(TIMEOUT, asking).await;
-    let answer = answer.with_context(silent)?;
-    let status = answer.map_err(|refused| remote::explain(flags, &refused))?;
+    let client = flags.connect().await?;
+    let status = client.call(method, UpgradeRequest {}).await?;
     Ok(match flags.json {
-        true => as_json(status.get_ref()),
-        false => as_text(status.get_ref()),
+        true => as_json(&status),
+        false => as_text(&status),
     })
 }
 

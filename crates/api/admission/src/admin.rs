@@ -1,4 +1,4 @@
-//! Admits calls of administrators and of other sites.
+//! Admits calls of other sites.
 
 use holdfast_types::Failure;
 use tonic::{Request, Status};
@@ -9,21 +9,16 @@ use crate::{
 };
 
 impl Admission {
-    /// Admits a call that reads or replaces everything, so its caller must be an administrator. Returns
-    /// the request, and the event for the audit log with the `names` that the request has.
-    ///
-    /// # Errors
-    /// The caller is refused.
-    pub async fn admit_admin<T: Send + Sync>(
+    /// Admits a caller with the role `admin`. Returns the request, and the event for the audit log.
+    async fn admit_admin<T: Send + Sync>(
         &self,
         call: &'static str,
         class: Class,
         request: Request<T>,
-        names: fn(&T) -> Names,
     ) -> Result<(T, Option<Pending>), Status> {
         let caller = self.caller(call, request.metadata(), request.extensions());
         let caller = caller.await?;
-        let event = self.event(call, class, &caller, || names(request.get_ref()));
+        let event = self.event(call, class, &caller, Names::default);
         if !caller.is_admin() {
             let (user, role) = (caller.principal().name(), holdfast_access::model::ADMIN);
             let why = format!("{call}: {user} does not have the role {role}");
@@ -46,27 +41,11 @@ impl Admission {
         if caller.await?.is_admin() {
             return Ok(request.into_inner());
         }
-        let admitted = self.admit_admin(call, Class::Access, request, |_| Names::default());
+        let admitted = self.admit_admin(call, Class::Access, request);
         Ok(admitted.await?.0)
     }
 
-    /// Answers a call if its caller has the role `admin`. The
-    /// audit log records it under the name `call`.
-    ///
-    /// # Errors
-    /// The caller is refused, or `answer` fails.
-    pub async fn answer_admin<T: Send + Sync, R, F: Future<Output = Result<R, Failure>>>(
-        &self,
-        call: &'static str,
-        request: Request<T>,
-        answer: impl FnOnce(T) -> F,
-    ) -> Result<tonic::Response<R>, Status> {
-        let answer = Box::pin(self.run_audited(call, request, answer)).await?;
-        let answer = answer.map_err(|failure| holdfast_proto::status::tonic_status(&failure))?;
-        Ok(tonic::Response::new(answer))
-    }
-
-    /// Like [`Self::answer_admin`], for a service that encodes the failures of `answer` itself.
+    /// Like [`Self::admit_site`], for a change, which the audit log records with its result.
     ///
     /// # Errors
     /// The caller is refused.
@@ -76,7 +55,7 @@ impl Admission {
         request: Request<T>,
         answer: impl FnOnce(T) -> F,
     ) -> Result<Result<R, Failure>, Status> {
-        let admitted = self.admit_admin(call, Class::Definition, request, |_| Names::default());
+        let admitted = self.admit_admin(call, Class::Definition, request);
         let (request, event) = admitted.await?;
         let answer = answer(request).await;
         if let Some(event) = event {

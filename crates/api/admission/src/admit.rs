@@ -23,15 +23,30 @@ pub(crate) const PERMISSION_DENIED: &str = "permission_denied";
 /// What every call passes before it does anything.
 #[derive(Clone)]
 pub struct Admission {
-    /// Users, roles, and whether clients must log in.
-    pub gate: Arc<Gate>,
-    /// Where calls are recorded.
-    pub audit: AuditLog,
+    /// Logins and the audit log.
+    pub entrance: Entrance,
     /// Rates, quotas and denials.
     pub limiter: Arc<Limiter>,
 }
 
-impl Admission {
+/// The part of [`Admission`] that needs no catalog, so that a log-node has it too.
+#[derive(Clone)]
+pub struct Entrance {
+    /// Users, roles, and whether clients must log in.
+    pub gate: Arc<Gate>,
+    /// Where calls are recorded.
+    pub audit: AuditLog,
+}
+
+impl std::ops::Deref for Admission {
+    type Target = Entrance;
+
+    fn deref(&self) -> &Entrance {
+        &self.entrance
+    }
+}
+
+impl Entrance {
     /// Authenticates a call. This needs only its headers, so it is done before the request is read,
     /// and again for requests that come another way. The second time costs microseconds.
     ///
@@ -95,16 +110,18 @@ impl Admission {
         Pending::of(&self.audit, call, class, user, caller.peer, names)
     }
 
-    /// Whether the caller has a privilege for a target. The answer does not depend on the existence of
-    /// a collection that is hidden from the caller.
-    pub fn allows(&self, caller: &Caller, privilege: Privilege, target: &Target<'_>) -> bool {
-        target.allows(self, caller, privilege)
-    }
-
     /// Counts and records a call that its caller may not make, and returns its `refusal`.
     pub fn deny(&self, call: &'static str, event: Option<Pending>, refusal: Status) -> Status {
         record_refusal(call, event, PERMISSION_DENIED);
         refusal
+    }
+}
+
+impl Admission {
+    /// Whether the caller has a privilege for a target. The answer does not depend on the existence of
+    /// a collection that is hidden from the caller.
+    pub fn allows(&self, caller: &Caller, privilege: Privilege, target: &Target<'_>) -> bool {
+        target.allows(self, caller, privilege)
     }
 
     pub(crate) fn snapshot(&self) -> Arc<CatalogSnapshot> {

@@ -109,7 +109,8 @@ impl fmt::Debug for AuditLog {
 #[derive(Debug)]
 pub struct Pending {
     log: AuditLog,
-    event: Event,
+    /// A handler may add what it finds out.
+    pub event: Event,
 }
 
 /// The names that an event has.

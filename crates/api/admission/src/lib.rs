@@ -9,7 +9,7 @@
 //! | `target`    | what a request is about, and whether its caller may do that  |
 //! | [`resolve`] | finds a collection by name, unless it is hidden              |
 //! | [`past`]    | names with a time                                            |
-//! | `admin`     | calls of administrators and of other sites                   |
+//! | `admin`     | calls of other sites                                         |
 //! | `reader`    | callers who read the change stream of a collection           |
 //! | `history`   | who may read the past of a collection                        |
 //! | [`recovery`] | which tasks the administrator of a database may run         |
@@ -32,7 +32,7 @@ pub mod recovery;
 pub mod resolve;
 mod target;
 
-pub use admit::Admission;
+pub use admit::{Admission, Entrance};
 pub use caller::Caller;
 pub use needs::Needs;
 pub use reader::CollectionReader;

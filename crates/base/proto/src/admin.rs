@@ -7,7 +7,12 @@
     reason = "generated code; the .proto files carry the comments"
 )]
 
+pub mod method;
+
 tonic::include_proto!("holdfast.admin");
 
 /// The serialized `FileDescriptorSet` of these calls, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));
+
+/// The same with comments, and with the options that declare the calls.
+pub const DECLARATIONS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/declarations.bin"));

@@ -1,14 +1,10 @@
 //! TLS for short requests to the HTTP port of a process. Something secret may be sent only by a client that checks certificates.
 
-use std::{
-    io::{self, Read, Write},
-    net::TcpStream,
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use rustls::{
-    CertificateError as InvalidCertificate, ClientConfig, ClientConnection, DigitallySignedStruct,
-    Error, SignatureScheme, StreamOwned,
+    CertificateError as InvalidCertificate, ClientConfig, DigitallySignedStruct, Error,
+    SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
@@ -16,11 +12,10 @@ use rustls::{
 
 use crate::{
     certificates::{CertificateError, provider, read_cas},
-    connector::host_name,
     options::{Mode, Options},
 };
 
-/// Opens TLS for requests.
+/// The TLS settings for requests.
 #[derive(Clone, Debug)]
 pub struct StatusClient {
     config: Arc<ClientConfig>,
@@ -83,13 +78,10 @@ impl StatusClient {
         self.requires_tls
     }
 
-    /// Wraps a connection to `host:port`. Blocks for as long as the timeouts of the stream allow.
-    ///
-    /// # Errors
-    /// The address has no valid host. A failed handshake is an error of the first read or write.
-    pub fn open(&self, address: &str, stream: TcpStream) -> io::Result<impl Read + Write + use<>> {
-        let client = ClientConnection::new(Arc::clone(&self.config), host_name(address)?);
-        Ok(StreamOwned::new(client.map_err(io::Error::other)?, stream))
+    /// The configuration for an HTTP client.
+    #[must_use]
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.config)
     }
 }
 

@@ -6,7 +6,7 @@ use anyhow::{bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_meta::{Retention, Timing};
 use holdfast_proto::{
-    admin::{self as pb, schedules_client::SchedulesClient},
+    admin::{self as pb, method},
     backup,
 };
 use holdfast_runtime::escape::one_line;
@@ -15,7 +15,6 @@ use holdfast_types::backup::BackupTask;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 use serde_json::json;
 
-use super::remote;
 use crate::{
     cli::{CreateFlags, RemoteFlags},
     ctl::table::Table,
@@ -74,26 +73,26 @@ pub(crate) struct AddFlags {
 
 /// Runs `holdfast backup schedule`. Returns the resulting list of schedules.
 pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow::Result<String> {
-    let mut client = SchedulesClient::new(remote::open(flags).await?);
+    let client = flags.connect().await?;
+    let remove = |name| client.call(method::SCHEDULES_REMOVE, pb::ScheduleName { name });
+    let list = || client.call(method::SCHEDULES_LIST, pb::ListSchedules {});
     let answer = match command {
         ScheduleCommand::Add(add) => {
             let (name, replaces) = (add.name.clone(), add.replace);
             let schedule = to_wire(*add)?;
-            match client.add(schedule.clone()).await {
+            match client.call(method::SCHEDULES_ADD, schedule.clone()).await {
                 // The server says this only of a valid schedule, so a typo removes nothing.
-                Err(refused) if replaces && refused.message().contains(NAME_IS_TAKEN) => {
-                    let removed = client.remove(pb::ScheduleName { name }).await;
-                    removed.map_err(|refused| remote::explain(flags, &refused))?;
-                    client.add(schedule).await
+                Err(refused) if replaces && refused.to_string().contains(NAME_IS_TAKEN) => {
+                    remove(name).await?;
+                    client.call(method::SCHEDULES_ADD, schedule).await
                 }
                 added => added,
             }
         }
-        ScheduleCommand::List => client.list(pb::ListSchedules {}).await,
-        ScheduleCommand::Remove { name } => client.remove(pb::ScheduleName { name }).await,
+        ScheduleCommand::List => list().await,
+        ScheduleCommand::Remove { name } => remove(name).await,
     };
-    let list = answer.map_err(|refused| remote::explain(flags, &refused))?;
-    show(list.into_inner().schedules, flags.json)
+    show(answer?.schedules, flags.json)
 }
 
 fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use holdfast_client::{Address, Client};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_types::{
@@ -25,15 +26,48 @@ pub(crate) struct RemoteFlags {
         default_value = "127.0.0.1:19530"
     )]
     pub(crate) server: String,
-    /// File with `user:password` or an API key, of an administrator except for `export` and `changes`.
+    #[command(flatten)]
+    pub(crate) login: LoginFlags,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+}
+
+impl RemoteFlags {
+    pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
+        Client::connect(self.login.at(&self.server)).await
+    }
+}
+
+/// The login and the certificates for --server.
+#[derive(Debug, Args)]
+pub(crate) struct LoginFlags {
+    /// File with `user:password` or an API key.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it requires TLS.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) ca_file: Option<PathBuf>,
-    /// Print JSON.
-    #[arg(long, global = true)]
-    pub(crate) json: bool,
+    /// Client certificate, in PEM, if the server requires one.
+    #[arg(long, value_name = "FILE", global = true, requires_all = ["key_file", "ca_file"])]
+    cert_file: Option<PathBuf>,
+    /// Private key of --cert-file.
+    #[arg(long, value_name = "FILE", global = true, requires = "cert_file")]
+    key_file: Option<PathBuf>,
+}
+
+impl LoginFlags {
+    pub(crate) fn at(&self, server: &str) -> Address {
+        Address {
+            uri: server.to_owned(),
+            token_file: self.token_file.clone(),
+            ca_file: self.ca_file.clone(),
+            server_name: None,
+            identity: self.cert_file.clone().zip(self.key_file.clone()),
+            flags: "--",
+            is_holdfast: true,
+        }
+    }
 }
 
 #[derive(Debug, Subcommand)]

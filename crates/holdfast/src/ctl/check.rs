@@ -5,34 +5,32 @@ use holdfast_admin::{
     check::{Check, Tier},
     http::HttpClient,
 };
+use holdfast_proto::admin::{Empty, method::CLUSTER_CHECK_TIER};
 use holdfast_runtime::escape::one_line;
 use serde_json::json;
 
-use super::{Answer, authorization};
-use crate::cli::{ClusterFlags, RemoteFlags};
+use super::Answer;
+use crate::cli::ClusterFlags;
 
 /// Returns the answer, and an error if the tier is below the expected one.
 pub(super) async fn run(
     flags: &ClusterFlags,
-    server: Option<&RemoteFlags>,
     expected: Option<Tier>,
 ) -> anyhow::Result<(Answer, anyhow::Result<()>)> {
     ensure!(
         flags.etcd.is_none(),
         "`check` asks a process, not etcd: use --server, --http-address or --config"
     );
-    let (tls, address) = match server {
-        Some(server) => public_port(server)?,
+    let check: Check = match flags.server {
+        Some(_) => serde_json::from_value(flags.call(CLUSTER_CHECK_TIER, Empty {}).await?)?,
         None => {
             let config = flags.sources().load_client(None)?;
-            (config.tls, config.http_address.to_string())
+            let client = HttpClient::new(&config.tls)?.authorized_by(flags.authorization()?);
+            Check::ask(client, config.http_address.to_string()).await.context(
+                "no answer to `check` (it needs --server or --http-address of a running server, and with logins --token-file of an admin)",
+            )?
         }
     };
-    let login = authorization(flags.token_file.as_deref())?;
-    let client = HttpClient::new(&tls)?.authorized_by(login);
-    let check = Check::ask(client, address).await.context(
-        "no answer to `check` (it needs --server or --http-address of a running server, and with logins --token-file of an admin)",
-    )?;
     let verdict = match expected {
         Some(expected) if check.tier < expected => Err(anyhow!(
             "the tier is {}, which is below {expected}",
@@ -45,25 +43,6 @@ pub(super) async fn run(
         json: json!(check),
     };
     Ok((answer, verdict))
-}
-
-/// The TLS settings and the `host:port` for `--server`.
-fn public_port(flags: &RemoteFlags) -> anyhow::Result<(holdfast_tls::Options, String)> {
-    let server = flags.server.as_str();
-    ensure!(
-        !server.starts_with("unix:"),
-        "--server: `check` does not use a Unix socket: use --http-address"
-    );
-    let (scheme, address) = server.split_once("://").unwrap_or(("", server));
-    ensure!(
-        scheme.is_empty() || (scheme == "https") == flags.ca_file.is_some(),
-        "--server: https:// and --ca-file need each other"
-    );
-    let tls = holdfast_tls::Options {
-        ca_file: flags.ca_file.clone().unwrap_or_default(),
-        ..holdfast_tls::Options::default()
-    };
-    Ok((tls, address.trim_end_matches('/').to_owned()))
 }
 
 /// The tier, and the findings of the next one and of all up to the expected one.

@@ -12,10 +12,7 @@ use std::{fmt, str::FromStr, time::Duration};
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
-use crate::http::{self, HttpClient};
-
-/// The route of the check, on the HTTP port and on the public port.
-pub const ROUTE: &str = "/check";
+use crate::http::HttpClient;
 
 /// Time that a server gets to answer. It asks all its processes and the other sites.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -125,13 +122,13 @@ pub struct Finding {
 }
 
 impl Check {
-    /// Asks the process whose public port or HTTP port is at `address`, of the form `host:port`.
+    /// Asks the process whose HTTP port is at `address`, of the form `host:port`.
     ///
     /// # Errors
     /// It does not answer, or refuses.
     pub async fn ask(mut client: HttpClient, address: String) -> anyhow::Result<Self> {
         client.read_timeout = ANSWER_TIMEOUT;
-        let asking = tokio::task::spawn_blocking(move || http::get(&client, &address, ROUTE));
-        serde_json::from_str(&asking.await??).context("invalid answer from the server")
+        let asking = client.get(&address, "/check");
+        serde_json::from_str(&asking.await?).context("invalid answer from the server")
     }
 }

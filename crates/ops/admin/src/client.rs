@@ -2,16 +2,26 @@
 
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
+use futures::{StreamExt, stream::FuturesUnordered};
 use holdfast_access::operator;
+use holdfast_members::{Member, Members};
 use holdfast_meta::MetaStore;
 use holdfast_meta_etcd::EtcdStore;
 use holdfast_quorum_wal::TcpConnect;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_settings::Config;
 use holdfast_tls::{Certificates, Connector};
+use prost::Message;
+use prost_reflect::DynamicMessage;
+use reqwest::{Method, StatusCode, header::CONTENT_TYPE};
+use serde_json::Value;
 
-use crate::http::HttpClient;
+use crate::{
+    api::{calls::CALLS, handlers, json::Shown},
+    http::{self, HttpClient},
+    process_status,
+};
 
 /// Connections to the metadata store of a cluster and to its processes.
 #[derive(Clone)]
@@ -44,6 +54,63 @@ impl ClusterClient {
             http: HttpClient::new(&config.tls)?,
             log_nodes: TcpConnect::new(connector.context("peer_tls")?),
         })
+    }
+
+    /// Makes the call at `path` for somebody who has access to etcd, and returns its answer as JSON.
+    /// Calls about the log are answered here, because they must work while no server can start.
+    /// The others go to a member, which records them. If none takes them, as in a cluster of an
+    /// earlier release, `warn` is told, and they are answered here too.
+    ///
+    /// # Errors
+    /// The call fails.
+    pub async fn call(
+        &self,
+        path: &str,
+        request: impl Message,
+        warn: impl FnOnce(&str),
+    ) -> anyhow::Result<Value> {
+        let call = CALLS.iter().find(|call| call.path == path);
+        let (call, request) = (call.context("no such call")?, request.encode_to_vec());
+        let show = |of, bytes: &[u8]| {
+            let message = DynamicMessage::decode(of, bytes)?;
+            anyhow::Ok(serde_json::to_value(Shown(&message))?)
+        };
+        if let Some(route) = call.declared.http.strip_prefix("POST ") {
+            let body = show(call.method.input(), &request)?;
+            if let Some(answer) = Box::pin(self.ask_member(route, &body)).await? {
+                return Ok(serde_json::from_str(&answer)?);
+            }
+            warn(
+                "no process takes this command at its HTTP port, so it goes to etcd and into no audit log",
+            );
+        }
+        match handlers::on_cluster(self, path, request.into()).await {
+            Ok(answer) => show(call.method.output(), &answer),
+            Err(refusal) => Err(anyhow!("{}", refusal.status.message())),
+        }
+    }
+
+    /// The answer of the first member that is ready and has this route.
+    async fn ask_member(&self, route: &str, body: &Value) -> anyhow::Result<Option<String>> {
+        let members = Members::read(&*self.store).await?;
+        let http = &self.status_client().await?;
+        let probe = |member| async move { (member, process_status::fetch(http, member).await) };
+        let mut probes = FuturesUnordered::from_iter(members.iter().map(probe));
+        while let Some((member, status)) = probes.next().await {
+            // A process of another cluster may have that name and that HTTP address.
+            let is_this = |it: Member| it.node == member.node && it.address == member.address;
+            let ready = status.ok().filter(|it| it.not_ready.is_none());
+            if ready.is_some_and(|it| it.report.members.into_iter().map(Member::from).any(is_this))
+            {
+                let post = http.request(Method::POST, &member.http_address, route);
+                let post = post.await?.header(CONTENT_TYPE, "application/json");
+                let answer = post.body(body.to_string()).send().await?;
+                if ![StatusCode::NOT_FOUND, StatusCode::FORBIDDEN].contains(&answer.status()) {
+                    return http::body(answer).await.map(Some);
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// A client that may read the status of processes. Its token expires after a minute, so a

@@ -3,10 +3,12 @@
 //!
 //! | module           | responsibility                                                 |
 //! |------------------|----------------------------------------------------------------|
+//! | `api`            | [`Api`]: admits, records and answers the declared calls        |
+//! | `tasks`, `jobs`, `schedules`, `api_keys` | the calls of these names               |
 //! | `client`         | [`ClusterClient`]: connections to etcd and to the processes    |
 //! | [`status`]       | the nodes, their work, and current problems                    |
 //! | [`check`]        | the tier of resilience, and what the higher ones lack          |
-//! | `service`        | [`AdminService`]: the same for administrators, over gRPC       |
+//! | `service`        | [`AdminService`]: the parts of a process that calls need       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`channels`]     | adds channels                                                  |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
@@ -18,22 +20,28 @@
 //! | `process_status` | collects the reports of all processes                          |
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
 
+mod api;
+mod api_keys;
 pub mod channels;
 pub mod check;
 mod client;
 pub mod export;
 pub mod http;
+mod jobs;
 pub mod nodes;
 mod process_status;
 pub mod report;
 pub mod requirements;
+mod schedules;
 pub mod scrub;
 mod service;
 pub mod status;
+mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod upgrade;
 pub mod wal;
 
+pub use api::Api;
 pub use client::ClusterClient;
 pub use service::AdminService;

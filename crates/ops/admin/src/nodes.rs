@@ -9,8 +9,10 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use holdfast_members::{Member, MemberRole, Members, OperatorOverrides, Owners, overrides};
 use holdfast_meta::{MetaStore, Txn};
+use holdfast_proto::admin::DrainNode;
 use holdfast_stream_node::balance_channels;
 use holdfast_types::ChannelId;
+use serde_json::{Value, json};
 
 use crate::{ClusterClient, process_status, report::role_name};
 
@@ -24,41 +26,32 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// No other node could take over, or etcd or the node does not answer.
-pub async fn drain(
-    client: &ClusterClient,
-    node: &str,
-    wait: bool,
-) -> anyhow::Result<RemainingWork> {
-    let store = &client.store;
+pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Value> {
+    let (store, node) = (&client.store, how.node.as_str());
     let overrides = OperatorOverrides::read(&**store).await?;
+    if how.cancel {
+        ensure!(overrides.drained.contains(node), "{node} is not drained");
+        write(store, Txn::new().delete(overrides::drain_key(node))).await?;
+        return Ok(json!({ "node": node, "drained": false }));
+    }
     check_drainable(&Members::read(&**store).await?, &overrides, node)?;
     let key = overrides::drain_key(node);
     write(store, Txn::new().put(key, Bytes::new())).await?;
     let mut left = RemainingWork::of(client, node).await?;
-    while wait && !left.is_empty() {
+    while how.wait && !left.is_empty() {
         tokio::time::sleep(POLL_EVERY).await;
         left = RemainingWork::of(client, node).await?;
     }
-    Ok(left)
-}
-
-/// Gives a drained node work again.
-///
-/// # Errors
-/// It is not drained, or etcd does not answer.
-pub async fn cancel_drain(client: &ClusterClient, node: &str) -> anyhow::Result<()> {
-    let overrides = OperatorOverrides::read(&*client.store).await?;
-    ensure!(overrides.drained.contains(node), "{node} is not drained");
-    write(&client.store, Txn::new().delete(overrides::drain_key(node))).await
+    Ok(json!({ "node": node, "drained": true, "owns": left.channels, "segments": left.segments }))
 }
 
 /// Work that other nodes have not yet taken over from a node.
 #[derive(Debug, Default)]
-pub struct RemainingWork {
+struct RemainingWork {
     /// The channels that it still owns.
-    pub channels: Vec<u32>,
+    channels: Vec<u32>,
     /// Number of segments that it still serves, or that others are opening.
-    pub segments: usize,
+    segments: usize,
 }
 
 impl RemainingWork {
@@ -71,7 +64,7 @@ impl RemainingWork {
         let serves = member.has(MemberRole::QueryNode);
         members.retain(|m| &*m.node == node || serves && m.has(MemberRole::QueryNode));
         let http = client.status_client().await?;
-        let mut statuses = process_status::fetch_all(&members, &http).await?;
+        let mut statuses = process_status::fetch_all(&members, &http).await;
         let own = statuses.remove(node).expect("every member was asked");
         let own = own.map_err(anyhow::Error::msg);
         let own = own.with_context(|| format!("{node} does not answer"))?;
@@ -87,7 +80,7 @@ impl RemainingWork {
     }
 
     /// Whether the node can be stopped.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.segments == 0
     }
 }
@@ -130,7 +123,11 @@ fn check_drainable(
 ///
 /// # Errors
 /// The channel or the node does not exist, or the node has not taken over within a minute.
-pub async fn move_channel(client: &ClusterClient, channel: u32, node: &str) -> anyhow::Result<()> {
+pub async fn move_channel(
+    client: &ClusterClient,
+    channel: u32,
+    node: &str,
+) -> anyhow::Result<Value> {
     let store = &client.store;
     let members = Members::read(&**store).await?;
     let overrides = OperatorOverrides::read(&**store).await?;
@@ -163,7 +160,7 @@ pub async fn move_channel(client: &ClusterClient, channel: u32, node: &str) -> a
         {
             tokio::time::sleep(POLL_EVERY).await;
         }
-        anyhow::Ok(())
+        anyhow::Ok(json!({ "channel": channel, "owner": node }))
     };
     match tokio::time::timeout(MOVE_TIMEOUT, moved).await {
         Ok(moved) => moved,
@@ -183,7 +180,7 @@ async fn write(store: &Arc<dyn MetaStore>, changes: Txn) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// etcd does not answer.
-pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Vec<(ChannelId, Arc<str>)>> {
+pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Value> {
     let store = &client.store;
     let owners = Owners::read(&**store).await?;
     let channels: Vec<ChannelId> = owners.keys().copied().collect();
@@ -201,7 +198,8 @@ pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Vec<(ChannelId,
     }
     write(store, txn).await?;
     let moves = placed.iter().filter(|(id, p)| owners[id].node != p.node);
-    Ok(moves.map(|(id, p)| (*id, Arc::clone(&p.node))).collect())
+    let moves = moves.map(|(id, p)| json!({ "channel": id.0, "to": &*p.node }));
+    Ok(json!({ "moves": Vec::from_iter(moves) }))
 }
 
 #[cfg(test)]

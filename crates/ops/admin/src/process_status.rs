@@ -1,12 +1,13 @@
 //! Asks the processes of a cluster for their status, each at its `http_address`.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use anyhow::{Context, ensure};
+use futures::future::join_all;
 use holdfast_members::Member;
 
 use crate::{
-    http::{self, HttpClient},
+    http::HttpClient,
     report::{COUNT_TIMEOUT, Report, RowCount},
 };
 
@@ -24,35 +25,24 @@ pub(super) struct ProcessStatus {
 pub(super) type ProcessStatuses = BTreeMap<Arc<str>, Result<ProcessStatus, String>>;
 
 /// Asks all members at the same time.
-pub(super) async fn fetch_all(
-    members: &[Member],
-    client: &HttpClient,
-) -> anyhow::Result<ProcessStatuses> {
-    let mut asked = Vec::new();
-    for member in members {
-        let (node, member, client) = (Arc::clone(&member.node), member.clone(), client.clone());
-        asked.push((
-            node,
-            tokio::task::spawn_blocking(move || fetch(&client, &member)),
-        ));
-    }
-    let mut statuses = ProcessStatuses::new();
-    for (node, asking) in asked {
-        statuses.insert(node, asking.await?);
-    }
-    Ok(statuses)
+pub(super) async fn fetch_all(members: &[Member], client: &HttpClient) -> ProcessStatuses {
+    let asking = Vec::from_iter(members.iter().map(|member| fetch(client, member)));
+    let statuses = join_all(asking).await;
+    let names = members.iter().map(|member| Arc::clone(&member.node));
+    names.zip(statuses).collect()
 }
 
-fn fetch(client: &HttpClient, member: &Member) -> Result<ProcessStatus, String> {
+pub(super) async fn fetch(client: &HttpClient, member: &Member) -> Result<ProcessStatus, String> {
     let at = &*member.http_address;
-    let status = fetch_report(client, at).and_then(|report| {
+    let status = Box::pin(async {
+        let report = fetch_report(client, at).await?;
         let who = &report.node;
         ensure!(
             who.is_empty() || **who == *member.node,
             "{who} answers at {at}"
         );
-        let not_ready = http::get(client, at, "/readyz").err();
-        let metrics = http::get(client, at, "/metrics").unwrap_or_default();
+        let not_ready = client.get(at, "/readyz").await.err();
+        let metrics = client.get(at, "/metrics").await.unwrap_or_default();
         Ok(ProcessStatus {
             report,
             not_ready: not_ready.map(|why| {
@@ -63,9 +53,11 @@ fn fetch(client: &HttpClient, member: &Member) -> Result<ProcessStatus, String> 
             store_is_failing: is_store_failing(&metrics),
         })
     });
-    status.map_err(|problem| {
-        let problem = match is_timeout(&problem) {
+    status.await.map_err(|problem: anyhow::Error| {
+        let cause = problem.downcast_ref::<reqwest::Error>();
+        let problem = match cause.is_some_and(reqwest::Error::is_timeout) {
             true => format!("{at} is silent"),
+            false if cause.is_some() => format!("{at}: {}", problem.root_cause()),
             false => format!("{problem:#}"),
         };
         match is_only_local(member) {
@@ -82,15 +74,6 @@ pub(crate) fn is_store_failing(metrics: &str) -> bool {
         .any(|line| line == "holdfast_storage_failing 1")
 }
 
-/// Whether a timeout was the cause. The system's text for that would not help the reader.
-fn is_timeout(problem: &anyhow::Error) -> bool {
-    let causes = problem
-        .chain()
-        .filter_map(|cause| cause.downcast_ref::<io::Error>());
-    let mut kinds = causes.map(io::Error::kind);
-    kinds.any(|kind| matches!(kind, io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut))
-}
-
 /// Whether a process that other machines can reach serves its status only on its own machine.
 fn is_only_local(member: &Member) -> bool {
     let is_local = |address: &str| {
@@ -105,17 +88,20 @@ pub(crate) async fn fetch_row_counts(
     member: &Member,
     client: &HttpClient,
 ) -> anyhow::Result<Vec<RowCount>> {
-    let (mut client, at) = (client.clone(), Arc::clone(&member.http_address));
+    let mut client = client.clone();
     client.read_timeout += COUNT_TIMEOUT;
-    let body = tokio::task::spawn_blocking(move || http::get(&client, &at, "/status?rows=true"));
-    let report: Report = serde_json::from_str(&body.await??)?;
+    let body = client.get(&member.http_address, "/status?rows=true");
+    let report: Report = serde_json::from_str(&body.await?)?;
     let older = || format!("{} is of an earlier release", member.node);
     report.row_counts.with_context(older)
 }
 
 /// The report of a process about its work.
-pub(super) fn fetch_report(client: &HttpClient, http_address: &str) -> anyhow::Result<Report> {
-    let body = http::get(client, http_address, "/status")?;
+pub(super) async fn fetch_report(
+    client: &HttpClient,
+    http_address: &str,
+) -> anyhow::Result<Report> {
+    let body = client.get(http_address, "/status").await?;
     serde_json::from_str(&body).context("invalid answer from /status")
 }
 
@@ -149,11 +135,8 @@ mod tests {
             }
             None
         });
-        let status = fetch_all(&[node], &HttpClient::without_check())
-            .await
-            .unwrap()
-            .remove("a")
-            .unwrap();
+        let client = HttpClient::new(&holdfast_tls::Options::default()).unwrap();
+        let status = fetch(&client, &node).await;
         drop(serving.join().unwrap());
         status.map_or_else(
             |problem| problem,

@@ -5,15 +5,11 @@ use holdfast_meta::{
     format_level::processes::{LogNodeRun, member_levels},
     keys,
 };
-use holdfast_proto::admin::{
-    ProcessLevel, UpgradeRequest, UpgradeStatus,
-    upgrade_server::{Upgrade, UpgradeServer},
-};
+use holdfast_proto::admin::{ProcessLevel, UpgradeStatus};
 use holdfast_types::{Code, Failure};
 use holdfast_wal_protocol::meta::{NODE_PREFIX, NodeRegistration};
-use tonic::{Request, Response, Status};
 
-use crate::{AdminService, service::REQUEST_BYTES_MAX};
+use crate::AdminService;
 
 /// How often [`finish`] starts over because processes have joined or changed their entries.
 const ATTEMPTS_MAX: usize = 64;
@@ -111,38 +107,14 @@ fn refuse_older(processes: &[ProcessLevel]) -> Result<(), Failure> {
 }
 
 impl AdminService {
-    /// The gRPC service `holdfast.admin.Upgrade`.
-    pub fn into_upgrade_server(self) -> UpgradeServer<Self> {
-        UpgradeServer::new(self).max_decoding_message_size(REQUEST_BYTES_MAX)
-    }
-}
-
-type Answer = Result<Response<UpgradeStatus>, Status>;
-
-#[tonic::async_trait]
-impl Upgrade for AdminService {
-    async fn status(&self, request: Request<UpgradeRequest>) -> Answer {
-        let (call, answer) = ("GetUpgradeStatus", |_| status(&*self.meta));
-        self.proxy
-            .admission
-            .answer_admin(call, request, answer)
-            .await
-    }
-
-    async fn finish(&self, request: Request<UpgradeRequest>) -> Answer {
-        let answer = |_| async {
-            let sites = self.region.sites_to_upgrade().await?;
-            let status = finish(&*self.meta, &self.reporter.catalog).await?;
-            for site in &sites {
-                self.region.finish_upgrade_at(site).await?;
-            }
-            Ok(status)
-        };
-        let call = "FinishUpgrade";
-        self.proxy
-            .admission
-            .answer_admin(call, request, answer)
-            .await
+    /// Finishes the upgrade of this site, and then of the others.
+    pub(crate) async fn finish_upgrade(&self) -> Result<UpgradeStatus, Failure> {
+        let sites = self.region.sites_to_upgrade().await?;
+        let status = finish(&*self.meta, &self.reporter.catalog).await?;
+        for site in &sites {
+            self.region.finish_upgrade_at(site).await?;
+        }
+        Ok(status)
     }
 }
 

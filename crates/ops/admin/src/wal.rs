@@ -3,6 +3,7 @@
 mod drain;
 mod forget;
 mod give_up;
+mod summary;
 mod verify;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ClusterClient;
 
-pub use drain::{DrainOptions, drain};
+pub use drain::drain;
 pub use forget::forget;
 pub use give_up::{Loss, LostDisk, give_up};
 pub use verify::{CopyProblem, Verification, verify};

@@ -58,7 +58,13 @@ enum Start {
 }
 
 impl ChangeStream {
-    /// The service over the parts of this process.
+    /// The stream over the parts of this process.
+    #[must_use]
+    pub fn new(region: Region) -> Self {
+        Self { region }
+    }
+
+    /// Its gRPC service.
     #[must_use]
     pub fn server(region: Region) -> ChangesServer<Self> {
         ChangesServer::new(Self { region }).max_decoding_message_size(REQUEST_BYTES_MAX)

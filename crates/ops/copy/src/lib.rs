@@ -12,7 +12,7 @@
 //! | `compare`     | compares the rows of both sides, and updates the target     |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
-//! | `server`      | a connection, its login, and retries                        |
+//! | `server`      | a connection, its calls, and retries                        |
 //! | `report`      | what was copied, and what was not                           |
 
 mod collection;
@@ -26,4 +26,4 @@ mod server;
 
 pub use databases::{Options, run};
 pub use report::Report;
-pub use server::{Address, Server};
+pub use server::Server;

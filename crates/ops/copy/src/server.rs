@@ -1,114 +1,23 @@
-//! A connection to the public API of a server: its login, its refusals, and retries.
+//! A connection to the public API of a server: its calls, its refusals, and retries.
 
-use std::{
-    error::Error,
-    fmt,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{error::Error, fmt, time::Duration};
 
-use anyhow::{Context, bail, ensure};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use anyhow::{Context, bail};
+use holdfast_client::{Address, Client};
 use holdfast_proto::{
     codec::decode,
     milvus::{common::Status, milvus as api},
-    unary::{AnyCodec, Outgoing},
+    unary::Outgoing,
 };
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{
-    Code, Request,
-    client::Grpc,
-    codegen::http::uri::PathAndQuery,
-    metadata::{Ascii, MetadataValue},
-    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
-};
+use tonic::{Code, Request, metadata::AsciiMetadataValue};
 
 /// A larger answer is not read. Pages are then requested with fewer rows.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// How long a server may be silent, busy or away.
 const PATIENCE: Duration = Duration::from_secs(120);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const PAUSE: Duration = Duration::from_millis(250);
-
-/// Where a server is, and how to log in.
-#[derive(Clone, Debug)]
-pub struct Address {
-    /// `HOST:PORT`, with or without `http://` or `https://`, or `unix:PATH`.
-    pub uri: String,
-    /// File with `user:password` or an API key.
-    pub token_file: Option<PathBuf>,
-    /// CAs of the server's certificate. Turns TLS on.
-    pub ca_file: Option<PathBuf>,
-    /// The name in the server's certificate, if it is not the host of `uri`.
-    pub server_name: Option<String>,
-    /// Files with a client certificate and its key.
-    pub identity: Option<(PathBuf, PathBuf)>,
-    /// How the flags for these files begin, for error messages: `--` or `--from-`.
-    pub flags: &'static str,
-}
-
-impl Address {
-    fn endpoint(&self) -> anyhow::Result<Endpoint> {
-        let Self { uri, flags, .. } = self;
-        let url = if uri.starts_with("unix:") {
-            uri.clone()
-        } else {
-            ensure!(
-                !uri.contains('@'),
-                "an address cannot contain a login: put it into a file, and give {flags}token-file"
-            );
-            ensure!(
-                !uri.ends_with(".db"),
-                "{uri} is a file: serve it with milvus-lite, and give that address (docs/migrating.md)"
-            );
-            let usual = match self.ca_file {
-                Some(_) => "https",
-                None => "http",
-            };
-            let (scheme, host) = uri.split_once("://").unwrap_or((usual, uri.as_str()));
-            let scheme = if scheme == "tcp" { usual } else { scheme };
-            ensure!(
-                scheme == usual,
-                "{uri}: use http:// without {flags}ca-file, or https:// with it. Public CAs are in a file such as /etc/ssl/certs/ca-certificates.crt"
-            );
-            let host = host.trim_end_matches('/');
-            ensure!(
-                !host.contains('/'),
-                "{uri}: an address has no path; choose a database with --database"
-            );
-            format!("{scheme}://{host}")
-        };
-        let mut endpoint = Endpoint::from_shared(url)
-            .with_context(|| format!("{uri:?} is not an address such as 127.0.0.1:19530"))?;
-        if let Some(file) = &self.ca_file {
-            let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(file)?));
-            if let Some(name) = &self.server_name {
-                tls = tls.domain_name(name.clone());
-            }
-            if let Some((cert, key)) = &self.identity {
-                tls = tls.identity(Identity::from_pem(read(cert)?, read(key)?));
-            }
-            let secured = endpoint.tls_config(tls);
-            endpoint = secured.with_context(|| format!("the certificates for {uri}"))?;
-        }
-        Ok(endpoint.connect_timeout(CONNECT_TIMEOUT))
-    }
-
-    /// The header as pymilvus sends it, which every server understands.
-    fn login(&self) -> anyhow::Result<Option<MetadataValue<Ascii>>> {
-        let Some(file) = &self.token_file else {
-            return Ok(None);
-        };
-        let mut login: MetadataValue<Ascii> = STANDARD.encode(read(file)?.trim_ascii()).parse()?;
-        login.set_sensitive(true);
-        Ok(Some(login))
-    }
-}
-
-fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
-    std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
-}
 
 /// A request of the public API. Sent twice, each does nothing more, or is refused.
 pub(crate) trait Call: Message + Clone + Send + Sync + 'static {
@@ -206,8 +115,7 @@ impl Error for Unreachable {}
 #[derive(Clone)]
 pub struct Server {
     uri: String,
-    channel: Channel,
-    login: Option<MetadataValue<Ascii>>,
+    client: Client,
     pub(crate) database: String,
 }
 
@@ -218,16 +126,12 @@ impl Server {
     /// A file can't be read, nothing answers, or the login is refused.
     pub async fn connect(address: &Address) -> anyhow::Result<Self> {
         let Address { uri, flags, .. } = address;
-        let (endpoint, login) = (address.endpoint()?, address.login()?);
         let advice = format!(
             "no server answers at {uri}: check the address; for TLS give {flags}ca-file, and {flags}cert-file if it demands a client certificate"
         );
-        let channel = timeout(CONNECT_TIMEOUT, endpoint.connect()).await;
-        let channel = channel.context(advice.clone())?.context(advice.clone())?;
         let server = Self {
             uri: uri.clone(),
-            channel,
-            login,
+            client: Client::connect(address.clone()).await?,
             database: String::new(),
         };
         let version = api::GetVersionRequest::default();
@@ -314,31 +218,14 @@ impl Server {
     }
 
     async fn send<C: Call>(&self, message: C) -> Result<C::Answer, tonic::Status> {
-        decode(self.exchange(C::PATH, Outgoing::new(message)).await?)
-    }
-
-    async fn exchange(
-        &self,
-        path: &'static str,
-        message: Outgoing,
-    ) -> Result<tonic::codegen::Bytes, tonic::Status> {
-        let mut request = Request::new(message);
-        if let Some(login) = &self.login {
-            let headers = request.metadata_mut();
-            headers.insert("authorization", login.clone());
-        }
+        let mut request = Request::new(Outgoing::new(message));
         // Some servers read the database here, and others in the request.
         if !self.database.is_empty()
-            && let Ok(name) = self.database.parse::<MetadataValue<Ascii>>()
+            && let Ok(name) = self.database.parse::<AsciiMetadataValue>()
         {
             request.metadata_mut().insert("dbname", name);
         }
-        let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let ready = grpc.ready().await;
-        ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-        let path = PathAndQuery::from_static(path);
-        let codec = AnyCodec::default();
-        Ok(grpc.unary(request, path, codec).await?.into_inner())
+        decode(self.client.send(C::PATH, request, ANSWER_BYTES_MAX).await?)
     }
 }
 

@@ -5,7 +5,7 @@
 type Json = any;
 type Child = Node | string | number | false | null | undefined | Child[];
 /** An integer of 64 bits: a number if that is exact. */
-type Int64 = number | bigint;
+type Int64 = number | string;
 type Row = Record<string, Json>;
 type Tone = "good" | "warn" | "bad" | "plain";
 type Page = (query: URLSearchParams) => Child;
@@ -58,6 +58,7 @@ interface Description extends Schema {
   aliases: string[];
   indexes: { indexName: string; fieldName: string; metricType: string }[];
   load: string;
+  createdTime: number;
   shardsNum: number;
   partitionsNum: number;
   consistencyLevel: string;

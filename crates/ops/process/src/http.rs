@@ -1,11 +1,7 @@
 //! The HTTP endpoints: health, readiness, metrics, status, version, API keys, commands, the console.
 
-mod api_keys;
-mod channels;
-pub(crate) mod check;
 mod console;
 mod guard;
-mod regions;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -17,14 +13,14 @@ use axum::{
     extract::{Query, State},
     http::StatusCode,
     middleware,
-    routing::{delete, get, post},
+    routing::get,
 };
 use holdfast_access::{Gate, Options};
 use holdfast_admin::{
-    AdminService,
+    AdminService, Api,
     report::{Report, Reporter},
 };
-use holdfast_admission::audit::AuditLog;
+use holdfast_admission::{Entrance, audit::AuditLog};
 use holdfast_recovery::MetadataProblem;
 use holdfast_runtime::Shutdown;
 use holdfast_tls::Listener;
@@ -90,7 +86,7 @@ pub struct Endpoints {
     restart_blockers: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
-    admin: Arc<OnceLock<AdminService>>,
+    pub(crate) api: Api,
     /// The routes of the public port, if this process has one.
     pub(crate) public_api: Arc<OnceLock<Router>>,
     guard: Guard,
@@ -118,6 +114,7 @@ impl Endpoints {
         let metrics = recorder.handle();
         install(Box::new(recorder))?;
         process_metrics::describe();
+        let api = Api::default();
         Ok(Self {
             roles: roles.into(),
             version,
@@ -129,9 +126,9 @@ impl Endpoints {
             restart_blockers: Arc::default(),
             warnings: Arc::default(),
             reporter: Arc::default(),
-            admin: Arc::default(),
             public_api: Arc::default(),
-            guard: Guard::new(auth),
+            guard: Guard::new(auth, api.clone()),
+            api,
         })
     }
 
@@ -165,12 +162,13 @@ impl Endpoints {
 
     /// Sets what runs the commands of admins. Only the first call counts.
     pub fn set_admin(&self, admin: &AdminService) {
-        self.admin.get_or_init(|| admin.clone());
+        self.api.service.get_or_init(|| admin.clone());
     }
 
     /// Sets the authenticator and the audit log that records logins. Only the first call counts.
     pub fn set_gate(&self, gate: &Arc<Gate>, audit: &AuditLog) {
-        self.guard.set(Arc::clone(gate), audit.clone());
+        let (gate, audit) = (Arc::clone(gate), audit.clone());
+        self.api.entrance.get_or_init(|| Entrance { gate, audit });
     }
 
     /// A function that renders the metrics of this process.
@@ -181,7 +179,13 @@ impl Endpoints {
 
     fn missing(&self) -> Vec<String> {
         let mut missing = self.missing.get().map_or_else(Vec::new, |lines| lines());
-        missing.extend(self.admin.get().iter().flat_map(|it| it.region.missing()));
+        missing.extend(
+            self.api
+                .service
+                .get()
+                .iter()
+                .flat_map(|it| it.region.missing()),
+        );
         missing
     }
 
@@ -210,7 +214,7 @@ impl Endpoints {
             .route(
                 "/",
                 get(|| async {
-                    "/healthz\n/readyz\n/metrics\n/status\n/check\n/version\n/api-keys\n/region/status\n/slow-requests\n"
+                    "/ui/\n/healthz\n/readyz\n/metrics\n/status\n/check\n/version\n/api-keys\n/region/status\n/slow-requests\n"
                 }),
             )
             .route("/healthz", get(|| async { "ok\n" }))
@@ -218,21 +222,13 @@ impl Endpoints {
             .route("/metrics", get(metrics))
             .route("/status", get(status))
             .route("/version", get(version))
-            .route("/channels", post(channels::grow))
-            .route(holdfast_admin::check::ROUTE, get(check::of_process))
             .route("/session", get(console::session))
-            .route("/slow-requests", get(console::slow_requests))
-            .merge(regions::routes())
             .with_state(self.clone());
-        let keys = Router::new()
-            .route("/api-keys", get(api_keys::list).post(api_keys::create))
-            .route("/api-keys/{id}", delete(api_keys::drop))
-            .with_state(self.guard.clone());
         let console = console::routes().with_state(self.clone());
         let browsers = middleware::from_fn_with_state(self.clone(), console::browsers);
         let guarded = middleware::from_fn_with_state(self.guard, guard::admit);
         let reading = middleware::from_fn(read_after_refusal);
-        let app = console.merge(app.merge(keys).layer(guarded));
+        let app = console.merge(app.merge(self.api.http_routes()).layer(guarded));
         let app = app.layer(browsers).layer(reading);
         // Uses the same server as the public port, because axum's own waits forever for request
         // headers.
@@ -305,7 +301,7 @@ fn readiness(endpoints: &Endpoints, query: &ReadyQuery) -> (StatusCode, String) 
     }
     let warnings = endpoints.warnings.get();
     let warnings = warnings.map_or_else(Vec::new, |lines| lines()).into_iter();
-    let admin = endpoints.admin.get().into_iter();
+    let admin = endpoints.api.service.get().into_iter();
     let warnings = warnings.chain(admin.flat_map(|it| it.region.warnings()));
     let warnings = warnings.map(|line| format!("warning: {line}\n"));
     let damaged = endpoints.damaged().into_iter();

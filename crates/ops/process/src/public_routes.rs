@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use holdfast_admin::AdminService;
+use holdfast_admin::{AdminService, Api};
 use holdfast_changes::ChangeStream;
 use holdfast_proxy::Proxy;
 use holdfast_rest::{Resources, Rest};
@@ -29,7 +29,7 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
     connection_age,
-    http::{Endpoints, check::check},
+    http::Endpoints,
     shortcut::Shortcut,
     unread_body::read_after_refusal,
 };
@@ -48,7 +48,7 @@ pub async fn serve(
     HealthReporter,
     JoinHandle<Result<(), tonic::transport::Error>>,
 )> {
-    let (health, routes) = public_routes(admin)?;
+    let (health, routes) = public_routes(admin, &endpoints.api)?;
     endpoints.public_api.get_or_init(|| routes.clone());
     health.set_service_status("", ServingStatus::Serving).await;
     let server = Server::builder()
@@ -75,7 +75,7 @@ pub async fn serve(
 }
 
 /// The routes, and the reporter of the gRPC health service.
-fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Router)> {
+fn public_routes(admin: &AdminService, api: &Api) -> anyhow::Result<(HealthReporter, Router)> {
     let (health, health_service) = tonic_health::server::health_reporter();
     let reflection = || {
         tonic_reflection::server::Builder::configure()
@@ -86,14 +86,8 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Router
     let proxy = &admin.proxy;
     let service = proxy.clone().into_server();
     let grpc = Routes::new(service.clone())
-        .add_service(proxy.clone().into_backups_server())
-        .add_service(proxy.clone().into_jobs_server())
-        .add_service(proxy.clone().into_schedules_server())
-        .add_service(admin.clone().into_cluster_server())
-        .add_service(admin.clone().into_upgrade_server())
         .add_service(admin.region.clone().into_replication_server())
         .add_service(admin.region.clone().into_terms_server())
-        .add_service(admin.region.clone().into_commands_server())
         .add_service(ChangeStream::server(admin.region.clone()))
         .add_service(health_service)
         .add_service(reflection().build_v1().context("reflection")?)
@@ -116,11 +110,9 @@ fn public_routes(admin: &AdminService) -> anyhow::Result<(HealthReporter, Router
             get(global_topology),
         )
         .with_state(proxy.clone());
-    let tier: Router = Router::new()
-        .route(holdfast_admin::check::ROUTE, get(check))
-        .with_state(admin.clone());
+    let api = api.clone().public_routes().layer(reading.clone());
     let all: Router = grpc.into_axum_router().merge(rest).merge(global);
-    let all = all.merge(tier).fallback(unknown.layer(reading));
+    let all = all.merge(api).fallback(unknown.layer(reading));
     Ok((health, all))
 }
 
@@ -142,6 +134,6 @@ async fn unknown(request: Request) -> Response {
             .into_http::<Body>()
             .into_response();
     }
-    let text = "Holdfast: gRPC for Milvus clients, and REST at /v2/vectordb/ (GET /v2/vectordb/openapi.json)\n";
+    let text = "Holdfast: gRPC for Milvus clients, REST at /v2/vectordb/ (GET /v2/vectordb/openapi.json), and administration at /v2/admin/ (GET /v2/admin/openapi.json)\n";
     (StatusCode::NOT_FOUND, text).into_response()
 }

@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// What a site asks of the primary of the first group.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NewGroup {
+pub struct NewGroup {
     /// As the home has it. Keys of a group come only from its home, so that must be the present one.
     database: Vec<u8>,
     home: u32,
@@ -38,7 +38,10 @@ pub(crate) struct NewGroup {
 
 impl Region {
     /// Makes this site the home of a database.
-    pub(crate) async fn move_database(&self, name: &str) -> Result<RoleChange, Failure> {
+    ///
+    /// # Errors
+    /// The database can't move, or its home does not answer.
+    pub async fn move_database(&self, name: &str) -> Result<RoleChange, Failure> {
         if name == DEFAULT_GROUP {
             return Err(Failure::invalid(
                 "the database default moves together with the users, and with all databases that have no home of their own: use `holdfast region switchover`",
@@ -109,7 +112,10 @@ impl Region {
     }
 
     /// Adds a group and its channel. It can be repeated.
-    pub(crate) async fn add_group(&self, new: NewGroup) -> Result<(), Failure> {
+    ///
+    /// # Errors
+    /// The database can't have a group, or this site can't add one.
+    pub async fn add_group(&self, new: NewGroup) -> Result<(), Failure> {
         let database = database_from_bytes(&new.database).map_err(Failure::invalid)?;
         let (topology, home) = (self.topology()?, SiteId(new.home));
         topology.check_writable(&topology.groups[0])?;

@@ -26,14 +26,12 @@
 //! | `rejoin`   | a bootstrapped server takes the place of its source     |
 //! | `salvage`  | what only the old primary had                           |
 //! | `protection` | what the loss of the primary would mean               |
-//! | `commands` | the commands of operators                               |
 //! | `status`   | the role, term and lag of each site                     |
 //! | `gauges`   | the same as metrics                                     |
 //! | `repair`   | other sites as a source of repairs                      |
 //! | `homes`    | databases that have a primary of their own              |
 //! | `verify`   | compares the sites                                      |
 
-mod commands;
 mod copy;
 mod failover;
 mod fence;
@@ -62,7 +60,6 @@ mod verify;
 mod watermark;
 mod witness;
 
-pub use commands::{COMMANDS, Command};
 pub use fence::Fence;
 pub use follow::Primaries;
 pub use followed::Followed;

@@ -151,10 +151,11 @@ impl Replication for Region {
     ) -> Result<Response<pb::JoinReply>, Status> {
         let peer = request.remote_addr();
         let answer = |request| self.add_site(request, peer);
-        self.proxy
-            .admission
-            .answer_admin("JoinRegion", request, answer)
-            .await
+        let admission = &self.proxy.admission;
+        let joined = Box::pin(admission.run_audited("JoinRegion", request, answer)).await?;
+        joined
+            .map(Response::new)
+            .map_err(|failure| holdfast_proto::status::tonic_status(&failure))
     }
 
     async fn follow(

@@ -27,16 +27,12 @@
 //! | [`imports`] | bulk imports                                                                   |
 //! | [`info`]    | flush, compaction, statistics, segments, components of the server              |
 //! | [`snapshots`] | snapshots of collections                                                     |
-//! | [`backups`] | calls of operators about backups                                               |
-//! | [`jobs`]    | calls of operators about jobs                                                  |
-//! | [`schedules`] | calls of operators about schedules of backups                                |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
 //! | [`collection_metrics`] | metrics by collection, with a limit on their number                 |
 //! | [`slow`]    | the latest requests that took long                                             |
 
 mod answer;
-mod backups;
 mod call;
 mod collection_metrics;
 mod ddl;
@@ -46,7 +42,6 @@ mod forward;
 mod grpc;
 mod imports;
 mod info;
-mod jobs;
 mod metered;
 mod metrics;
 mod model_waits;
@@ -58,7 +53,6 @@ mod replication;
 mod reply;
 mod resolve;
 mod route;
-mod schedules;
 mod service;
 mod session;
 mod slow;

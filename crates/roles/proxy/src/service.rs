@@ -140,8 +140,7 @@ impl Proxy {
             pool,
             budget,
             admission: Admission {
-                gate,
-                audit,
+                entrance: holdfast_admission::Entrance { gate, audit },
                 limiter,
             },
             models,
@@ -188,7 +187,7 @@ impl Proxy {
     }
 
     /// Makes the next read of a collection see all that was written until now, through any process.
-    pub(crate) fn forget_points(&self, collection: CollectionId) {
+    pub fn forget_points(&self, collection: CollectionId) {
         if let Some(replicas) = &self.replicas {
             replicas.forget_points(collection);
         }

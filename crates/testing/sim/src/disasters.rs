@@ -70,6 +70,8 @@ pub(crate) const OPERATIONS: &[&[Operation]] = &[
 
 /// Calls that no operation makes, each with the reason.
 pub(crate) const EXCUSED: &[(&str, &str)] = &[
+    ("Wal/Forget", "no fault removes a log-node for good"),
+    ("Wal/GiveUp", "it gives up acknowledged writes"),
     (
         "Replication",
         "only sites make these calls, in every run with regions",

@@ -121,7 +121,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The change stream. Not in the proxy, because it reads the log and the object store.
     ("changes", "*"),
     // A client of the public API, which must work with servers that are not Holdfast.
-    ("copy", "proto"),
+    ("client", "proto"),
+    ("copy", "proto client"),
     ("admin", "*"),
     // The only crate that knows Kubernetes.
     ("kubernetes", "meta meta-etcd admin"),

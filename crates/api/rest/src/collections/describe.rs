@@ -38,6 +38,8 @@ pub(crate) struct Description {
     indexes: Vec<Index>,
     /// `LoadStateNotLoad`, `LoadStateLoading` or `LoadStateLoaded`.
     load: &'static str,
+    /// In Unix milliseconds.
+    created_time: u64,
     shards_num: i32,
     partitions_num: i64,
     consistency_level: &'static str,
@@ -126,8 +128,12 @@ pub(crate) async fn describe(
         collection_name: request.collection_name.clone(),
         ..Default::default()
     });
-    let load = load.await?.state().as_str_name();
-    let indexes = indexes::all(&call, &request.db_name, &request.collection_name).await?;
+    // The past, `name@time`, can be read at once, and only its schema is known.
+    let (mut state, mut indexes) = ("LoadStateLoaded", Vec::new());
+    if !request.collection_name.contains('@') {
+        state = load.await?.state().as_str_name();
+        indexes = indexes::all(&call, &request.db_name, &request.collection_name).await?;
+    }
     let indexes = indexes.into_iter().map(|index| Index {
         metric_type: indexes::param(&index, "metric_type"),
         index_name: index.index_name,
@@ -148,7 +154,8 @@ pub(crate) async fn describe(
         functions: schema.functions.into_iter().map(Function::from).collect(),
         aliases: found.aliases,
         indexes: indexes.collect(),
-        load,
+        load: state,
+        created_time: found.created_utc_timestamp,
         shards_num: found.shards_num,
         partitions_num: found.num_partitions,
         consistency_level: consistency_level.map_or("", |level| level.as_str_name()),

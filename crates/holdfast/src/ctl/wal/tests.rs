@@ -1,7 +1,11 @@
 //! Checks what `holdfast ctl wal` shows.
 
-use holdfast_admin::testing::{cluster, make_unreachable, reports};
+use holdfast_admin::{
+    testing::{cluster, make_unreachable, reports},
+    wal::Survey,
+};
 use holdfast_proto::internal::log_node::NodeState as ReportedState;
+use holdfast_types::ChannelId;
 use holdfast_wal_protocol::{
     StorageId,
     meta::{self, BadRecord},
@@ -14,7 +18,7 @@ use super::*;
 fn status_shows_disks_that_are_of_no_use() {
     #[track_caller]
     fn check(survey: &Survey, expect: &[&str]) {
-        let Answer { text, .. } = status(survey);
+        let text = status(&survey.summary()).unwrap();
         for part in expect {
             assert!(text.contains(part), "{part:?} is not in\n{text}");
         }
@@ -35,11 +39,12 @@ fn a_log_that_cannot_be_read_does_not_hide_the_others() {
         problem: "as the test wants it".to_owned(),
     };
     survey.damaged.insert(ChannelId(7), bad);
-    let Answer { text, json } = status(&survey);
+    let json = survey.summary();
+    let text = status(&json).unwrap();
     assert!(text.contains("all 3 there"), "{text}");
     assert!(text.contains("log 7 cannot be read"), "{text}");
     assert_eq!(json["damaged"][0]["log"], 7);
-    let refused = inspect(&survey, ChannelId(7)).err().unwrap().to_string();
+    let refused = survey.segments(ChannelId(7)).err().unwrap().to_string();
     assert!(refused.contains("wal/7/head"), "{refused}");
 }
 
@@ -47,7 +52,7 @@ fn a_log_that_cannot_be_read_does_not_hide_the_others() {
 #[track_caller]
 fn check(survey: &Survey, disk: &str, expect: &str) {
     let said = match survey.lost_disk(disk) {
-        Ok(lost) => describe(&lost),
+        Ok(lost) => lost.describe(),
         Err(refused) => refused.to_string(),
     };
     assert!(said.contains(expect), "{said}");

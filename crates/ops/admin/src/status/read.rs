@@ -131,11 +131,7 @@ async fn ask_for_members(
     process: SocketAddr,
     client: &HttpClient,
 ) -> anyhow::Result<(Vec<Member>, String)> {
-    let client = client.clone();
-    let asked = tokio::task::spawn_blocking(move || {
-        process_status::fetch_report(&client, &process.to_string())
-    });
-    let report = asked.await??;
+    let report = process_status::fetch_report(client, &process.to_string()).await?;
     let mut members: Vec<Member> = report.members.into_iter().map(Member::from).collect();
     if let [alone] = &mut members[..]
         && is_standalone(alone)
@@ -226,7 +222,7 @@ impl Cluster {
         http: &HttpClient,
         etcd: Result<EtcdState, EtcdUnavailable>,
     ) -> anyhow::Result<Self> {
-        let statuses = process_status::fetch_all(&members, http).await?;
+        let statuses = process_status::fetch_all(&members, http).await;
         let row_counts = match members.iter().find(|m| statuses[&m.node].is_ok()) {
             Some(member) => process_status::fetch_row_counts(member, http).await,
             None => Err(anyhow!("no process answers")),

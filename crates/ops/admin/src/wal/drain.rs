@@ -4,40 +4,26 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, bail};
 use holdfast_meta::{MetaStore, Txn, TxnOutcome};
-use holdfast_proto::internal::log_node::NodeState as ReportedState;
+use holdfast_proto::{admin::DrainNode, internal::log_node::NodeState as ReportedState};
 use holdfast_quorum_wal::Registry;
 use holdfast_wal_protocol::{
     StorageId,
     meta::{NodeRegistration, NodeState, node_key},
     place::{CopyRule, place},
 };
+use serde_json::{Value, json};
 
 use super::{ClusterClient, Survey, read_complete_survey};
 
 /// Interval between checks of whether the node is still needed.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// Options of [`drain`].
-#[derive(Clone, Copy, Debug)]
-pub struct DrainOptions {
-    /// Cancels an earlier drain.
-    pub cancel: bool,
-    /// Waits until no segment needs the node.
-    pub wait: bool,
-    /// Drains even if no other node can take the copies yet.
-    pub force: bool,
-}
-
 /// Gives a log-node no new segments. Returns log and number of the segments that still need it.
 ///
 /// # Errors
 /// There is no such node, no other can take its copies, or etcd does not answer.
-pub async fn drain(
-    client: &ClusterClient,
-    name: &str,
-    how: DrainOptions,
-) -> anyhow::Result<Vec<(u32, u64)>> {
-    let store = &client.store;
+pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Value> {
+    let (store, name) = (&client.store, how.node.as_str());
     let key = node_key(name);
     let storage = loop {
         let Some(found) = store.get(&key).await? else {
@@ -75,11 +61,13 @@ pub async fn drain(
         }
     };
     let mut needed = needed_by(store, storage).await?;
-    while how.wait && !needed.is_empty() {
+    while how.wait && !how.cancel && !needed.is_empty() {
         tokio::time::sleep(POLL_EVERY).await;
         needed = needed_by(store, storage).await?;
     }
-    Ok(needed)
+    let needed = needed.iter();
+    let needed = needed.map(|(log, segment)| json!({ "log": log, "segment": segment }));
+    Ok(json!({ "node": name, "draining": !how.cancel, "needed_by": Vec::from_iter(needed) }))
 }
 
 /// Refuses to drain a node unless the other log-nodes that answer can hold as many copies of each

@@ -11,7 +11,7 @@ use super::{ClusterClient, drain::needed_by};
 ///
 /// # Errors
 /// It still answers, a segment needs its copy, or etcd does not answer.
-pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<()> {
+pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<serde_json::Value> {
     let store = &client.store;
     let key = node_key(name);
     loop {
@@ -46,7 +46,7 @@ pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<()> {
                 NodeRegistration { state, ..node }.encode(&retired),
             );
         if let TxnOutcome::Done { .. } = store.txn(txn).await.context("etcd")? {
-            return Ok(());
+            return Ok(serde_json::json!({ "node": name, "forgotten": true }));
         }
     }
 }

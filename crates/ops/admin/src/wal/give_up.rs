@@ -3,12 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use holdfast_quorum_wal::Registry;
 use holdfast_types::{ChannelId, LogSegment, Lsn};
 use holdfast_wal_protocol::{StorageId, meta::SegmentDescriptor};
+use serde_json::{Value, json};
 
-use super::{ClusterClient, Survey};
+use super::{ClusterClient, Survey, read_complete_survey};
 
 /// The disk of a log-node that is unavailable.
 #[derive(Clone, Debug)]
@@ -43,12 +44,51 @@ pub enum Loss {
 /// Gives a disk up. This cannot be undone.
 ///
 /// # Errors
-/// etcd does not answer.
-pub async fn give_up(client: &ClusterClient, disk: &LostDisk) -> anyhow::Result<()> {
+/// It is not confirmed, the disk is not lost, or etcd does not answer.
+pub async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> anyhow::Result<Value> {
+    let lost = read_complete_survey(client).await?.lost_disk(disk)?;
+    let (text, storage) = (lost.describe(), lost.storage);
+    ensure!(
+        confirmed,
+        "{text}Nothing was changed. To confirm that the disk is lost for good: holdfast ctl wal give-up {storage} --yes"
+    );
     let registry = Registry::new(Arc::clone(&client.store));
     let reason = "holdfast ctl wal give-up";
-    registry.give_up(&disk.node, disk.storage, reason).await?;
-    Ok(())
+    registry.give_up(&lost.node, storage, reason).await?;
+    let losses = lost.losses.iter().map(|(log, loss)| match loss {
+        Loss::Tail { last, waiting_for } => {
+            json!({ "log": log.0, "after": last.0, "away": waiting_for })
+        }
+        Loss::Range { first, last } => json!({ "log": log.0, "first": first.0, "last": last.0 }),
+    });
+    let (storage, losses) = (storage.to_string(), Vec::from_iter(losses));
+    Ok(json!({ "node": &*lost.node, "storage": storage, "losses": losses, "description": text }))
+}
+
+impl LostDisk {
+    /// What may be lost, for people.
+    pub fn describe(&self) -> String {
+        let mut text = format!("disk {} of {}:\n", self.storage, self.node);
+        for (log, loss) in &self.losses {
+            text += &match loss {
+                Loss::Tail { last, waiting_for } if waiting_for.is_empty() => format!(
+                    "  log {log}: writes that were acknowledged after record {last} may be lost\n"
+                ),
+                Loss::Tail { last, waiting_for } => format!(
+                    "  log {log}: writes that were acknowledged after record {last} may be lost, unless {} has them. The log waits for it: \
+                 bring it back, or give it up as well\n",
+                    waiting_for.join(" or ")
+                ),
+                Loss::Range { first, last } => format!(
+                    "  log {log}: no log-node that answers has all records from {first} to {last}\n"
+                ),
+            };
+        }
+        if self.losses.is_empty() {
+            text += "  nothing is lost with it, other log-nodes have copies\n";
+        }
+        text
+    }
 }
 
 impl Survey {

@@ -1,6 +1,6 @@
 // The keys that programs use instead of a password.
 
-import { http, now, session } from "../lib/api.js";
+import { admin, now, session } from "../lib/api.js";
 import { ask, inform } from "../lib/dialogs.js";
 import { h } from "../lib/dom.js";
 import { load } from "../lib/loading.js";
@@ -20,7 +20,7 @@ function create() {
     ],
     action: "Create",
     run: async () => {
-      const { key } = await http("api-keys", {
+      const { key } = await admin("api-keys/create", {
         user: user.value,
         description: description.value,
         expires_in: `${days.value}days`,
@@ -43,7 +43,7 @@ function drop({ id, user }) {
     content: h("p", {}, "Programs that use it fail with their next call."),
     action: "Drop",
     destroys: id,
-    run: () => http(`api-keys/${encodeURIComponent(id)}`, undefined, "DELETE").then(refresh),
+    run: () => admin("api-keys/drop", { id }).then(refresh),
   });
 }
 
@@ -63,7 +63,7 @@ function keyTable(keys) {
 export function keysPage() {
   const hasLogins = session.user !== null;
   const content = hasLogins
-    ? load(() => http("api-keys"), keyTable)
+    ? load(() => admin("api-keys/list"), keyTable)
     : empty("key", "Nobody has to log in here", [
         "To use keys, start the server with ",
         code("auth.enabled = true"),

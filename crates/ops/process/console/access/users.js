@@ -1,6 +1,6 @@
 // Users, their roles and their passwords.
 
-import { milvus, rest, session, setLogin } from "../lib/api.js";
+import { rest, session, setLogin } from "../lib/api.js";
 import { ask, attempt, toast } from "../lib/dialogs.js";
 import { h } from "../lib/dom.js";
 import { load } from "../lib/loading.js";
@@ -118,11 +118,10 @@ function userTable(users) {
 /** @type {Page} */
 export function usersPage() {
   const read = async () => {
-    const { results } = await milvus("SelectUser", { include_role_info: true });
-    return results.map((/** @type {Row} */ it) => ({
-      name: it.user.name,
-      roles: it.roles.map((/** @type {Row} */ role) => role.name),
-    }));
+    const users = [];
+    for (const name of await rest("users/list"))
+      users.push({ name, roles: await rest("users/describe", { userName: name }) });
+    return users;
   };
   const { user } = session;
   const own = user !== null && button("Change my password", () => changePassword(user));

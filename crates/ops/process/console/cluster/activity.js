@@ -1,6 +1,6 @@
 // Live rates and latencies, and the slow requests.
 
-import { http, now } from "../lib/api.js";
+import { admin, now } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration, short } from "../lib/format.js";
 import { load } from "../lib/loading.js";
@@ -94,7 +94,7 @@ export function activityPage() {
   const place = { page: 0 };
   previous = undefined;
   const slow = load(
-    () => http("slow-requests"),
+    () => admin("slow-requests"),
     (requests) => slowTable(requests, place),
     5000,
   );

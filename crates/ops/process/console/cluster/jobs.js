@@ -19,7 +19,7 @@ function cancel(job, reload) {
     title: `Stop job ${job.id}`,
     content: h("p", {}, `The ${job.kind} of ${job.subject} stops once it has cleaned up, unless it finishes first.`),
     action: "Stop",
-    run: () => admin("Jobs/Cancel", { id: job.id }).then(reload),
+    run: () => admin("jobs/cancel", { id: job.id }).then(reload),
   });
 }
 
@@ -48,6 +48,6 @@ export function jobsPage() {
       place,
     );
   };
-  const jobs = load(() => admin("Jobs/List"), show, 2000);
+  const jobs = load(() => admin("jobs/list"), show, 2000);
   return [heading("Jobs", "Imports, backups, restores and compactions. They go on after a restart."), card("", jobs)];
 }

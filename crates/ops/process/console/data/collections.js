@@ -1,6 +1,6 @@
 // The databases, and the collections of one of them.
 
-import { milvus, rest, session } from "../lib/api.js";
+import { rest, session } from "../lib/api.js";
 import { ask, toast } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
@@ -70,7 +70,7 @@ function dropDatabase(dbName) {
   });
 }
 
-/** @typedef {{target: Target, created: number, about?: Promise<Description>}} Listed */
+/** @typedef {{target: Target, about?: Promise<Description>}} Listed */
 
 /**
  * Only the rows on the page ask for their details.
@@ -89,7 +89,7 @@ function collectionTable(listed) {
     ["Stored rows", ({ target }) => later(rows(target)), "number"],
     session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number wide"],
     ["Vectors", (item) => detail(item, (about) => allFields(about).filter(isVector).map(typeName).join(", ")), "wide"],
-    ["Created", ({ created }) => muted(time(created)), "wide"],
+    ["Created", (item) => detail(item, (about) => muted(time(about.createdTime))), "wide"],
   ]);
 }
 
@@ -113,12 +113,9 @@ export function collectionsPage(query) {
   };
   const search = input({ type: "search", placeholder: "Part of a name", value: query.get("find") ?? "", oninput });
   const loaded = load(
-    () => milvus("ShowCollections", { db_name: dbName }),
-    (answer) => {
-      all = answer.collection_names.map((/** @type {string} */ collectionName, /** @type {number} */ at) => ({
-        target: { dbName, collectionName },
-        created: answer.created_utc_timestamps[at],
-      }));
+    () => rest("collections/list", { dbName }),
+    (names) => {
+      all = names.map((/** @type {string} */ collectionName) => ({ target: { dbName, collectionName } }));
       const { compare } = new Intl.Collator("en", { numeric: true });
       all.sort((a, b) => compare(a.target.collectionName, b.target.collectionName));
       showList();

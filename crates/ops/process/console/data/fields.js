@@ -1,38 +1,11 @@
 // What the pages about a collection need to know about its fields.
 
-import { clusterStatus, http, milvus, rest } from "../lib/api.js";
+import { clusterStatus, http, rest } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { badge, muted } from "../lib/widgets.js";
 
 /** @type {(target: Target) => Promise<Description>} */
 export const describe = (target) => rest("collections/describe", target);
-
-/** @type {Record<number, string>} The values of `DataType` that matter for showing rows. From 100 on they are vectors. */
-const TYPE_NAMES = { 5: "Int64", 21: "VarChar", 22: "Array", 23: "JSON" };
-
-/**
- * The schema of `name@time`. REST's description includes the load state, which the past does not have.
- * @param {Target} target
- * @returns {Promise<Schema>}
- */
-export async function pastSchema({ dbName, collectionName }) {
-  const { schema } = await milvus("DescribeCollection", { db_name: dbName, collection_name: collectionName });
-  /** @type {Row[]} */
-  const structs = schema.struct_array_fields ?? [];
-  const convert = (/** @type {Row[]} */ all) =>
-    all
-      .filter((it) => !it.is_dynamic)
-      .map(({ name, data_type, is_primary_key }) => ({
-        name,
-        type: TYPE_NAMES[data_type] ?? (data_type < 100 ? "Scalar" : "Vector"),
-        primaryKey: is_primary_key,
-      }));
-  return {
-    fields: convert(schema.fields),
-    structFields: structs.map(({ name, fields }) => ({ name, fields: convert(fields) })),
-    enableDynamicField: schema.enable_dynamic_field,
-  };
-}
 
 /** @type {(field: {type: string}) => boolean} */
 export const isVector = (field) => field.type.endsWith("Vector");

@@ -1,6 +1,4 @@
-// Calls the server: the routes of the HTTP port, and REST and gRPC below /ui/api.
-
-import { decode, encode, readDescriptors } from "./protobuf.js";
+// Calls the server: the routes of the HTTP port, and those of the public port below /ui/api.
 
 /** A call that failed. */
 export class Failure extends Error {
@@ -59,27 +57,26 @@ function fail(message, kind) {
  * @param {string} method
  * @param {BodyInit} [body]
  */
-async function send(path, method, body, type = "application/json") {
+async function send(path, method, body) {
   const login = sessionStorage.getItem(LOGIN);
   const headers = {
-    "Content-Type": type,
+    "Content-Type": "application/json",
     "X-Holdfast-Console": "1",
     "Accept-Type-Allow-Int64": "false",
     ...(login && { Authorization: `Basic ${login}` }),
   };
   let response;
-  let bytes;
+  let text;
   try {
     const signal = AbortSignal.timeout(SILENCE_MAX_MS);
     response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
-    bytes = new Uint8Array(await response.arrayBuffer());
+    text = await response.text();
   } catch {
     throw fail("The server does not answer. If this was a change, check whether it was made.", "unreachable");
   }
-  const text = () => new TextDecoder().decode(bytes);
-  if (response.ok) return { headers: response.headers, bytes, text };
   const isJson = response.headers.get("Content-Type")?.includes("json");
-  const message = (isJson ? JSON.parse(text()).message : text().trim()) || `HTTP status ${response.status}`;
+  if (response.ok) return { isJson, text };
+  const message = (isJson ? JSON.parse(text).message : text.trim()) || `HTTP status ${response.status}`;
   throw fail(message, response.status === 401 ? "unauthenticated" : response.status === 403 ? "denied" : undefined);
 }
 
@@ -97,14 +94,13 @@ export function parseJson(text) {
 }
 
 /**
- * Calls a route of the HTTP port.
+ * Reads a page of the HTTP port.
  * @param {string} route
- * @param {object} [body]
  * @returns {Promise<Json>}
  */
-export async function http(route, body, method = body ? "POST" : "GET") {
-  const answer = await send(`../${route}`, method, body && JSON.stringify(body));
-  return answer.headers.get("Content-Type")?.includes("json") ? parseJson(answer.text()) : answer.text();
+export async function http(route) {
+  const { isJson, text } = await send(`../${route}`, "GET");
+  return isJson ? parseJson(text) : text;
 }
 
 /**
@@ -115,60 +111,26 @@ export async function http(route, body, method = body ? "POST" : "GET") {
  */
 export async function rest(route, body = {}) {
   const sent = typeof body === "string" ? body : JSON.stringify(body);
-  const answer = parseJson((await send(`api/v2/vectordb/${route}`, "POST", sent)).text());
+  const answer = parseJson((await send(`api/v2/vectordb/${route}`, "POST", sent)).text);
   if (answer.code !== 0) throw new Failure(answer.message);
   return answer.data;
 }
 
-/** @type {Map<string, ReturnType<typeof readDescriptors>>} */
-const descriptors = new Map();
-/** @type {Record<string, Failure["kind"]>} */
-const GRPC_FAILURES = { 7: "denied", 16: "unauthenticated" };
-/** A gRPC message follows a flag and its length. */
-const FRAME_BYTES = 5;
-
 /**
- * @param {string} file the descriptors
- * @param {string} name
- * @param {Row} request
+ * Calls a route of the administrative API.
+ * @param {string} route such as `jobs/list`
+ * @returns {Promise<Json>}
  */
-async function grpc(file, name, request) {
-  const known = descriptors.get(file) ?? readDescriptors((await send(file, "GET")).bytes);
-  descriptors.set(file, known);
-  const method = known.methods.get(name);
-  if (!method) throw new Failure(`The server does not know ${name}: reload the page.`);
-  const frame = Uint8Array.from([...Array(FRAME_BYTES).fill(0), ...encode(known.messages, method.input, request)]);
-  new DataView(frame.buffer).setUint32(1, frame.length - FRAME_BYTES);
-  const { headers, bytes } = await send(`api/${name}`, "POST", frame, "application/grpc");
-  // A browser can't read trailers, but a failed call has no message, and its status is in the headers.
-  if (bytes.length < FRAME_BYTES) {
-    const message = decodeURIComponent(headers.get("grpc-message") ?? `${name} was not answered`);
-    throw fail(message, GRPC_FAILURES[headers.get("grpc-status") ?? ""]);
-  }
-  return decode(known.messages, method.output, bytes.subarray(FRAME_BYTES));
-}
-
-/**
- * Calls a service of `holdfast.admin`.
- * @param {string} method such as `Jobs/List`
- */
-export const admin = (method, request = {}) => grpc("admin.binpb", `holdfast.admin.${method}`, request);
-
-/**
- * Calls Milvus's gRPC service.
- * @param {string} method
- */
-export async function milvus(method, request = {}) {
-  const answer = await grpc("public.binpb", `milvus.proto.milvus.MilvusService/${method}`, request);
-  if (answer.status?.code) throw new Failure(answer.status.reason);
-  return answer;
+export async function admin(route, body = {}) {
+  const sent = JSON.stringify(body, (_, value) => (typeof value === "bigint" ? String(value) : value));
+  return parseJson((await send(`api/v2/admin/${route}`, "POST", sent)).text);
 }
 
 /** @returns {Promise<ClusterStatus>} */
-export const clusterStatus = async () => parseJson((await admin("Cluster/GetStatus")).json);
+export const clusterStatus = () => admin("status");
 
 /** @returns {Promise<ScheduleInfo[]>} */
-export const listSchedules = async () => (await admin("Schedules/List")).schedules;
+export const listSchedules = async () => (await admin("schedules/list")).schedules;
 
 /**
  * Runs a task of `holdfast.admin.Backups` to its end.
@@ -177,12 +139,12 @@ export const listSchedules = async () => (await admin("Schedules/List")).schedul
  * @returns {Promise<TaskReport>}
  */
 export async function runTask(task, onProgress) {
-  let job = await admin("Backups/Start", task);
+  let job = await admin("tasks/start", task);
   for (let wait = 30; !job.done && !job.failed; wait = Math.min(1000, wait * 1.5)) {
     const share = job.bytes ? `: ${Math.floor((100 * job.bytes_done) / job.bytes)}%` : "";
     onProgress?.(`${job.phase || "waiting"}${share}`);
     await pause(wait);
-    job = await admin("Backups/Get", { id: job.id }).catch((error) => {
+    job = await admin("tasks/get", { id: job.id }).catch((error) => {
       throw new Failure(`The task was started, and Jobs shows how it ends. ${error.message}`, error.kind);
     });
   }

@@ -1,6 +1,6 @@
 // How much each disaster would lose if it happened now.
 
-import { clusterStatus, http, listSchedules, now, session } from "../lib/api.js";
+import { admin, clusterStatus, listSchedules, now, session } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { count, duration } from "../lib/format.js";
 import { load } from "../lib/loading.js";
@@ -143,7 +143,7 @@ function tier({ tier, findings, unchecked, advice }) {
 /** @type {Page} */
 export function protectionPage() {
   const read = async () => {
-    const [status, schedules, sites] = await Promise.all([clusterStatus(), listSchedules(), http("region/status")]);
+    const [status, schedules, sites] = await Promise.all([clusterStatus(), listSchedules(), admin("region/status")]);
     const problems = [
       ...(status.second_bucket?.problems ?? []).map((problem) => `The second bucket is not counted: ${problem}`),
       ...schedules.flatMap((it) =>
@@ -181,7 +181,7 @@ export function protectionPage() {
     session.is_admin &&
       card(
         "Tier",
-        load(() => http("check"), tier),
+        load(() => admin("check"), tier),
       ),
   ];
 }

@@ -1,6 +1,6 @@
 // The sites with their lag; switchover, failover, and the writes that a failover left behind.
 
-import { http } from "../lib/api.js";
+import { admin } from "../lib/api.js";
 import { ask, toast } from "../lib/dialogs.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, duration } from "../lib/format.js";
@@ -26,7 +26,7 @@ import {
  * @param {object} options
  */
 async function takeOver(command, options) {
-  const { primary, complete_until } = await http(`region/${command}`, options);
+  const { primary, complete_until } = await admin(`region/${command}`, options);
   toast(`${primary} is the primary.${complete_until ? ` It has all writes up to ${complete_until}.` : ""}`);
   refresh();
 }
@@ -119,7 +119,7 @@ function salvageTable({ salvages, unreachable }) {
       content: h("p", {}, "Its last change of each key is written, unless that key was changed since the failover."),
       action: "Apply",
       run: () =>
-        http("region/salvage/apply", { id }).then(() => toast(`Applied ${id}. It stays until it is discarded.`)),
+        admin("region/salvage/apply", { id }).then(() => toast(`Applied ${id}. It stays until it is discarded.`)),
     });
   /** @param {string} id */
   const discard = (id) =>
@@ -128,7 +128,7 @@ function salvageTable({ salvages, unreachable }) {
       content: h("p", {}, "Writes that were not applied are lost for good."),
       action: "Discard",
       destroys: id,
-      run: () => http("region/salvage/discard", { id }).then(refresh),
+      run: () => admin("region/salvage/discard", { id }).then(refresh),
     });
   const part = (/** @type {Row} */ it) =>
     h("div", {}, `${it.database}.${it.collection}: ${count(it.rows, "row")}, ${count(it.deletes, "delete")}`);
@@ -170,7 +170,7 @@ export function regionsPage() {
     }
     salvage ??= card(
       "Salvage",
-      load(() => http("region/salvage/list"), salvageTable),
+      load(() => admin("region/salvage/list"), salvageTable),
     );
     return [
       h(
@@ -184,6 +184,6 @@ export function regionsPage() {
   };
   return [
     heading("Regions", "The primary, its standby sites, and how far they are behind."),
-    load(() => http("region/status"), show, 3000),
+    load(() => admin("region/status"), show, 3000),
   ];
 }

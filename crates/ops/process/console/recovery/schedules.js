@@ -29,7 +29,7 @@ function add() {
     action: "Add",
     run: async () => {
       const create = { backup: { name: name.value, location: location.value }, with_users: true };
-      await admin("Schedules/Add", {
+      await admin("schedules/add", {
         create,
         when: when.value,
         keep: keep.value,
@@ -47,7 +47,7 @@ function remove(name) {
     content: h("p", {}, "Its backups stay, and no more are made."),
     action: "Remove",
     destroys: name,
-    run: () => admin("Schedules/Remove", { name }).then(refresh),
+    run: () => admin("schedules/remove", { name }).then(refresh),
   });
 }
 

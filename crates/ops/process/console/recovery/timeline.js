@@ -1,7 +1,7 @@
 // The recovery window of a collection: choose a moment, look at the rows of then, and restore them.
 
 import { databasePicker } from "../data/collections.js";
-import { countRows, pastSchema } from "../data/fields.js";
+import { countRows, describe } from "../data/fields.js";
 import { filterInput, rowPages } from "../data/rows.js";
 import { now, rest, runTask, session } from "../lib/api.js";
 import { attempt } from "../lib/dialogs.js";
@@ -106,7 +106,7 @@ function rowsAt(target, ms, isDropped) {
   const comparison = muted(counted(then), " then", !isDropped && [", ", counted(target), " now"]);
   return card(
     `Rows at ${exactTime(ms)}`,
-    load(() => pastSchema(then), show),
+    load(() => describe(then), show),
     comparison,
   );
 }

@@ -14,15 +14,13 @@ use axum::{
     routing::{get, post},
 };
 use holdfast_access::Principal;
-use holdfast_admission::audit::Class;
-use holdfast_proxy::SlowRequest;
 use holdfast_settings::Config;
 use serde_json::{Value, json};
 use tonic::{codegen::Service, transport::server::TcpConnectInfo};
 
 use super::{
     Endpoints,
-    guard::{DENIED, Sender, Visitor},
+    guard::{Sender, Visitor},
 };
 
 /// The name, media type and text of each file in `console/`.
@@ -60,20 +58,8 @@ pub(super) fn routes() -> Router<Endpoints> {
 }
 
 fn file(name: &str) -> Response {
-    let (media_type, content) = match name {
-        // The console encodes its gRPC messages by these descriptors.
-        "admin.binpb" => (
-            "application/x-protobuf",
-            holdfast_proto::admin::FILE_DESCRIPTOR_SET,
-        ),
-        "public.binpb" => (
-            "application/x-protobuf",
-            holdfast_proto::FILE_DESCRIPTOR_SET,
-        ),
-        _ => match FILES.iter().find(|file| file.0 == name) {
-            Some(&(_, media_type, text)) => (media_type, text.as_bytes()),
-            None => return (StatusCode::NOT_FOUND, "the console is at /ui/\n").into_response(),
-        },
+    let Some(&(_, media_type, content)) = FILES.iter().find(|file| file.0 == name) else {
+        return (StatusCode::NOT_FOUND, "the console is at /ui/\n").into_response();
     };
     let mut answer = ([(header::CONTENT_TYPE, media_type)], content).into_response();
     for (name, value) in FILE_HEADERS {
@@ -114,7 +100,7 @@ fn public_api(
     peer: Option<SocketAddr>,
     is_for_localhost: bool,
 ) -> Result<Router, Refusal> {
-    let (Some(api), Some(admin)) = (endpoints.public_api.get(), endpoints.admin.get()) else {
+    let (Some(api), Some(admin)) = (endpoints.public_api.get(), endpoints.api.service.get()) else {
         let why = "this process is starting, or is not a proxy: open the console of a proxy\n";
         return Err((StatusCode::SERVICE_UNAVAILABLE, why));
     };
@@ -197,7 +183,7 @@ pub(super) async fn session(
         Visitor::User(Principal::Account(account, _)) => Some(&account.user.name),
         _ => None,
     };
-    let opened = endpoints.guard.opened();
+    let opened = endpoints.api.entrance.get();
     Ok(Json(json!({
         "user": user,
         "is_admin": visitor.is_admin(),
@@ -205,29 +191,4 @@ pub(super) async fn session(
         "version": endpoints.version,
         "now_ms": opened.map(|opened| opened.gate.clock().unix_ms()),
     })))
-}
-
-/// `/slow-requests`: the latest slow requests to this proxy.
-pub(super) async fn slow_requests(
-    State(endpoints): State<Endpoints>,
-    Extension(visitor): Extension<Visitor>,
-    Extension(sender): Extension<Sender>,
-) -> Result<Json<Vec<SlowRequest>>, Refusal> {
-    let record = |result| {
-        if let Some(opened) = endpoints.guard.opened() {
-            let call = ("ListSlowRequests", Class::Definition);
-            opened.record(call, &visitor, sender, "", result);
-        }
-    };
-    if !visitor.is_admin() {
-        record(DENIED);
-        let why = "only an admin may see the requests of others\n";
-        return Err((StatusCode::FORBIDDEN, why));
-    }
-    let Some(admin) = endpoints.admin.get() else {
-        let why = "this process is starting, or is only a log-node\n";
-        return Err((StatusCode::SERVICE_UNAVAILABLE, why));
-    };
-    record("ok");
-    Ok(Json(admin.proxy.slow_requests()))
 }

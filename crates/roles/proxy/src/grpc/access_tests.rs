@@ -15,12 +15,11 @@ use holdfast_access::{
 };
 use holdfast_admission::audit::{AuditLog, Class, Event, Sink};
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_proto::admin::{self, backups_server::Backups};
 use http_body::Body as _;
 use parking_lot::Mutex;
 use prost::Message;
 use prost_types::FileDescriptorSet;
-use tonic::{Code, Request, Status, body::Body, codegen::Service};
+use tonic::{Code, Status, body::Body, codegen::Service};
 
 use crate::{BUILT, Proxy, UNBUILT, fakes};
 
@@ -216,38 +215,6 @@ async fn a_user_may_make_the_calls_that_its_privileges_allow() {
     assert_eq!(let_in(&proxy, &keys["reader"]).await, set(&[OPEN, READS]));
     assert_eq!(let_in(&proxy, &keys["stranger"]).await, set(&[OPEN]));
     assert_eq!(let_in(&proxy, &keys["root"]).await, set(&[BUILT]));
-}
-
-#[tokio::test]
-async fn only_administrators_may_ask_for_backups() {
-    let (proxy, keys) = world().await;
-    for (who, refusal) in [
-        (None, Some(Code::Unauthenticated)),
-        (Some("hf_0123"), Some(Code::Unauthenticated)),
-        (Some(&*keys["reader"]), Some(Code::PermissionDenied)),
-        (Some(&*keys["stranger"]), Some(Code::PermissionDenied)),
-        (Some(&*keys["root"]), None),
-    ] {
-        for answer in [
-            proxy.start(sent_by(who, admin::Task::default())).await,
-            proxy.get(sent_by(who, admin::JobId::default())).await,
-            proxy.cancel(sent_by(who, admin::JobId::default())).await,
-        ] {
-            let code = answer.err().map(|status| status.code());
-            let is_about_access =
-                |code: &Code| matches!(code, Code::Unauthenticated | Code::PermissionDenied);
-            assert_eq!(code.filter(is_about_access), refusal, "{who:?}");
-        }
-    }
-}
-
-fn sent_by<T>(who: Option<&str>, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    if let Some(who) = who {
-        let login = STANDARD.encode(who).parse().unwrap();
-        request.metadata_mut().insert("authorization", login);
-    }
-    request
 }
 
 #[tokio::test]

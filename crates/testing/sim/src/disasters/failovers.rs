@@ -17,7 +17,7 @@ use super::{
 use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
-    operation!(Fault, 80, failover, applies: is_manual, events: &["rows are salvaged", "a salvage is checked", "a failover must lose nothing"]),
+    operation!(Fault, 80, failover, applies: is_manual, calls: &["Regions/Failover", "Regions/AcceptLoss", "Regions/ApplySalvage", "Regions/DiscardSalvage"], events: &["rows are salvaged", "a salvage is checked", "a failover must lose nothing"]),
     operation!(Fault, 80, site_outage, applies: |layout| layout.witness, events: &["the witness replaces a primary"]),
     operation!(Fault, 15, slow_sites, applies: Layout::has_regions),
     operation!(Fault, 25, roll_back_primary, applies: |layout| layout.sites.len() == 2 && always_waits(layout)),

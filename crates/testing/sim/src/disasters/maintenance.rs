@@ -1,6 +1,6 @@
 //! Cancels jobs, adds and moves channels, and drains nodes. None of that may show in the rows.
 
-use holdfast_proto::admin::{JobId, JobList, ListJobs};
+use holdfast_proto::admin::{ApiKeyId, JobId, JobList, Json, ListJobs, NewApiKey};
 
 use super::PATIENCE;
 use crate::{Context, Done, Invariant, Layout, Operation, Site};
@@ -9,9 +9,10 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 4, cancel_job, calls: &["Jobs/Cancel", "Backups/Cancel"]),
     operation!(Admin, 3, add_channels, calls: &["Cluster/GrowChannels"]),
     operation!(Admin, 1, finish_upgrade, calls: &["Upgrade/Finish"]),
-    operation!(Admin, 20, move_channel, applies: Layout::has_cluster),
-    operation!(Admin, 5, rebalance, applies: Layout::has_cluster),
-    operation!(Admin, 10, drain, applies: Layout::has_cluster),
+    operation!(Admin, 20, move_channel, applies: Layout::has_cluster, calls: &["Nodes/MoveChannel"]),
+    operation!(Admin, 5, rebalance, applies: Layout::has_cluster, calls: &["Nodes/Rebalance"]),
+    operation!(Admin, 10, drain, applies: Layout::has_cluster, calls: &["Nodes/Drain", "Wal/Drain"]),
+    operation!(Admin, 2, rotate_api_key, applies: |layout| layout.logins, calls: &["ApiKeys/Create", "ApiKeys/Drop"]),
 ];
 
 async fn cancel_job(cx: Context) -> Done {
@@ -53,6 +54,18 @@ async fn finish_upgrade(cx: Context) -> Done {
         .success()
 }
 
+async fn rotate_api_key(cx: Context) -> Done {
+    let client = cx.client_at(cx.primary())?;
+    let new = NewApiKey {
+        expires_in: "1h".to_owned(),
+        ..NewApiKey::default()
+    };
+    let made: Json = client.admin("ApiKeys/Create", new).await?;
+    let made: serde_json::Value = serde_json::from_str(&made.json)?;
+    let id = made["id"].as_str().unwrap_or_default().to_owned();
+    Ok(client.admin("ApiKeys/Drop", ApiKeyId { id }).await?)
+}
+
 fn cluster(cx: &Context) -> anyhow::Result<std::rc::Rc<Site>> {
     cx.pick(
         cx.sites()
@@ -64,6 +77,12 @@ fn cluster(cx: &Context) -> anyhow::Result<std::rc::Rc<Site>> {
 async fn ctl(cx: &Context, site: &Site, args: &[&str]) -> Done {
     // A new owner of a channel dates its first writes ahead.
     cx.history.disturb();
+    if cx.chance(0.5) {
+        return cx
+            .admin(site.index, &[&["ctl"], args].concat())
+            .await?
+            .success();
+    }
     cx.command_on(
         cx.operator,
         &[&["ctl", "--config", &site.nodes[0].config()], args].concat(),

@@ -9,11 +9,11 @@ use super::{PATIENCE, bootstrap::bootstrap, objects::Objects};
 use crate::{Context, Done, Invariant, Layout, Operation, Site, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
-    operation!(Admin, 30, switchover, applies: Layout::has_regions, calls: &["Regions/Run", "UpdateReplicateConfiguration"]),
-    operation!(Admin, 6, move_database, applies: Layout::has_regions),
-    operation!(Admin, 8, compare_sites, applies: Layout::has_regions),
-    operation!(Fault, 6, replace_standby, applies: Layout::has_regions),
-    operation!(Fault, 6, rejoin_standby, applies: Layout::has_regions),
+    operation!(Admin, 30, switchover, applies: Layout::has_regions, calls: &["Regions/Run", "Regions/Switchover", "UpdateReplicateConfiguration"]),
+    operation!(Admin, 6, move_database, applies: Layout::has_regions, calls: &["Regions/MoveDatabase", "Regions/AddGroup"]),
+    operation!(Admin, 8, compare_sites, applies: Layout::has_regions, calls: &["Regions/Verify"]),
+    operation!(Fault, 6, replace_standby, applies: Layout::has_regions, calls: &["Regions/Remove"]),
+    operation!(Fault, 6, rejoin_standby, applies: Layout::has_regions, calls: &["Regions/Rejoin"]),
 ];
 
 impl Context {

@@ -1,0 +1,84 @@
+//! Describes the JSON routes, with the comments in `proto/admin`.
+
+use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
+use serde_json::{Map, Value, json};
+
+use super::{calls::CALLS, json, routes::PREFIX};
+
+pub(super) fn document() -> Value {
+    let content = |schema: Value| json!({"application/json": {"schema": schema}});
+    let text = json!({"type": "string"});
+    let failure = json!({"type": "object", "properties": {"code": text, "message": text}});
+    let mut paths = Map::new();
+    for call in CALLS.iter().filter(|it| !it.declared.route.is_empty()) {
+        let declared = &call.declared;
+        let place = call.task().map_or(call.method.path(), |it| it.path());
+        let privilege = match &*declared.privilege {
+            "" if declared.for_users => "none",
+            "" => "admin",
+            privilege => privilege,
+        };
+        let operation = json!({
+            "operationId": declared.route.replace(['/', '-'], "_"),
+            "summary": comment(&call.method.parent_file(), place),
+            "x-grpc": call.path, "x-privilege": privilege, "x-audit": declared.name,
+            "requestBody": {"content": content(schema(&call.body()))},
+            "responses": {
+                "200": {"description": "The answer.", "content": content(schema(&call.reply()))},
+                "default": {"description": "A failure.", "content": content(failure.clone())},
+            },
+        });
+        paths.insert(
+            format!("{PREFIX}{}", declared.route),
+            json!({"post": operation}),
+        );
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": {"title": "Holdfast administration", "version": "2"},
+        "paths": paths,
+        "components": {"securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}},
+        "security": [{}, {"token": []}],
+    })
+}
+
+fn schema(message: &MessageDescriptor) -> Value {
+    if json::document(message).is_some() {
+        return json!({});
+    }
+    let (mut properties, mut required) = (Map::new(), Vec::new());
+    for field in message.fields() {
+        let key = json::key(&field);
+        let mut value = match field.kind() {
+            _ if field.name() == "json" || properties.contains_key(&key) => json!({}),
+            _ if json::is_timestamp(&field) => {
+                let date = json!({"type": "string", "format": "date-time", "readOnly": true});
+                properties.insert(key.clone() + json::UTC, date);
+                json!({"type": "string"})
+            }
+            Kind::Message(inner) => schema(&inner),
+            Kind::Enum(names) => {
+                json!({"enum": Vec::from_iter(names.values().map(|it| it.name().to_lowercase()))})
+            }
+            Kind::String => json!({"type": "string"}),
+            Kind::Bool => json!({"type": "boolean"}),
+            _ => json!({"type": "integer"}),
+        };
+        if field.is_list() {
+            value = json!({"type": "array", "items": value});
+        }
+        value["description"] = comment(&field.parent_file(), field.path()).into();
+        required.extend(json::is_required(&field).then(|| key.clone()));
+        properties.insert(key, value);
+    }
+    json!({"title": message.name(), "type": "object", "properties": properties, "required": required})
+}
+
+fn comment(file: &FileDescriptor, path: &[i32]) -> String {
+    let source = file.file_descriptor_proto().source_code_info.iter();
+    let found = source
+        .flat_map(|it| &it.location)
+        .find(|it| it.path == path);
+    let text = found.map_or("", |it| it.leading_comments());
+    text.trim().replace('\n', "")
+}

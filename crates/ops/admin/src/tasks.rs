@@ -1,0 +1,154 @@
+//! Backups, restores, branches and history. The coordinator executes them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_access::Principal;
+use holdfast_admission::{audit::Event, recovery};
+use holdfast_meta::Work;
+use holdfast_node_api::coordinator::{CollectionName, PurgeHistoryRequest, TrimHistoryRequest};
+use holdfast_proto::{
+    admin::{self as pb, job::Outcome, method, trim::What},
+    backup,
+};
+use holdfast_types::{
+    Code, Failure,
+    backup::{BackupJob, BackupJobRequest, BackupOutcome, Logins},
+};
+
+use crate::{AdminService, api::{Context, Refusal}};
+
+/// Polling interval for a task: short at first, because many tasks finish quickly.
+const ASK_FIRST: Duration = Duration::from_millis(10);
+const ASK_MAX: Duration = Duration::from_secs(1);
+
+impl AdminService {
+    /// Whether a user without the role `admin` may start, follow or cancel a task.
+    pub(crate) async fn allows_task(&self, who: &Principal, path: &str, request: Bytes) -> Result<bool, Refusal> {
+        let catalog = &self.region.catalog;
+        let allows = |task: &_| recovery::allows_task(&catalog.snapshot(), who, task);
+        if path == method::BACKUPS_GET.path || path == method::BACKUPS_CANCEL.path {
+            let id = method::BACKUPS_GET.request(request)?.id;
+            let work = catalog.job(id.cast_signed()).await?.map(|job| job.work);
+            return Ok(matches!(&work, Some(Work::Backup(task, _)) if allows(task)));
+        }
+        let task = backup::task_from_wire(method::BACKUPS_START.request(request)?)?;
+        if path != method::BACKUPS_START.path || !allows(&task) {
+            return Ok(false);
+        }
+        let sources = self.region.coordinator.sources_of_task(task).await?;
+        Ok(sources.iter().all(|it| recovery::allows_database(who, it)))
+    }
+
+    pub(crate) async fn start_task(
+        &self,
+        cx: &mut Context<'_>,
+        task: pb::Task,
+    ) -> Result<pb::Job, Failure> {
+        let task = backup::task_from_wire(task)?;
+        let mut job = match cx.caller.is_admin() {
+            true => self.region.coordinator.start_backup_task(task).await?,
+            false => self.proxy.admission.limiter.start_task(task).await?,
+        };
+        if let (false, Some(BackupOutcome::Done(report))) = (cx.caller.is_admin(), &mut job.outcome) {
+            let catalog = self.region.catalog.snapshot();
+            recovery::hide_others(&catalog, cx.caller.principal(), report);
+        }
+        let job = self.shown(job);
+        if let Some(pending) = &mut cx.event {
+            let event = &mut pending.event;
+            cx.success = job
+                .outcome
+                .as_ref()
+                .map_or("started", |it| result(it, event));
+            if job.outcome.is_none() {
+                event.details.push(("job", job.id.to_string()));
+                let recording = self.clone().record_end(job.clone(), event.clone());
+                drop(self.region.shutdown.spawn(recording));
+            }
+        }
+        Ok(job)
+    }
+
+    /// Writes the second audit line of a task, whether or not its client waits for it.
+    async fn record_end(self, job: pb::Job, mut event: Event) {
+        let outcome = self.task_outcome(job).await;
+        event.call = "EndBackupTask";
+        event.result = outcome.map_or(Code::OutcomeUnknown.name(), |it| result(&it, &mut event));
+        self.proxy.admission.audit.record(&event);
+    }
+
+    pub(crate) async fn task_state(&self, id: u64, cancel: bool) -> Result<pb::Job, Failure> {
+        let request = BackupJobRequest { id, cancel };
+        Ok(self.shown(self.region.coordinator.backup_job_state(request).await?))
+    }
+
+    /// Waits for the end of a task, also while the coordinator is replaced.
+    pub(crate) async fn task_outcome(&self, mut job: pb::Job) -> Result<Outcome, Failure> {
+        let (id, mut pause, mut stops) = (job.id, ASK_FIRST, false);
+        while job.outcome.is_none() && !stops {
+            stops = self.region.shutdown.triggered_within(pause).await;
+            pause = (pause + pause / 8).min(ASK_MAX);
+            // Unlike the coordinator, the metadata store still answers while this process stops.
+            let stored = async {
+                let found = self.find_job(id).await?;
+                self.region.catalog.backup_job(&found).await
+            };
+            match tokio::time::timeout(3 * ASK_MAX, Box::pin(stored)).await {
+                Ok(Ok(Some(state))) => job = self.shown(state),
+                Ok(Err(gone)) if gone.code == Code::InvalidArgument => return Err(gone),
+                _ => {}
+            }
+        }
+        let why = format!("this process stops, and job {id} goes on: jobs/get has its outcome");
+        job.outcome
+            .ok_or_else(|| Failure::new(Code::OutcomeUnknown, why))
+    }
+
+    fn shown(&self, mut job: BackupJob) -> pb::Job {
+        // Only a proxy knows whether its clients must log in.
+        if let Some(BackupOutcome::Done(report)) = &mut job.outcome
+            && !self.gate.requires_login()
+            && let Some(warning) = report.source_logins.and_then(Logins::warning_if_open)
+        {
+            report.notes.push(warning.to_owned());
+        }
+        backup::job_to_wire(job)
+    }
+
+    pub(crate) async fn trim_history(&self, trim: pb::Trim) -> Result<pb::Trimmed, Failure> {
+        let (coordinator, only_dropped) = (&self.region.coordinator, trim.only_dropped);
+        let done = match trim.what {
+            Some(What::KeepMs(keep_ms)) => {
+                let request = TrimHistoryRequest { keep_ms };
+                coordinator.trim_history(&request).await?
+            }
+            Some(What::Purge(it)) => {
+                let name = CollectionName {
+                    database: it.database,
+                    collection: it.collection,
+                };
+                let request = PurgeHistoryRequest { name, only_dropped };
+                coordinator.purge_history(&request).await?
+            }
+            None => return Err(Failure::invalid("it needs keep_ms or purge")),
+        };
+        Ok(pb::Trimmed {
+            freed_bytes: done.freed_bytes,
+            begin: done.begin,
+        })
+    }
+}
+
+/// The result of a task in the audit log. The message of a failure may quote a filter, so the event
+/// gets only its code.
+fn result(outcome: &Outcome, event: &mut Event) -> &'static str {
+    match outcome {
+        Outcome::Done(report) if report.damage.is_empty() => "ok",
+        Outcome::Done(_) => "incomplete",
+        Outcome::Failed(why) => {
+            event.details.push(("error", why.code.clone()));
+            "failed"
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! The connection of every command to the public port of a server.
+
+mod address;
+mod client;
+
+pub use address::Address;
+pub use client::{Client, NoServer};
