@@ -431,7 +431,7 @@ def closed_cluster(tmp_path, _servers):
 
     def ask_for_login(cluster):
         for node in cluster.nodes:
-            node.env |= AUTH
+            node.env |= AUTH | {"HOLDFAST_AUDIT__FILE": str(tmp_path / f"{node.name}.audit")}
 
     layout = (*(("log", zone, "log-node") for zone in (1, 2, 3)), *(("server", zone, SERVING) for zone in (1, 2)))
     with run_cluster(tmp_path, layout, _servers, ask_for_login) as running:
@@ -471,12 +471,25 @@ def test_a_cluster_asks_for_a_login_on_every_proxy(closed_cluster, tmp_path):
     ):
         done = run_holdfast(*ctl, *command, timeout=120)
         assert done.returncode == 0 and says in done.stdout, done
+    token = tmp_path / "token"
+    token.write_text(ROOT)
+    proxy = ("ctl", "--server", first.uri)
+    assert "--token-file" in run_holdfast(*proxy, "drain", "server-2", timeout=60).stderr
+    for command in (("drain", "server-2"), ("drain", "server-2", "--cancel"), ("wal", "status")):
+        done = run_holdfast(*proxy, "--token-file", str(token), *command, timeout=120)
+        assert done.returncode == 0, done
+
+    def who_drained():
+        lines = [json.loads(it) for log in tmp_path.glob("*.audit") for it in log.read_text().split("\n")[:-1]]
+        drains = [it for it in lines if (it["call"], it["subject"], it["result"]) == ("DrainNode", "server-2", "ok")]
+        return {it["user"] or it["details"]["login"] for it in drains}
+
+    wait_until("both ways are in the audit log", lambda: who_drained() == {"root", "etcd"})
+    assert http(cluster["log-1"], "/api-keys", ROOT) == (200, "[]")
     cluster.etcd.stop()
     status = ("ctl", "--etcd", cluster.etcd.endpoint, "--http-address", f"127.0.0.1:{first.http_port}")
     refusal = run_holdfast(*status, "status", timeout=60)
     assert "log in" in refusal.stderr
-    token = tmp_path / "token"
-    token.write_text(ROOT)
     shown = run_holdfast(*status, "--token-file", str(token), "status", timeout=60)
     assert "server-2" in shown.stdout, shown.stderr
     shown = run_holdfast("ctl", "status", "--server", first.uri, "--token-file", str(token), "--json", timeout=90)

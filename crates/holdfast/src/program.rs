@@ -90,7 +90,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Health {
             http_address,
             restart,
-        } => print(&runtime(Some(1))?.block_on(holdfast_admin::http::check(http_address, restart))?),
+        } => {
+            print(&runtime(Some(1))?.block_on(holdfast_admin::http::check(http_address, restart))?)
+        }
         cli::Command::Certs {
             command: cli::CertsCommand::Dev(flags),
         } => print(&certs::write_dev_set(&flags)?),

@@ -1,6 +1,6 @@
 //! The connections used to inspect and change a cluster.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow};
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -22,6 +22,9 @@ use crate::{
     http::{self, HttpClient},
     process_status,
 };
+
+/// Longer than a member waits for a channel to move.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Connections to the metadata store of a cluster and to its processes.
 #[derive(Clone)]
@@ -104,6 +107,10 @@ impl ClusterClient {
             {
                 let post = http.request(Method::POST, &member.http_address, route);
                 let post = post.await?.header(CONTENT_TYPE, "application/json");
+                let post = match body["wait"] == true {
+                    true => post,
+                    false => post.timeout(ANSWER_TIMEOUT),
+                };
                 let answer = post.body(body.to_string()).send().await?;
                 if ![StatusCode::NOT_FOUND, StatusCode::FORBIDDEN].contains(&answer.status()) {
                     return http::body(answer).await.map(Some);

@@ -94,8 +94,7 @@ async fn check_others(set: &Set, pod: &Pod) -> anyhow::Result<()> {
     }
     for other in set.pods.iter().filter(|other| other.uid != pod.uid) {
         if let Some(address) = other.http_address {
-            let ask = move || holdfast_admin::http::check(address, true);
-            let answer = tokio::task::spawn_blocking(ask).await?;
+            let answer = holdfast_admin::http::check(address, true).await;
             answer.with_context(|| {
                 format!(
                     "{} allows no restart; see `holdfast ctl status`",

@@ -3,7 +3,7 @@
 import { rest, session, setLogin } from "../lib/api.js";
 import { ask, attempt, toast } from "../lib/dialogs.js";
 import { h } from "../lib/dom.js";
-import { load } from "../lib/loading.js";
+import { later, load } from "../lib/loading.js";
 import { refresh } from "../lib/route.js";
 import {
   badge,
@@ -20,7 +20,7 @@ import {
   pagedTable,
 } from "../lib/widgets.js";
 
-/** @typedef {{name: string, roles: string[]}} User */
+/** @typedef {{name: string}} User */
 
 export const withoutLogins = () =>
   session.user === null &&
@@ -68,15 +68,16 @@ function changePassword(userName) {
 async function chooseRoles(user) {
   /** @type {string[]} */
   const all = await rest("roles/list");
+  const held = await rolesOf(user);
   const roles = all.filter((role) => role !== "public");
-  const boxes = roles.map((role) => input({ type: "checkbox", checked: user.roles.includes(role) }));
+  const boxes = roles.map((role) => input({ type: "checkbox", checked: held.includes(role) }));
   ask({
     title: `Roles of ${user.name}`,
     content: roles.map((role, at) => checkbox(role, boxes[at])),
     action: "Save",
     run: async () => {
       for (const [at, roleName] of roles.entries()) {
-        if (boxes[at].checked === user.roles.includes(roleName)) continue;
+        if (boxes[at].checked === held.includes(roleName)) continue;
         await rest(boxes[at].checked ? "users/grant_role" : "users/revoke_role", { userName: user.name, roleName });
       }
       refresh();
@@ -95,6 +96,9 @@ function drop(userName) {
   });
 }
 
+/** @type {(user: User) => Promise<string[]>} */
+const rolesOf = ({ name }) => rest("users/describe", { userName: name });
+
 /** @param {User[]} users */
 function userTable(users) {
   if (!users.length) return empty("user", "No users", "Create one, and give it a role.");
@@ -104,25 +108,20 @@ function userTable(users) {
     button("Password", () => changePassword(user.name), "quiet", `Password of ${user.name}`),
     user.name !== "root" && button("Drop", () => drop(user.name), "quiet danger", `Drop ${user.name}`),
   ];
+  const roles = async (/** @type {User} */ user) => {
+    const held = await rolesOf(user);
+    return held.length ? held.map((role) => badge(role)) : muted(user.name === "root" ? "may do everything" : "none");
+  };
   return pagedTable(users, [
     ["Name", (user) => [h("strong", {}, user.name), user.name === session.user && muted(" (you)")]],
-    [
-      "Roles",
-      ({ name, roles }) =>
-        roles.length ? roles.map((role) => badge(role)) : muted(name === "root" ? "may do everything" : "none"),
-    ],
+    ["Roles", (user) => later(roles(user))],
     ["", actions, "actions"],
   ]);
 }
 
 /** @type {Page} */
 export function usersPage() {
-  const read = async () => {
-    const users = [];
-    for (const name of await rest("users/list"))
-      users.push({ name, roles: await rest("users/describe", { userName: name }) });
-    return users;
-  };
+  const read = async () => (await rest("users/list")).map((/** @type {string} */ name) => ({ name }));
   const { user } = session;
   const own = user !== null && button("Change my password", () => changePassword(user));
   return [

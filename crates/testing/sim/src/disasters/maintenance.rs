@@ -114,7 +114,11 @@ async fn drain(cx: Context) -> Done {
     cx.sleep(500..8000).await;
     let cancelled = cx
         .retry(PATIENCE, async || {
-            ctl(&cx, &site, &[args, &["--cancel"]].concat()).await
+            match ctl(&cx, &site, &[args, &["--cancel"]].concat()).await {
+                // The answer to an earlier try was lost.
+                Err(refused) if refused.to_string().contains("is not drained") => Ok(()),
+                done => done,
+            }
         })
         .await;
     cx.require_if(drained.is_ok(), Invariant::Liveness, cancelled)
