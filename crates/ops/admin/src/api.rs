@@ -124,7 +124,12 @@ impl Api {
         }
     }
 
-    async fn authorize(&self, call: &Call, caller: &Caller, request: &Result<Bytes, Failure>) -> Result<(), Refusal> {
+    async fn authorize(
+        &self,
+        call: &Call,
+        caller: &Caller,
+        request: &Result<Bytes, Failure>,
+    ) -> Result<(), Refusal> {
         if caller.is_admin() || call.declared.for_users {
             return Ok(());
         }
@@ -133,11 +138,16 @@ impl Api {
         if let Some(privilege) = Privilege::of(&call.declared.privilege) {
             let (admin, who) = (started(&self.service)?, caller.principal());
             let catalog = admin.region.catalog.snapshot();
-            let has_it = catalog.databases().any(|it| who.allows(privilege, Place::Database(&it.name)));
+            let has_it = catalog
+                .databases()
+                .any(|it| who.allows(privilege, Place::Database(&it.name)));
             if has_it && Box::pin(admin.allows_task(who, &call.path, request.clone()?)).await? {
                 return Ok(());
             }
-            why += &format!(", nor {} for all that this reads and writes", privilege.name());
+            why += &format!(
+                ", nor {} for all that this reads and writes",
+                privilege.name()
+            );
         }
         Err(Status::permission_denied(why).into())
     }

@@ -16,7 +16,10 @@ use holdfast_types::{
     backup::{BackupJob, BackupJobRequest, BackupOutcome, Logins},
 };
 
-use crate::{AdminService, api::{Context, Refusal}};
+use crate::{
+    AdminService,
+    api::{Context, Refusal},
+};
 
 /// Polling interval for a task: short at first, because many tasks finish quickly.
 const ASK_FIRST: Duration = Duration::from_millis(10);
@@ -24,7 +27,12 @@ const ASK_MAX: Duration = Duration::from_secs(1);
 
 impl AdminService {
     /// Whether a user without the role `admin` may start, follow or cancel a task.
-    pub(crate) async fn allows_task(&self, who: &Principal, path: &str, request: Bytes) -> Result<bool, Refusal> {
+    pub(crate) async fn allows_task(
+        &self,
+        who: &Principal,
+        path: &str,
+        request: Bytes,
+    ) -> Result<bool, Refusal> {
         let catalog = &self.region.catalog;
         let allows = |task: &_| recovery::allows_task(&catalog.snapshot(), who, task);
         if path == method::BACKUPS_GET.path || path == method::BACKUPS_CANCEL.path {
@@ -50,7 +58,8 @@ impl AdminService {
             true => self.region.coordinator.start_backup_task(task).await?,
             false => self.proxy.admission.limiter.start_task(task).await?,
         };
-        if let (false, Some(BackupOutcome::Done(report))) = (cx.caller.is_admin(), &mut job.outcome) {
+        if let (false, Some(BackupOutcome::Done(report))) = (cx.caller.is_admin(), &mut job.outcome)
+        {
             let catalog = self.region.catalog.snapshot();
             recovery::hide_others(&catalog, cx.caller.principal(), report);
         }

@@ -27,12 +27,7 @@ use tonic::{
 };
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-use crate::{
-    connection_age,
-    http::Endpoints,
-    shortcut::Shortcut,
-    unread_body::read_after_refusal,
-};
+use crate::{connection_age, http::Endpoints, shortcut::Shortcut, unread_body::read_after_refusal};
 
 /// Serves the public API over gRPC and REST, health checks and reflection until shutdown. The
 /// console reaches the same routes through `endpoints`.
