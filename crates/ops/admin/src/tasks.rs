@@ -54,16 +54,11 @@ impl AdminService {
         task: pb::Task,
     ) -> Result<pb::Job, Failure> {
         let task = backup::task_from_wire(task)?;
-        let mut job = match cx.caller.is_admin() {
+        let job = match cx.caller.is_admin() {
             true => self.region.coordinator.start_backup_task(task).await?,
             false => self.proxy.admission.limiter.start_task(task).await?,
         };
-        if let (false, Some(BackupOutcome::Done(report))) = (cx.caller.is_admin(), &mut job.outcome)
-        {
-            let catalog = self.region.catalog.snapshot();
-            recovery::hide_others(&catalog, cx.caller.principal(), report);
-        }
-        let job = self.shown(job);
+        let job = self.shown(cx.caller.principal(), job);
         if let Some(pending) = &mut cx.event {
             let event = &mut pending.event;
             cx.success = job
@@ -81,19 +76,31 @@ impl AdminService {
 
     /// Writes the second audit line of a task, whether or not its client waits for it.
     async fn record_end(self, job: pb::Job, mut event: Event) {
-        let outcome = self.task_outcome(job).await;
+        let outcome = self.task_outcome(&Principal::Anybody, job).await;
         event.call = "EndBackupTask";
         event.result = outcome.map_or(Code::OutcomeUnknown.name(), |it| result(&it, &mut event));
         self.proxy.admission.audit.record(&event);
     }
 
-    pub(crate) async fn task_state(&self, id: u64, cancel: bool) -> Result<pb::Job, Failure> {
+    pub(crate) async fn task_state(
+        &self,
+        who: &Principal,
+        id: u64,
+        cancel: bool,
+    ) -> Result<pb::Job, Failure> {
         let request = BackupJobRequest { id, cancel };
-        Ok(self.shown(self.region.coordinator.backup_job_state(request).await?))
+        Ok(self.shown(
+            who,
+            self.region.coordinator.backup_job_state(request).await?,
+        ))
     }
 
     /// Waits for the end of a task, also while the coordinator is replaced.
-    pub(crate) async fn task_outcome(&self, mut job: pb::Job) -> Result<Outcome, Failure> {
+    pub(crate) async fn task_outcome(
+        &self,
+        who: &Principal,
+        mut job: pb::Job,
+    ) -> Result<Outcome, Failure> {
         let (id, mut pause, mut stops) = (job.id, ASK_FIRST, false);
         while job.outcome.is_none() && !stops {
             stops = self.region.shutdown.triggered_within(pause).await;
@@ -104,7 +111,7 @@ impl AdminService {
                 self.region.catalog.backup_job(&found).await
             };
             match tokio::time::timeout(3 * ASK_MAX, Box::pin(stored)).await {
-                Ok(Ok(Some(state))) => job = self.shown(state),
+                Ok(Ok(Some(state))) => job = self.shown(who, state),
                 Ok(Err(gone)) if gone.code == Code::InvalidArgument => return Err(gone),
                 _ => {}
             }
@@ -114,7 +121,10 @@ impl AdminService {
             .ok_or_else(|| Failure::new(Code::OutcomeUnknown, why))
     }
 
-    fn shown(&self, mut job: BackupJob) -> pb::Job {
+    fn shown(&self, who: &Principal, mut job: BackupJob) -> pb::Job {
+        if let Some(BackupOutcome::Done(report)) = &mut job.outcome {
+            recovery::hide_others(&self.region.catalog.snapshot(), who, report);
+        }
         // Only a proxy knows whether its clients must log in.
         if let Some(BackupOutcome::Done(report)) = &mut job.outcome
             && !self.gate.requires_login()

@@ -59,6 +59,17 @@ function logOut() {
   location.replace(location.pathname);
 }
 
+/**
+ * Whether a page has anything for this user. The others stay in the menu, greyed, and say what they need.
+ * @param {string} page
+ */
+function isAllowed(page) {
+  if (session.is_admin) return true;
+  if (page === "timeline") return session.recovers.length > 0;
+  if (page === "users" || page === "roles") return session.sees_roles;
+  return ["collections", "activity", "keys"].includes(page);
+}
+
 function showPage() {
   if (!main.isConnected) return;
   const { page, query } = current();
@@ -66,7 +77,7 @@ function showPage() {
   const sections = Object.entries(SECTIONS).map(([section, pages]) => [
     h("p", {}, section),
     pages.map(([address, title, symbol]) =>
-      h("a", { href: href(address), "aria-current": address === active && "page" }, icon(symbol), title),
+      h("a", { href: href(address), class: !isAllowed(address) && "locked", "aria-current": address === active && "page" }, icon(symbol), title),
     ),
   ]);
   fill(links, sections);

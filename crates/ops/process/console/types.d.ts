@@ -14,6 +14,11 @@ interface Session {
   user: string | null;
   is_admin: boolean;
   sees_status: boolean;
+  sees_roles: boolean;
+  /** The database that pages begin with. */
+  database: string;
+  /** Those in which the user may undo and restore. */
+  recovers: string[];
   version: string;
   now_ms: number;
 }

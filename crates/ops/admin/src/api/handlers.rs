@@ -39,8 +39,8 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
     let region = &admin.region;
     answer! { path, request;
         BACKUPS_START(it) => admin.start_task(cx, it).await?,
-        BACKUPS_GET(it) => admin.task_state(it.id, false).await?,
-        BACKUPS_CANCEL(it) => admin.task_state(it.id, true).await?,
+        BACKUPS_GET(it) => admin.task_state(cx.caller.principal(), it.id, false).await?,
+        BACKUPS_CANCEL(it) => admin.task_state(cx.caller.principal(), it.id, true).await?,
         BACKUPS_TRIM_HISTORY(it) => admin.trim_history(it).await?,
         JOBS_LIST(_) => admin.jobs().await?,
         JOBS_GET(it) => admin.job(it.id).await?,

@@ -84,11 +84,18 @@ impl Api {
         body: Bytes,
     ) -> Result<Response, Refusal> {
         let headers = MetadataMap::from_headers(parts.headers);
-        let request = tonic::Request::from_parts(headers, parts.extensions, Encoded::Json(body));
+        let request = tonic::Request::from_parts(
+            headers.clone(),
+            parts.extensions.clone(),
+            Encoded::Json(body),
+        );
         let mut answer = self.clone().answer(call, request).await?;
         if call.task().is_some() {
+            let caller = started(&self.entrance)?
+                .caller(call.name(), &headers, &parts.extensions)
+                .await?;
             answer = match started(&self.service)?
-                .task_outcome(decode(answer)?)
+                .task_outcome(caller.principal(), decode(answer)?)
                 .await?
             {
                 Outcome::Done(report) => report.encode_to_vec().into(),

@@ -1,5 +1,7 @@
 // The address of a page, which is the part of the URL after `#`.
 
+import { session } from "./api.js";
+
 /**
  * @param {string} page
  * @param {Record<string, string>} [query]
@@ -17,7 +19,7 @@ export const hrefOf = (page, target, more) => href(page, { db: target.dbName, na
  * @param {URLSearchParams} query
  * @returns {Target}
  */
-export const targetOf = (query) => ({ dbName: query.get("db") || "default", collectionName: query.get("name") ?? "" });
+export const targetOf = (query) => ({ dbName: query.get("db") || session.database, collectionName: query.get("name") ?? "" });
 
 export function current() {
   const [page, ...query] = location.hash.slice(2).split("?");

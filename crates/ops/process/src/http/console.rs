@@ -13,7 +13,9 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
     routing::{get, post},
 };
-use holdfast_access::Principal;
+use holdfast_access::{Place, Principal, Privilege};
+use holdfast_admission::recovery;
+use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_settings::Config;
 use serde_json::{Value, json};
 use tonic::{codegen::Service, transport::server::TcpConnectInfo};
@@ -184,8 +186,24 @@ pub(super) async fn session(
         _ => None,
     };
     let opened = endpoints.api.entrance.get();
+    let (mut database, mut recovers) = (DEFAULT_DATABASE.to_owned(), Vec::new());
+    let mut sees_roles = visitor.is_admin();
+    if let (Visitor::User(who), Some(service)) = (&visitor, endpoints.api.service.get()) {
+        let catalog = service.region.catalog.snapshot();
+        let names = || catalog.databases().map(|it| it.name.clone());
+        recovers.extend(names().filter(|name| recovery::allows_database(who, name)));
+        sees_roles = who.allows(Privilege::SelectOwnership, Place::Cluster);
+        if !who.sees_database(&database) {
+            database = names()
+                .find(|name| who.sees_database(name))
+                .unwrap_or(database);
+        }
+    }
     Ok(Json(json!({
         "user": user,
+        "database": database,
+        "recovers": recovers,
+        "sees_roles": sees_roles,
         "is_admin": visitor.is_admin(),
         "sees_status": visitor.sees_status(),
         "version": endpoints.version,
