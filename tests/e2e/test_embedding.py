@@ -31,6 +31,8 @@ class ModelServer(BaseHTTPRequestHandler):
         answer = vectors
         if self.path == "/v1/embeddings":
             answer = {"data": [{"index": i, "embedding": v} for i, v in enumerate(vectors)][::-1]}
+            # Gemini omits an index of 0.
+            del answer["data"][-1]["index"]
         self.send_response(503 if self.server.busy else 200)
         self.end_headers()
         self.wfile.write(json.dumps(answer).encode())

@@ -105,7 +105,10 @@ def test_a_directory_is_made_from_objects_alone(start_server, tmp_path):
         expect = rows(client)
     server.kill9()
     new = tmp_path / "new"
-    done = run_holdfast("bootstrap", "--from", str(server.data_dir / "objects"), "--data-dir", str(new), timeout=60)
+    # As in a pod: before every start, and without a temporary folder.
+    words = ("bootstrap", "--from", str(server.data_dir / "objects"), "--data-dir", str(new), "--if-empty")
+    done, again = (run_holdfast(*words, env={"TMPDIR": str(tmp_path / "none")}, timeout=60) for _ in range(2))
+    assert again.returncode == 0 and "nothing is bootstrapped" in again.stdout, again.stderr
     assert done.returncode == 0, done.stderr
     assert "what was only in the log of the old server is missing" in done.stdout
     copy = start_server(data_dir=new, name="copy")

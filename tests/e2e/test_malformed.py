@@ -786,3 +786,14 @@ def test_the_tables_have_enough_different_requests():
     assert len(TABLE) + len(BYTES) >= 350
     names = [(row[0], row[1]) for row in TABLE]
     assert len(names) == len(set(names))
+
+
+@pytest.mark.parametrize("first", [{"topk": 2}, {"offset": 1}, {"params": '{"radius": 0.001}'}])
+def test_the_first_of_repeated_search_parameters_counts(stub, first):
+    """The Java SDK sends its own values after the user's."""
+    request = search(**first)
+    expected = stub.Search(request).results
+    assert expected.ids != stub.Search(search()).results.ids
+    request.search_params.extend(kv(topk=3, offset=0, params="{}"))
+    answer = stub.Search(request)
+    assert (answer.status.reason, answer.results.ids) == ("", expected.ids)

@@ -147,12 +147,19 @@ def test_without_a_coordinator_a_proxy_is_ready_and_reports_what_waits(cluster, 
 
 def test_processes_that_write_are_not_ready_without_two_log_nodes(cluster):
     writing = [cluster[name] for name in ("proxy-1", "stream-1", "log-3")]
+    with paused(cluster["log-1"]):
+        # One is enough to stop a rolling restart.
+        for node in writing:
+            blocked = (503, "not ready: log-node log-1 takes no writes\n")
+            wait_until("it allows no restart", lambda: node.get("/readyz?restart=true") == blocked)
+            wait_until("it takes clients", lambda: node.get("/readyz")[0] == 200)
     with paused(cluster["log-1"], cluster["log-2"]):
         for node in writing:
             wait_until("the process is not ready", lambda node=node: "no answer from log-1, log-2" in node.state())
             assert node.get("/readyz")[0] == 503
         assert cluster["coordinator-1"].state() == "ready"
     wait_until("all processes are ready again", lambda: set(cluster.states().values()) == {"ready"})
+    wait_until("a restart is allowed", lambda: all(node.get("/readyz?restart=true")[0] == 200 for node in writing))
 
 
 class Reader(threading.Thread):

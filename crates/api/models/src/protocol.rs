@@ -178,3 +178,17 @@ fn read<'a, T: Deserialize<'a>>(answer: &'a [u8]) -> Result<T, String> {
         false => format!("its answer can't be read as JSON: {e}"),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_omitted_index_or_score_is_zero() {
+        let read = |answer: &str| scores(Provider::Tei, answer.as_bytes(), 3);
+        let answer = r#"[{"index": 2, "score": 0.9}, {"score": 0.5}, {"index": 1}]"#;
+        assert_eq!(read(answer), Ok(vec![0.5, 0.0, 0.9]));
+        assert!(read(r#"[{"score": 0.9}, {"score": 0.5}, {"score": 0.1}]"#).is_err());
+        assert!(read(r#"[{"index": 0}, {"index": 1}, {"index": 2}]"#).is_err());
+    }
+}

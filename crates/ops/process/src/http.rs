@@ -321,6 +321,9 @@ async fn metrics(
     gauge!("holdfast_damaged_shards").set(endpoints.damaged().len() as f64);
     process_metrics::update();
     let mut text = process_metrics::with_deprecated_names(endpoints.metrics.render());
+    if let Visitor::User(user) = &visitor {
+        text = process_metrics::only_databases(&text, |name| user.sees_database(name));
+    }
     if let Some(admin) = endpoints.api.service.get() {
         let is_visible = |database: &str, name: &str| visitor.sees_collection(database, name);
         let usage = admin.reporter.store.space().usage().unwrap_or_default();

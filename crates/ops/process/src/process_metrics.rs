@@ -45,6 +45,16 @@ pub(crate) fn described(samples: &BTreeMap<String, String>) -> String {
     metrics.collect()
 }
 
+/// Leaves out the samples that name a database which is not visible.
+pub(crate) fn only_databases(text: &str, is_visible: impl Fn(&str) -> bool) -> String {
+    let lines = text.split_inclusive('\n').filter(|line| {
+        let label = line.split_once("database=\"");
+        let name = label.and_then(|(_, rest)| rest.split('"').next());
+        name.is_none_or(|name| name == "*" || is_visible(name))
+    });
+    lines.collect()
+}
+
 /// Parses a row of the page's tables (name, kind, unit, labels, meaning). Returns name, kind and
 /// meaning.
 fn row(line: &'static str) -> Option<(&'static str, &'static str, &'static str)> {

@@ -74,7 +74,7 @@ function plots() {
  */
 function slowTable(requests, place) {
   if (!requests.length)
-    return empty("activity", "No slow requests", "Those that take half a second or more appear here.");
+    return empty("activity", "No slow requests", "Those that take longer than proxy.slow_request appear here.");
   return pagedTable(
     requests,
     [
