@@ -180,6 +180,18 @@ groups:
           summary: etcd does not answer. Definitions can't change, and no process can take over from a failed one.
           runbook: docs/runbook.md#etcd-fails
 
+      # A pod that is not scheduled is no target, which leaves an even number of them.
+      - alert: HoldfastEtcdMemberDown
+        expr: |
+          min(up{job="holdfast-etcd"}) == 0
+            or min(etcd_server_has_leader{job="holdfast-etcd"}) == 0
+            or count(up{job="holdfast-etcd"}) % 2 == 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: A member of etcd is down or cut off. With one more, etcd may lose its quorum.
+          runbook: docs/runbook.md#a-member-of-etcd-is-down
+
       - alert: HoldfastEtcdNotCompacted
         expr: max(holdfast_meta_etcd_compaction_denied) > 0
         for: 15m

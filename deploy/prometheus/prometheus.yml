@@ -22,3 +22,6 @@ scrape_configs:
           - proxy-a:9091
           - proxy-b:9091
           - worker-c:9091
+  - job_name: holdfast-etcd
+    static_configs:
+      - targets: ["etcd-a:2379", "etcd-b:2379", "etcd-c:2379"]

@@ -64,11 +64,9 @@ def new_release(kubelet, s3):
     made = []
 
     def make(namespace: str) -> Release:
-        made.append(namespace)
-        return Release(kubelet, namespace)
+        made.append(Release(kubelet, namespace))
+        return made[-1]
 
     yield make
-    for namespace in made:
-        for group, kind in (("apps", "statefulsets"), ("batch", "jobs")):
-            kubelet.api.call("DELETE", f"/apis/{group}/v1/namespaces/{namespace}/{kind}?propagationPolicy=Background")
-        kubelet.kill(namespace)
+    for release in made:
+        release.kill()

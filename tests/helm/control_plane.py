@@ -55,6 +55,7 @@ class ControlPlane:
             "--endpoint-reconciler-type=none",
             f"--cert-dir={self.certificate.parent}",
             f"--token-auth-file={tokens}",
+            "--authorization-mode=RBAC",
             "--service-cluster-ip-range=10.96.0.0/16",
             "--service-account-issuer=test",
             f"--service-account-key-file={key}",
@@ -124,6 +125,8 @@ class ControlPlane:
         """Creates a namespace that admits only pods of the strictest Pod Security Standard."""
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
+        authority = {"metadata": {"name": "kube-root-ca.crt"}, "data": {"ca.crt": self.certificate.read_text()}}
+        self.call("POST", f"/api/v1/namespaces/{name}/configmaps", authority)
 
 
 def path_of(manifest: dict, namespace: str | None) -> str:

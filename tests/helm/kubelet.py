@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import subprocess
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 
 from cert_manager import issue_certificates
 from control_plane import ControlPlane
-from network import Network, forward
+from network import API_ADDRESS, Network, forward
 from pod import Pod
 from server import PROJECT, find_binary
 
@@ -29,6 +31,9 @@ class Kubelet(threading.Thread):
         #: Names outside of Kubernetes, each for the name of a Service.
         self.aliases: dict[str, str] = {}
         self.issues_certificates = True
+        #: Machines that are down, or single pods. Those pods neither run nor go away.
+        self.down: set[str] = set()
+        forward(API_ADDRESS, lambda: [("127.0.0.1", api.port)])
         self.stopping = threading.Event()
         self._forwarded: set[str] = set()
         for name, zone in ((f"{zone}-{number}", zone) for zone in ZONES for number in (1, 2)):
@@ -106,12 +111,29 @@ class Kubelet(threading.Thread):
         pods = (pod for pod in self.pods.values() if pod.is_alive() and pod.namespace == namespace)
         return sorted((pod for pod in pods if labels.items() <= pod.metadata["labels"].items()), key=lambda it: it.name)
 
+    @contextlib.contextmanager
+    def outage(self, names: set[str]) -> Iterator[None]:
+        """Turns machines or single pods off meanwhile."""
+
+        def set_down(is_down: bool):
+            self.down = names if is_down else set()
+            for name in (name for name in names if name.startswith(ZONES)):
+                self.api.call("PATCH", f"/api/v1/nodes/{name}", {"spec": {"unschedulable": is_down}})
+
+        set_down(True)
+        try:
+            yield
+        finally:
+            set_down(False)
+
     def kill(self, namespace: str) -> None:
         """Ends the processes of a namespace at once."""
-        for pod in self.selected(namespace, {}):
+        pods = self.selected(namespace, {})
+        for pod in pods:
             pod.deleted.set()
             if pod.process:
                 pod.process.kill()
+        for pod in pods:
             pod.join()
 
 

@@ -13,6 +13,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 GATEWAY = "10.244.0.1"
+#: Where pods reach the API server.
+API_ADDRESS = ("10.96.0.1", 443)
 #: The hosts file always has this size, so that it can be replaced by one write.
 HOSTS_BYTES = 16_384
 
@@ -36,7 +38,7 @@ class Network:
             mount --bind {self.hosts} /etc/hosts
             ip link set lo up
             ip link add pods address 02:00:00:00:00:01 type bridge
-            ip address add {GATEWAY}/24 dev pods
+            ip address add {GATEWAY}/16 dev pods
             ip link set pods up
             ip route add local 10.96.0.0/16 dev lo
         """)
@@ -50,12 +52,12 @@ class Network:
     def add_pod(self) -> tuple[str, str]:
         """Creates a network namespace. Returns its name, and an address that no pod had before."""
         number = next(self._numbers)
-        name, address = f"pod{number}", f"10.244.0.{number}"
+        name, address = f"pod{number}", f"10.244.{number // 256}.{number % 256}"
         shell(f"""
             ip netns add {name}
             ip link add {name} type veth peer eth0 netns {name}
             ip link set {name} master pods up
-            ip -n {name} address add {address}/24 dev eth0
+            ip -n {name} address add {address}/16 dev eth0
             ip -n {name} link set lo up
             ip -n {name} link set eth0 up
             ip -n {name} route add default via {GATEWAY}

@@ -85,6 +85,7 @@ class Release:
                 }:
                     return False
             jobs = self.api.items(f"/apis/batch/v1/namespaces/{self.namespace}/jobs")
+            assert "Failed" not in [it["type"] for job in jobs for it in job["status"].get("conditions", [])]
             return all(job["status"].get("succeeded") for job in jobs)
 
         wait_until(f"the release in {self.namespace} has settled", is_settled, 300, 1)
@@ -92,6 +93,41 @@ class Release:
     def servers(self) -> list[Pod]:
         """The pods of Holdfast."""
         return self.kubelet.selected(self.namespace, {"holdfast/server": "true"})
+
+    def pods(self, component: str) -> list[Pod]:
+        """The pods of one kind."""
+        return self.kubelet.selected(self.namespace, {"app.kubernetes.io/component": component})
+
+    def kill(self) -> None:
+        """Ends all pods at once, and for good. Their claims stay."""
+        for pod in self.servers():
+            if pod.process:
+                pod.process.kill()
+        for group, kind in (("apps", "statefulsets"), ("batch", "jobs")):
+            self.api.call("DELETE", f"/apis/{group}/v1/namespaces/{self.namespace}/{kind}?propagationPolicy=Background")
+        self.kubelet.kill(self.namespace)
+
+    def lose_volumes(self, *components: str) -> None:
+        """Ends all pods, and deletes the claims of these kinds."""
+        self.kill()
+        path = (
+            f"{self.core}/persistentvolumeclaims?labelSelector=app.kubernetes.io/component in ({','.join(components)})"
+        )
+        self.api.call("DELETE", path)
+        wait_until("the claims are gone", lambda: not self.api.items(path), 120, 1)
+
+    def run(self, *words: str) -> str:
+        """The output of a command for its server, which runs in a pod and must succeed."""
+        login = ["--server=localhost:19530", "--token-file=/etc/holdfast/auth/token"]
+        login += ["--ca-file=/etc/holdfast/tls/ca.crt"] * ("https://" in self.notes)
+        command = self.servers()[0].command(["holdfast", *words, *login])
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def status(self) -> dict:
+        """What `holdfast ctl status` says."""
+        return json.loads(self.run("ctl", "status", "--json"))
 
     def check(self, *flags: str) -> subprocess.CompletedProcess:
         """Runs `holdfast ctl check` as the notes of the release say."""
@@ -102,7 +138,7 @@ class Release:
 
     def wait_for_tier(self, tier: str) -> None:
         """Waits until it has exactly this tier."""
-        with contextlib.suppress(AssertionError):
+        with contextlib.suppress(TimeoutError):
             wait_until(tier, lambda: self.check("--expect", tier).returncode == 0, 120, 2)
         done = self.check("--json")
         assert done.returncode == 0 and json.loads(done.stdout)["tier"] == tier, done.stdout + done.stderr

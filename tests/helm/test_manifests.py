@@ -13,7 +13,7 @@ EVERYTHING = (
     "imagePullSecrets[0].name=registry,priorityClassName=high,podLabels.team=search,podAnnotations.note=hello,"
     "extraEnv[0].name=A,extraEnv[0].value=b,extraVolumes[0].name=extra,extraVolumes[0].secret.secretName=extra,"
     "extraVolumeMounts[0].name=extra,extraVolumeMounts[0].mountPath=/extra,serviceAccount.annotations.role=x,"
-    "etcd.nodeSelector.disk=ssd,worker.tolerations[0].operator=Exists"
+    "etcd.nodeSelector.disk=ssd,worker.tolerations[0].operator=Exists,monitoring.tokenSecret=prometheus"
 )
 CASES = {
     "default": ((), ""),
@@ -22,6 +22,9 @@ CASES = {
     "combined": ((*ZONES, "second-bucket"), EVERYTHING),
     "separate": (ZONES, f"{EVERYTHING},mode=separate"),
     "own-etcd": (ZONES, "settings.etcd.endpoints={http://etcd:2379},tls.enabled=true,tls.certManager=false"),
+    "new-server": (("backups",), f"{EVERYTHING},bootstrap.from=/backups/nightly,bootstrap.isolated=true"),
+    "new-cluster": (ZONES, f"{EVERYTHING},mode=separate,bootstrap.from=s3://my-objects,bootstrap.assumeDead=true"),
+    "new-member": (ZONES, "etcd.replaceLostMembers=true"),
     "primary": ((*ZONES, "standby", "synchronous"), ""),
     "standby": ((*ZONES, "standby", "standby-site", "synchronous"), ""),
 }
@@ -56,6 +59,8 @@ def test_every_manifest_is_accepted(api, case):
         ((), "settings.auth.root_password=secret", "root_password"),
         ((), "backups.schedules.daily.to=/backups", "daily"),
         (ZONES, "node.replicas=2", "replicas"),
+        (ZONES, "etcd.replaceLostMembers=true,etcd.replicas=1", "needs other members"),
+        (ZONES, "etcd.replaceLostMembers=true,bootstrap.from=s3://my-objects", "needs a new etcd"),
         (ZONES, "zones.spread=false", "needs zones.spread"),
         (ZONES, "mode=separate,proxy.autoscaling.enabled=true,proxy.replicas=9", "maxReplicas"),
         ((), "region.standbyOf=http://east:19530", "a site needs region.name"),

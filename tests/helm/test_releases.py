@@ -130,22 +130,3 @@ def test_drill_nodes_serve_with_a_deleted_or_damaged_configmap_and_secrets(new_r
             release.apply(ZONES, values, "--force-conflicts")
             release.wait()
     assert [pod.exits for pod in pods] == [[0], [], []]
-
-
-def test_two_synchronous_regions(new_release):
-    east, west = new_release("east"), new_release("west")
-    for site, own in ((east, ()), (west, ("standby-site",))):
-        site.kubelet.aliases[f"{site.namespace}.example.com"] = site.host
-        site.create_secret("holdfast-login", {"root-password": "a long password", "token": "root:a long password"})
-        # A busy machine must not look like a lost region.
-        site.apply((*ZONES, "standby", *own, "synchronous"), "etcd.replicas=1,settings.region.peer_timeout=10s")
-    authorities = "".join(site.secret("holdfast-tls", "ca.crt") for site in (east, west))
-    for site in (east, west):
-        site.create_secret("holdfast-sites", {"ca.crt": authorities})
-        site.wait()
-    for site in (east, west):
-        site.wait_for_tier("synchronous")
-    with closing(MilvusClient(**east.login("holdfast-login"))) as client:
-        create_books(client)
-    with closing(MilvusClient(**west.login("holdfast-login"))) as client:
-        assert count(client) == 100

@@ -50,6 +50,16 @@ backups:
   #   daily: {every: 1d, keep: daily=14, trialEvery: 7d, to: "s3://backups/holdfast"}
   schedules: {}
 
+# Recovers from lost volumes, with the options of `holdfast bootstrap`. Follow the steps in
+# docs/kubernetes.md, and take these values out afterwards.
+bootstrap:
+  # The bucket of settings.store, as s3://bucket/prefix. For a standalone server also a backup.
+  from: ""
+  # Confirms that the old server, or the volumes of the log, are gone for good.
+  assumeDead: false
+  # For a rehearsal.
+  isolated: false
+
 # See docs/regions.md. Both sites need a name, an address, and the same auth.existingSecret.
 region:
   name: ""
@@ -69,14 +79,17 @@ service:
 networkPolicy:
   # Only pods of this release reach the internal ports and etcd.
   enabled: true
-  # Peers that may reach the public port, and the HTTP port. Empty: all.
+  # Peers that may reach the public port, and the ports with metrics. Empty: all.
   clients: []
   monitoring: []
 
 monitoring:
-  # Both need the Prometheus Operator. The first opens /metrics without a login.
+  # Both need the Prometheus Operator.
   serviceMonitor: false
   alerts: false
+  # A Secret whose key `token` has an API key for Prometheus, which then gets the metrics of the
+  # collections that its user may see. Empty: /metrics is open, and names no collection.
+  tokenSecret: ""
   # Labels by which your Prometheus selects them.
   labels: {}
 
@@ -147,5 +160,8 @@ etcd:
   image: quay.io/coreos/etcd:v3.5.21
   # It can't be changed after the installation.
   replicas: 3
+  # A member with an empty volume leaves etcd and joins it as a new one. Must be false while etcd is
+  # first formed, and may stay true afterwards.
+  replaceLostMembers: false
   resources: {requests: {cpu: 250m, memory: 1Gi}, limits: {memory: 1Gi}}
   volume: {size: 10Gi}

@@ -60,6 +60,13 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
+{{/* The Jobs of a cluster run where its coordinators may. */}}
+{{- define "holdfast.jobPlacement" -}}
+{{- $own := ternary .Values.node .Values.coordinator (eq .Values.mode "combined") -}}
+nodeSelector: {{ toJson ($own.nodeSelector | default dict) }}
+tolerations: {{ toJson ($own.tolerations | default list) }}
+{{- end -}}
+
 {{/* (values of a volume): the claim template of a StatefulSet. */}}
 {{- define "holdfast.claim" -}}
 volumeClaimTemplates:

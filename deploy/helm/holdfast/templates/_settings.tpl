@@ -6,7 +6,7 @@
 {{- $own := dict "auth" (dict "enabled" $values.auth.enabled) -}}
 {{- if $values.auth.enabled -}}
   {{- $_ := set $own.auth "root_password_file" "/etc/holdfast/auth/root-password" -}}
-  {{- if $values.monitoring.serviceMonitor }}{{ $_ := set $own.auth "open_metrics" true }}{{ end -}}
+  {{- if and $values.monitoring.serviceMonitor (not $values.monitoring.tokenSecret) }}{{ $_ := set $own.auth "open_metrics" true }}{{ end -}}
 {{- end -}}
 
 {{- $peer := dict "cert_file" "/etc/holdfast/peer-tls/tls.crt" "key_file" "/etc/holdfast/peer-tls/tls.key" "ca_file" "/etc/holdfast/peer-tls/ca.crt" -}}

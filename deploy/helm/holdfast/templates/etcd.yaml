@@ -10,7 +10,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  labels:
+    {{- include "holdfast.labels" . | nindent 4 }}
+    app.kubernetes.io/component: etcd
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -20,6 +22,7 @@ spec:
   ports:
     - {name: client, port: 2379}
     - {name: peer, port: 2380}
+    - {name: health, port: 2381}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -30,6 +33,8 @@ spec:
   replicas: {{ .Values.etcd.replicas }}
   serviceName: {{ $name }}
   podManagementPolicy: Parallel
+  # The Job in rollout.yaml replaces the pods.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels:
@@ -43,6 +48,33 @@ spec:
     spec:
       {{- include "holdfast.pod" . | nindent 6 }}
       {{- include "holdfast.placement" (list . "etcd" .Values.etcd) | nindent 6 }}
+      {{- if .Values.etcd.replaceLostMembers }}
+      {{- if lt (int .Values.etcd.replicas) 3 }}
+      {{- fail "etcd.replaceLostMembers needs other members: recover a single one with bootstrap.from" }}
+      {{- end }}
+      initContainers:
+        - name: replace-member
+          image: {{ include "holdfast.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command:
+            - /usr/bin/holdfast
+            - kubernetes
+            - replace-etcd-member
+            - --config=/etc/holdfast/config/holdfast.toml
+            - --data-dir=/var/lib/etcd/data
+            - --peer-url={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          resources: {{ toJson .Values.etcd.resources }}
+          {{- include "holdfast.container" . | nindent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/etcd, readOnly: true}
+            - {name: config, mountPath: /etc/holdfast/config, readOnly: true}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}
+            {{- end }}
+      {{- end }}
       containers:
         - name: etcd
           image: {{ .Values.etcd.image | quote }}
@@ -55,6 +87,9 @@ spec:
             - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
             - --initial-advertise-peer-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
             - --initial-cluster={{ join "," $members }}
+            {{- if .Values.etcd.replaceLostMembers }}
+            - --initial-cluster-state=existing
+            {{- end }}
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --pre-vote
             {{- if .Values.tls.enabled }}
@@ -87,9 +122,14 @@ spec:
             - {name: data, mountPath: /var/lib/etcd}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /etc/etcd, readOnly: true}
-      volumes:
-        - {name: tls, secret: {secretName: {{ include "holdfast.name" . }}-peer-tls, defaultMode: 288}}
             {{- end }}
+      volumes:
+        {{- if .Values.etcd.replaceLostMembers }}
+        - {name: config, configMap: {name: {{ include "holdfast.name" . }}}}
+        {{- end }}
+        {{- if .Values.tls.enabled }}
+        - {name: tls, secret: {secretName: {{ include "holdfast.name" . }}-peer-tls, defaultMode: 288}}
+        {{- end }}
   {{- include "holdfast.claim" .Values.etcd.volume | nindent 2 }}
 ---
 {{ include "holdfast.disruptionBudget" (list . "etcd") }}

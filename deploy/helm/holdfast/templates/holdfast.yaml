@@ -26,9 +26,11 @@ spec:
   replicas: {{ $own.replicas | default 1 }}
   {{- end }}
   serviceName: {{ $name }}-pods
-  # A pod is ready only once others run. Updates still replace one pod at a time.
+  # A pod is ready only once others run.
   podManagementPolicy: Parallel
   {{- if $isCluster }}
+  # The Job in rollout.yaml replaces the pods.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: {{ $.Values.minReadySeconds }}
   {{- end }}
   {{- if not (or $hasAll $hasLog) }}
@@ -48,7 +50,7 @@ spec:
         holdfast/proxy: {{ $hasProxy | quote }}
         {{- with $.Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        # Settings are read at startup, so a change must replace the pods.
+        # Most settings are read only at startup, so a change must replace the pods.
         checksum/settings: {{ include "holdfast.settings" $ | sha256sum | quote }}
         {{- with $.Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
@@ -57,6 +59,15 @@ spec:
       terminationGracePeriodSeconds: 60
       {{- include "holdfast.pod" $ | nindent 6 }}
       {{- include "holdfast.placement" (list $ $component $own) | nindent 6 }}
+      {{- if ($.Values.bootstrap).from }}
+      initContainers:
+        {{- if $isCluster }}
+        - {{ include "holdfast.step" (list $ "wait-for-bootstrap" (list "kubernetes" "wait-for-etcd" "--with-cluster") $own false) | indent 10 | trim }}
+        {{- else }}
+        {{- $arguments := concat (include "holdfast.bootstrap" $ | fromJsonArray) (list "--data-dir=/var/lib/holdfast/data" "--if-empty") }}
+        - {{ include "holdfast.step" (list $ "bootstrap" $arguments $own $hasBackups) | indent 10 | trim }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: holdfast
           image: {{ include "holdfast.image" $ | quote }}
@@ -82,6 +93,10 @@ spec:
                   fieldPath: {{ ternary "metadata.labels['topology.kubernetes.io/zone']" "spec.nodeName" $.Values.zones.fromPodLabel }}
             {{- if $hasProxy }}
             - {name: HOLDFAST_GRPC_ADVERTISED, value: "{{ $host }}:19530"}
+            {{- if not (dig "proxy" "connection_age_max" "" $.Values.settings) }}
+            # A Service balances connections, so a new pod gets only the clients that connect again.
+            - {name: HOLDFAST_PROXY__CONNECTION_AGE_MAX, value: 2m}
+            {{- end }}
             {{- end }}
             {{- end }}
             {{- if $hasRpc }}
@@ -119,46 +134,12 @@ spec:
             timeoutSeconds: 2
           resources: {{ toJson $own.resources }}
           {{- include "holdfast.container" $ | nindent 10 }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/holdfast}
-            - {name: config, mountPath: /etc/holdfast/config, readOnly: true}
-            {{- if $.Values.auth.enabled }}
-            - {name: auth, mountPath: /etc/holdfast/auth, readOnly: true}
-            {{- end }}
-            {{- if $.Values.tls.enabled }}
-            - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
-            {{- if $isCluster }}
-            - {name: peer-tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}
-            {{- end }}
-            {{- end }}
-            {{- if $.Values.region.caSecret }}
-            - {name: region, mountPath: /etc/holdfast/region, readOnly: true}
-            {{- end }}
-            {{- if $hasBackups }}
-            - {name: backups, mountPath: /backups}
-            {{- end }}
-            {{- with $.Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+          volumeMounts: {{- include "holdfast.mounts" (list $ $hasBackups) | nindent 12 }}
       volumes:
         {{- if not $isPersistent }}
         - {name: data, emptyDir: {sizeLimit: {{ $own.volume.size }}}}
         {{- end }}
-        - {name: config, configMap: {name: {{ $name }}}}
-        {{- if $.Values.auth.enabled }}
-        - {name: auth, secret: {secretName: {{ include "holdfast.authSecret" $ | quote }}, defaultMode: 288}}
-        {{- end }}
-        {{- if $.Values.tls.enabled }}
-        - {name: tls, secret: {secretName: {{ $name }}-tls, defaultMode: 288}}
-        {{- if $isCluster }}
-        - {name: peer-tls, secret: {secretName: {{ $name }}-peer-tls, defaultMode: 288}}
-        {{- end }}
-        {{- end }}
-        {{- with $.Values.region.caSecret }}
-        - {name: region, secret: {secretName: {{ . | quote }}, items: [{key: ca.crt, path: ca.crt}]}}
-        {{- end }}
-        {{- if $hasBackups }}
-        - {name: backups, persistentVolumeClaim: {claimName: {{ $.Values.backups.claim | quote }}}}
-        {{- end }}
-        {{- with $.Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- include "holdfast.volumes" (list $ $hasBackups) | nindent 8 }}
   {{- if $isPersistent }}
   {{- include "holdfast.claim" $own.volume | nindent 2 }}
   {{- end }}

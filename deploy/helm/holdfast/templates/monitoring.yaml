@@ -14,6 +14,10 @@ spec:
     - port: http
       interval: 10s
       scheme: {{ include "holdfast.scheme" . }}
+      {{- with .Values.monitoring.tokenSecret }}
+      authorization:
+        credentials: {name: {{ . | quote }}, key: token}
+      {{- end }}
       # Some metrics have a label `job` of their own.
       honorLabels: true
       relabelings:
@@ -26,6 +30,25 @@ spec:
         ca:
           secret: {name: {{ include "holdfast.name" . }}-tls, key: ca.crt}
       {{- end }}
+{{- if include "holdfast.runsEtcd" . }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "holdfast.name" . }}-etcd
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "holdfast.selector" . | nindent 6 }}
+      app.kubernetes.io/component: etcd
+  endpoints:
+    - port: health
+      interval: 10s
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: holdfast-etcd}
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 ---

@@ -61,7 +61,7 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{ toJson . }}
       {{- end }}
-    - ports: [{port: 9091}]
+    - ports: [{port: 9091}, {port: 2381}]
       {{- with .Values.networkPolicy.monitoring }}
       from: {{ toJson . }}
       {{- end }}
