@@ -77,7 +77,12 @@ function showPage() {
   const sections = Object.entries(SECTIONS).map(([section, pages]) => [
     h("p", {}, section),
     pages.map(([address, title, symbol]) =>
-      h("a", { href: href(address), class: !isAllowed(address) && "locked", "aria-current": address === active && "page" }, icon(symbol), title),
+      h(
+        "a",
+        { href: href(address), class: !isAllowed(address) && "locked", "aria-current": address === active && "page" },
+        icon(symbol),
+        title,
+      ),
     ),
   ]);
   fill(links, sections);

@@ -88,7 +88,8 @@ export function collectionPage(query) {
       heading(
         title,
         about.description,
-        (session.is_admin || session.recovers.includes(target.dbName)) && h("a", { class: "button", href: hrefOf("timeline", target) }, "Time line"),
+        (session.is_admin || session.recovers.includes(target.dbName)) &&
+          h("a", { class: "button", href: hrefOf("timeline", target) }, "Time line"),
         about.load === "LoadStateLoaded" && button("Release", () => release(target)),
         button("Drop", () => drop(target), "danger"),
       ),

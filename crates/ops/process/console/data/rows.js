@@ -169,7 +169,9 @@ async function deleteRows(target, filter) {
     destroys: target.collectionName,
     run: async () => {
       const { deleteCount } = await rest("entities/delete", { ...target, filter });
-      toast(`Deleted ${count(deleteCount, "row")}. Within the recovery window, the database's administrator can bring them back on the time line.`);
+      toast(
+        `Deleted ${count(deleteCount, "row")}. Within the recovery window, the database's administrator can bring them back on the time line.`,
+      );
       remember({ filter: "" });
       refresh();
     },

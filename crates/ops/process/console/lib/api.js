@@ -16,7 +16,16 @@ export class Failure extends Error {
 export const connection = new EventTarget();
 
 /** @type {Session} */
-export const session = { user: null, is_admin: false, sees_status: false, sees_roles: false, database: "default", recovers: [], version: "", now_ms: 0 };
+export const session = {
+  user: null,
+  is_admin: false,
+  sees_status: false,
+  sees_roles: false,
+  database: "default",
+  recovers: [],
+  version: "",
+  now_ms: 0,
+};
 
 const LOGIN = "holdfast.login";
 /** A server that says nothing for this long counts as unreachable. */

@@ -19,7 +19,10 @@ export const hrefOf = (page, target, more) => href(page, { db: target.dbName, na
  * @param {URLSearchParams} query
  * @returns {Target}
  */
-export const targetOf = (query) => ({ dbName: query.get("db") || session.database, collectionName: query.get("name") ?? "" });
+export const targetOf = (query) => ({
+  dbName: query.get("db") || session.database,
+  collectionName: query.get("name") ?? "",
+});
 
 export function current() {
   const [page, ...query] = location.hash.slice(2).split("?");

@@ -25,5 +25,8 @@ export function droppedCard(dbName) {
     const none = h("p", { class: "padded muted" }, "None within the recovery window.");
     return [...damage.map((it) => notice(it, "bad")), dropped.length ? list : none];
   };
-  return card("Dropped collections", load(() => runTask({ list_dropped: { database: dbName } }), show));
+  return card(
+    "Dropped collections",
+    load(() => runTask({ list_dropped: { database: dbName } }), show),
+  );
 }
