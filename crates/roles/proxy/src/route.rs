@@ -13,7 +13,7 @@ use crate::{
     Proxy,
     answer::CanFail,
     call::{self, AnyRequest, Handler},
-    jobs, replication,
+    replication,
     reply::Pieces,
 };
 
@@ -87,8 +87,12 @@ async fn replicate_info(
     request: Request<Box<dyn AnyRequest>>,
 ) -> Result<http::Response<Body>, Status> {
     let (_, request, event) = call::admit(proxy, name, request, false).await?;
-    let answer = jobs::answer(replication::info(proxy, &call::typed(request)).await, event)?;
-    Ok(Pieces::of(answer.get_ref()).into_response(MetadataMap::new()))
+    let answer = replication::info(proxy, &call::typed(request)).await;
+    if let Some(event) = event {
+        event.done(answer.as_ref().map_or_else(|no| no.code.name(), |_| "ok"));
+    }
+    let answer = answer.map_err(|failure| holdfast_proto::status::tonic_status(&failure))?;
+    Ok(Pieces::of(&answer).into_response(MetadataMap::new()))
 }
 
 /// The failure of a call that is not built.
