@@ -24,7 +24,7 @@ pub struct Options {
     /// An import whose files have at least this many bytes writes segments directly, instead of
     /// sending its rows through the log.
     pub direct_bytes_min: u64,
-    /// Maximum number of running or pending imports.
+    /// Maximum number of running or pending imports of one database.
     pub unfinished_max: usize,
     /// How long a finished import stays listed.
     #[serde(with = "humantime_serde")]

@@ -93,6 +93,7 @@ const ROLE_FILES: [RoleFile; 6] = [
             "limits.collection",
             "models",
             "import",
+            "recovery",
             "region",
         ],
         excluded_prefixes: &[NO_LOG_NODE, "weight"],

@@ -5,7 +5,7 @@ use holdfast_proto::milvus::common::{
     MetricAggSpec, OrderSpec, SearchAggregationSpec, TopHitsSpec,
 };
 use holdfast_segment::{AggregateFunction, Direction, GroupBy};
-use holdfast_types::{CollectionSchema, DataType, Failure, FieldSchema};
+use holdfast_types::{CollectionSchema, DataType, FieldSchema};
 
 use super::{BucketMetric, BucketOrder, Input, Level, SearchAggregation, TopHits};
 use crate::{
