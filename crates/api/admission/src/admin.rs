@@ -1,5 +1,7 @@
 //! Admits calls of other sites.
 
+use std::sync::Arc;
+
 use holdfast_types::Failure;
 use tonic::{Request, Status};
 
@@ -43,6 +45,22 @@ impl Admission {
         }
         let admitted = self.admit_admin(call, Class::Access, request);
         Ok(admitted.await?.0)
+    }
+
+    /// Like [`Self::admit_site`], for a stream. Also returns what tells whether it may go on.
+    ///
+    /// # Errors
+    /// The caller is refused.
+    pub async fn admit_stream<T: Send + Sync>(
+        &self,
+        call: &'static str,
+        request: Request<T>,
+    ) -> Result<(T, Box<dyn FnMut() -> bool + Send>), Status> {
+        let caller = self.caller(call, request.metadata(), request.extensions());
+        let (mut caller, gate) = (caller.await?, Arc::clone(&self.gate));
+        let request = self.admit_site(call, request).await?;
+        let is_admitted = move || caller.renew(&gate).is_ok() && caller.is_admin();
+        Ok((request, Box::new(is_admitted)))
     }
 
     /// Like [`Self::admit_site`], for a change, which the audit log records with its result.

@@ -162,12 +162,12 @@ impl Replication for Region {
         &self,
         request: Request<pb::FollowRequest>,
     ) -> Result<Response<Self::FollowStream>, Status> {
-        let request = self
-            .proxy
-            .admission
-            .admit_site("FollowRegion", request)
-            .await?;
-        Ok(self.until_shutdown(feed::start(self.clone(), request)))
+        let admitted = self.proxy.admission.admit_stream("FollowRegion", request);
+        let (request, mut is_admitted) = admitted.await?;
+        // After a revocation the site calls again, with the login that it has by then.
+        let feed = feed::start(self.clone(), request);
+        let feed = feed.take_while(move |_| std::future::ready(is_admitted()));
+        Ok(self.until_shutdown(feed.boxed()))
     }
 
     async fn point(
