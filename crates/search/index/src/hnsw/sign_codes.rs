@@ -26,6 +26,7 @@ use crate::{
         with_wide_vectors,
     },
     rotation::{random_signs, rotate},
+    rows::normalise,
     search::{Cancel, Cancelled},
 };
 
@@ -60,6 +61,8 @@ const ERROR_SHARE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 pub(super) struct SignCodes {
     /// The mean of the 8-bit codes. Signs are those of a row's rotated difference from it.
     centre: Vec<f32>,
+    /// The direction of the mean of the rows themselves, with length one. Zero if there is none.
+    axis: Vec<f32>,
     rotation: Vec<f32>,
     /// For each row its [`Factors`], then its signs.
     blocks: Vec<OnceLock<Aligned<u64>>>,
@@ -73,8 +76,8 @@ struct Factors {
     scale: f32,
     /// The root mean square of the error in that.
     error: f32,
-    /// The inner product of the difference with the centre.
-    along_centre: f32,
+    /// The inner product of the difference with the axis.
+    along_axis: f32,
     /// That of the 8-bit codes.
     addend: f32,
 }
@@ -83,7 +86,7 @@ impl Factors {
     const WORDS: usize = 2;
 
     fn to_words(&self) -> [u64; Self::WORDS] {
-        [(self.scale, self.error), (self.along_centre, self.addend)]
+        [(self.scale, self.error), (self.along_axis, self.addend)]
             .map(|(low, high)| u64::from(low.to_bits()) | u64::from(high.to_bits()) << 32)
     }
 
@@ -93,18 +96,18 @@ impl Factors {
         Self {
             scale: half(0),
             error: half(1),
-            along_centre: half(2),
+            along_axis: half(2),
             addend: half(3),
         }
     }
 }
 
-/// A query for estimates. Its part along the centre is handled exactly: the embeddings of many models
+/// A query for estimates. Its part along the axis is handled exactly: the embeddings of many models
 /// all point almost the same way.
 struct Query {
-    /// The part at right angles to the centre.
+    /// The part at right angles to the axis.
     across: SignQuery,
-    along_centre: f32,
+    along_axis: f32,
     /// The distance of the centre.
     base: f32,
     /// An estimate may be too large by this times [`Factors::error`].
@@ -188,9 +191,15 @@ impl SignCodes {
                 *centre += weight * x;
             }
         }
+        let mut axis = centre.clone();
+        for (axis, mean) in axis.iter_mut().zip(codes.mean.get()) {
+            *axis += mean / codes.scale;
+        }
+        normalise(&mut axis);
         let blocks = 0..index.len().div_ceil(BLOCK_ROWS);
         Self {
             centre,
+            axis,
             rotation: random_signs(codes.stride),
             blocks: blocks.map(|_| OnceLock::new()).collect(),
             begun: AtomicUsize::new(0),
@@ -238,13 +247,13 @@ impl SignCodes {
             row[dim..].fill(0.0);
             codes::widen(&codes.codes.get()[node * codes.stride..], &mut row[..dim]);
             floats::centre(&mut row, &self.centre);
-            let (square, along_centre) = (floats::dot(&row, &row), floats::dot(&row, &self.centre));
+            let (square, along_axis) = (floats::dot(&row, &row), floats::dot(&row, &self.axis));
             rotate(&mut row, &self.rotation);
             let scale = square / floats::sum_of(&row, &row, |x, _| x.abs()).max(f32::MIN_POSITIVE);
             let factors = Factors {
                 scale,
                 error: (scale * scale - square / row.len() as f32).max(0.0).sqrt(),
-                along_centre,
+                along_axis,
                 addend: codes.addends.as_ref().map_or(0.0, |it| it.get()[node]),
             };
             let (head, signs) = words.split_at_mut(Factors::WORDS);
@@ -260,16 +269,16 @@ impl SignCodes {
     fn query(&self, distance: &CodeDistances<'_>) -> Option<Query> {
         let (base, mut weights) = distance.query.as_linear();
         let at_centre = floats::dot(&weights, &self.centre);
-        let along_centre = at_centre / floats::dot(&self.centre, &self.centre).max(1.0);
-        for (weight, centre) in weights.iter_mut().zip(&self.centre) {
-            *weight -= along_centre * centre;
+        let along_axis = floats::dot(&weights, &self.axis);
+        for (weight, axis) in weights.iter_mut().zip(&self.axis) {
+            *weight -= along_axis * axis;
         }
         rotate(&mut weights, &self.rotation);
         let across = SignQuery::new(&weights)?;
         let variance = floats::dot(&weights, &weights) + across.error / ERROR_SHARE;
         Some(Query {
             across,
-            along_centre,
+            along_axis,
             base: base + at_centre,
             margin: DEVIATIONS * variance.sqrt(),
         })
@@ -303,7 +312,7 @@ impl SignCodes {
             let Some(words) = words_of(row) else { continue };
             let (head, signs) = words.split_at(Factors::WORDS);
             let factors = Factors::from_words(head);
-            let known = query.base + factors.addend + query.along_centre * factors.along_centre;
+            let known = query.base + factors.addend + query.along_axis * factors.along_axis;
             let distance = known + factors.scale * query.across.dot(signs);
             *least = distance - query.margin * factors.error;
             if distance < farthest {
