@@ -45,9 +45,9 @@ const CENTRE_SAMPLE: usize = 256;
 /// This many rows are estimated in the time in which one is compared by its 8-bit codes.
 const ESTIMATES_PER_CODE: usize = 4;
 /// About how many rows are not ruled out, for each hit.
-const KEPT_PER_HIT: usize = 40;
+const KEPT_PER_HIT: usize = 20;
 /// Preparing a query takes as long as comparing this many rows.
-const PREPARATION_ROWS: usize = 200;
+const PREPARATION_ROWS: usize = 100;
 /// The rows with the best estimates are compared first: this many more than twice the hits.
 const FIRST_EXTRA: usize = 12;
 /// Number of rows that are prefetched ahead.
