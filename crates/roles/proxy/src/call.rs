@@ -3,7 +3,7 @@
 //! Requests and replies pass through here without their types, so this code is compiled once and
 //! not for each call.
 
-use std::{any::Any, panic::AssertUnwindSafe};
+use std::{any::Any, panic::AssertUnwindSafe, pin::pin};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -98,6 +98,8 @@ pub(crate) fn run<'p>(
                 None => forward::run(proxy, name, &caller, origin, request, &handler).await,
             }
         };
+        // By value, its state would be in this future three times.
+        let call = pin!(call);
         Ok(record(proxy, name, event, counted, call).await)
     })
 }

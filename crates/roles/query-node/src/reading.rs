@@ -117,7 +117,7 @@ impl Reading {
         } else if let Some(part) = closed.pop().filter(|_| self.held.is_empty()) {
             let (shard, view, entries) = (&part.shard, &part.view, part.entries());
             let opened = node.open_some(shard, view, meta, &entries, extent, Purpose::Read);
-            self.held = opened.await?;
+            self.held = Box::pin(opened).await?;
             part.remove(&self.held);
         }
         let segments = self.held.iter().map(|open| {

@@ -225,10 +225,10 @@ impl Node {
         {
             return Err(shard.not_served(version));
         }
-        let manifest = self.components.manifests.load(shard.id, version).await?;
+        let manifest = Box::pin(self.components.manifests.load(shard.id, version)).await?;
         // While this exists, the deletes that its segments need are kept.
         let view = shard.new_view(Some(Arc::clone(&manifest)), meta.schema.version);
-        if !self.complete_deletes(shard, &view).await? {
+        if !Box::pin(self.complete_deletes(shard, &view)).await? {
             return Err(shard.not_served(version));
         }
         let now = self.components.clock.monotonic();

@@ -281,7 +281,7 @@ impl StreamNodeService {
         let known = catalog.snapshot().collection(collection).cloned();
         let meta = match known.filter(|meta| is_usable(meta)) {
             Some(meta) => Some(meta),
-            None => catalog.latest(collection).await?,
+            None => Box::pin(catalog.latest(collection)).await?,
         };
         meta.ok_or_else(|| collection_not_found(collection))
     }
@@ -358,7 +358,10 @@ impl StreamNodeService {
             let (state, owned) = match self.channel_of(&meta, part.shard) {
                 Err(failure) if view.allows_standby && failure.code == Code::NotOwner => {
                     let supervisor = self.supervisor_of(&meta, part.shard)?;
-                    (supervisor.state_for(view.collection, part).await?, None)
+                    (
+                        Box::pin(supervisor.state_for(view.collection, part)).await?,
+                        None,
+                    )
                 }
                 owned => {
                     let owned = owned?;
@@ -376,7 +379,7 @@ impl StreamNodeService {
             if let Some(owned) = owned.filter(|_| part.version > shard.versions().1) {
                 // Another process committed this version, or this node did and has not recorded it
                 // yet. Find out which segments in memory it contains.
-                owned.flusher.learn(&shard, part.version).await?;
+                Box::pin(owned.flusher.learn(&shard, part.version)).await?;
             }
             let existing: Vec<PartitionId>;
             let partitions = match view.partitions.as_deref() {

@@ -117,7 +117,7 @@ pub(crate) async fn choose(
     guarantee: Guarantee,
 ) -> Result<View, Failure> {
     if let Guarantee::Exactly(ts) = guarantee {
-        protect(proxy, meta.id, ts).await;
+        Box::pin(protect(proxy, meta.id, ts)).await;
     }
     let point = read_point(proxy, meta, guarantee)
         .instrument(child_span("stream-node: read point"))
@@ -190,7 +190,7 @@ async fn read_point(
     let (Guarantee::AtLeast(ts) | Guarantee::Exactly(ts)) = guarantee else {
         return Err(refusal);
     };
-    if !timestamps::is_issued(proxy, ts).await {
+    if !Box::pin(timestamps::is_issued(proxy, ts)).await {
         return Err(refusal);
     }
     ask(Guarantee::Issued(ts)).await?;
