@@ -116,10 +116,15 @@ limits *flags:
     cargo build --release --bin holdfast
     .venv/bin/python benches/limits --bin target/release/holdfast {{flags}}
 
-# Compare a release build with Milvus and pgvector: just bench --data FOLDER single throughput
+# Compare a release build with other engines: just bench --data FOLDER single throughput
 bench *flags:
     cargo build --release --bin holdfast
     python3 benches/servers --bin target/release/holdfast {{flags}}
+
+# Count the instructions of a search, and compare them with those that are kept; needs Valgrind
+bench-search-path *flags:
+    cargo build --release --bin holdfast
+    .venv/bin/python benches/search_path.py --bin target/release/holdfast {{flags}}
 
 # Measure what more nodes buy, as root: just bench-scale-out --data FOLDER searches imports
 bench-scale-out *flags:

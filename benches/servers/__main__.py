@@ -1,4 +1,6 @@
-"""Measures Holdfast beside a Milvus server and PostgreSQL with pgvector, in turns and at equal recall.
+"""Measures Holdfast beside other engines, in turns and at equal recall.
+
+Servers: Redis, Milvus, and PostgreSQL with pgvector. Libraries: Qdrant Edge, zvec, Faiss, and NumPy for exact searches.
 
     python3 benches/servers --bin target/release/holdfast --data FOLDER [CASE...]
     python3 benches/servers --bin before=PATH --bin after=PATH --peers none single batch
@@ -7,7 +9,7 @@ The first run installs the peers below --work and has them index the rows; later
 FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, one per row. All servers and clients run
 in a network namespace that has only loopback. Tables, all figures as JSON, and a plot go to --out.
 
-Cases: single, batch, limit-100, filter-10, filter-1, vectors, strong, ping, throughput, inserts.
+Cases: single, fields, batch, limit-100, filter-10, filter-1, exact, vectors, strong, ping, throughput, inserts.
 """
 
 from __future__ import annotations
@@ -27,7 +29,12 @@ from pathlib import Path
 import install
 import network
 
-PEERS = ("milvus", "pgvector")
+LIBRARIES = ("qdrant", "zvec", "faiss", "numpy")
+PEERS = ("redis", "milvus", "pgvector", *LIBRARIES)
+#: A library may be named with other codes than its first choice. Which index of Faiss wins depends on the case.
+DEFAULT_PEERS = (*PEERS, "faiss:sq8")
+#: Idle threads of BLAS and OpenMP spin, which would count as the time of a library.
+ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 #: A server that uses more cores than this without requests still has work to do.
 IDLE_CORES_MAX = 0.2
 
@@ -45,7 +52,7 @@ def binary(text: str) -> tuple[str, Path]:
 def peers(text: str) -> list[str]:
     """A list with commas, or `none`."""
     names = [] if text == "none" else text.split(",")
-    if unknown := set(names) - set(PEERS):
+    if unknown := {name for name in names if name not in PEERS and name.partition(":")[0] not in LIBRARIES}:
         raise argparse.ArgumentTypeError(f"{', '.join(sorted(unknown))}: choose from {', '.join(PEERS)}, or none")
     return names
 
@@ -65,14 +72,22 @@ def parse() -> argparse.Namespace:
     add("cases", nargs="*", metavar="CASE", help="only these cases")
     add("--bin", type=binary, action="append", default=[], metavar="[NAME=]PATH", help="Holdfast; may be repeated")
     add("--fast", action="store_true", help="also measure the first binary with the layout `fast`")
-    add("--peers", type=peers, default=PEERS, help="milvus,pgvector (both), or none")
+    add("--peers", type=peers, default=DEFAULT_PEERS, help=f"some of {','.join(DEFAULT_PEERS)} (all), or none")
+    add("--redis", type=Path, metavar="PATH", help="the server of Redis 8 (from conda-forge)")
     add("--postgres", type=Path, metavar="FOLDER", help="the programs of a PostgreSQL with pgvector (from conda-forge)")
     add("--data", type=Path, metavar="FOLDER", help="your vectors (100,000 synthetic ones)")
+    add(
+        "--hard",
+        action="append",
+        default=[],
+        choices=("queries", "dimension", "filters"),
+        help="queries that are means of rows, rows of a high intrinsic dimension, or tags that follow the vectors",
+    )
     add("--rows", type=positive, help="only this many rows")
     add("--queries", type=positive, default=300, help="queries of a turn (300)")
     add("--recall", type=float, default=0.95, help="the recall that each server must reach (0.95)")
     add("--rounds", type=positive, default=5, help="turns of each server in each case (5)")
-    add("--seconds", type=positive, default=2, help="length of a turn in `throughput` and `inserts` (2)")
+    add("--seconds", type=positive, default=2, help="the longest turn, and that of `throughput` and `inserts` (2)")
     add("--connections", type=positive, default=16, help="connections in `throughput` (16)")
     add("--insert-rate", type=positive, default=200, help="rows per second in `inserts` (200)")
     add("--work", type=Path, default=Path(__file__).resolve().parents[2] / "target" / "servers", help="for all files")
@@ -85,12 +100,15 @@ def parse() -> argparse.Namespace:
         parser.error("--bin: give each binary a name of its own, as in --bin before=PATH --bin after=PATH")
     if not 0 < options.recall <= 1:
         parser.error("--recall must be above 0, and at most 1")
+    if options.data and "dimension" in options.hard:
+        parser.error("--hard dimension makes its own vectors: leave out --data")
     options.work = options.work.resolve()
     return options
 
 
-def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None) -> None:
+def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None, redis: Path | None) -> None:
     """Runs inside the namespace, with the Python that has the clients."""
+    import clients
     import engines
     import measure
     import report
@@ -99,14 +117,18 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None)
     if unknown := set(options.cases) - set(measure.CASES):
         raise SystemExit(f"no such case: {', '.join(sorted(unknown))}; the cases are {', '.join(measure.CASES)}")
     options.cases = options.cases or list(measure.CASES)
-    workload = Workload(options.data, options.rows, options.queries, options.rounds * measure.rows_per_turn(options))
+    later = options.rounds * measure.rows_per_turn(options)
+    workload = Workload(options.data, options.rows, options.queries, later, options.hard)
     chosen: list[engines.Engine] = [engines.Holdfast(name, path, options.work) for name, path in options.bin]
     if options.fast:
         chosen.append(engines.Holdfast(f"{options.bin[0][0]} fast", options.bin[0][1], options.work, "fast"))
+    if redis:
+        chosen.append(engines.Redis(redis, options.work))
     if milvus:
         chosen.append(engines.Milvus(milvus, options.work))
     if postgres:
         chosen.append(engines.Postgres(postgres, options.work))
+    chosen += [engines.Library(name, options.work) for name in options.peers if name.partition(":")[0] in LIBRARIES]
     load = os.getloadavg()[0]
     with contextlib.ExitStack() as stack:
         # The peers first: after a restart Milvus waits half a minute for its old sessions to expire.
@@ -114,6 +136,8 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None)
             stack.enter_context(engine.serving(workload))
         for engine in chosen:
             engine.load(workload)
+            if "exact" in options.cases and isinstance(engine.client, clients.Milvus):
+                engine.client.add_flat(workload.vectors[: workload.rows])
         os.sync()
         deadline = time.monotonic() + 600
         while max(idle := engines.idle_cores(chosen)) > IDLE_CORES_MAX:
@@ -128,6 +152,7 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None)
                 engine.name: {
                     "version": engine.version,
                     "is_peer": engine.is_peer,
+                    "is_library": isinstance(engine, engines.Library),
                     "build_cpu_seconds": engine.notes["build_cpu_seconds"],
                     "idle": cores,
                 }
@@ -154,13 +179,15 @@ def main() -> None:
         # Inside the namespace these find everything installed.
         postgres = install.postgres(options.work, options.postgres) if "pgvector" in options.peers else None
         milvus = install.milvus(options.work) if "milvus" in options.peers else None
+        redis = install.redis(options.work, options.redis) if "redis" in options.peers else None
         if not network.is_entered():
+            os.environ.update(ONE_THREAD)
             network.enter(install.clients(options.work))
         network.start_loopback()
         # So that the servers end with this program.
         for number in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, lambda number, _: sys.exit(128 + number))
-        run(options, milvus, postgres)
+        run(options, milvus, postgres, redis)
 
 
 if __name__ == "__main__":

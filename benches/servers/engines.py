@@ -1,10 +1,11 @@
-"""The servers: how each is started, filled and stopped, and how much processor time it has used."""
+"""The engines: how each is started, filled and stopped, and how much processor time it has used."""
 
 from __future__ import annotations
 
 import abc
 import contextlib
 import hashlib
+import importlib.metadata
 import json
 import os
 import pwd
@@ -17,16 +18,17 @@ from pathlib import Path
 from typing import Any
 
 import clients
+import libraries
 import network
 import psycopg
 from server import Server, cpu_seconds, free_port, wait_until
-from workload import EF_CONSTRUCTION, M, Workload
+from workload import EF_CONSTRUCTION, TEXT_BYTES, M, Workload
 
 
 class Engine(abc.ABC):
-    """A server with its data in `folder`."""
+    """A server or a library, with its data in `folder`."""
 
-    protocol: type[clients.Client] = clients.Milvus
+    protocol: type[clients.Remote] = clients.Milvus
     #: Whether its indexed data is kept for later runs.
     is_peer = True
     client: clients.Client
@@ -38,13 +40,25 @@ class Engine(abc.ABC):
         self.port = self.pid = 0
         #: How many rows it has.
         self.rows = 0
-        self.index_params: dict[str, str] = {}
+        self.index_params: dict[str, Any] = {
+            "index_type": "HNSW",
+            "params": {"M": M, "efConstruction": EF_CONSTRUCTION},
+        }
         #: What loading and indexing took, and the `ef` of each kind of search. Kept with the data.
         self.notes: dict[str, Any] = {"ef": {}}
 
     @abc.abstractmethod
     def process(self) -> contextlib.AbstractContextManager[None]:
         """Runs the server, and sets `port` and `pid`."""
+
+    def connect(self) -> clients.Client:
+        return self.protocol(self.port)
+
+    @property
+    def remote(self) -> clients.Remote:
+        """The client, for a case that only servers take part in."""
+        assert isinstance(self.client, clients.Remote)
+        return self.client
 
     def cpu_seconds(self) -> float:
         """Processor time of the server's process and its children, also of those that have ended."""
@@ -59,7 +73,7 @@ class Engine(abc.ABC):
     def serving(self, workload: Workload) -> Iterator[None]:
         """Runs the server with the indexed rows. A peer gets a copy of its kept data, because a run inserts rows."""
         # Milvus stores absolute paths.
-        identity = f"{workload.digest} {M} {EF_CONSTRUCTION} {self.version} {self.folder}"
+        identity = f"{workload.digest} {TEXT_BYTES} {M} {EF_CONSTRUCTION} {self.version} {self.folder}"
         kept = self.work / "kept" / f"{self.name}-{workload.rows}-{hashlib.sha256(identity.encode()).hexdigest()[:8]}"
         notes = kept.with_suffix(".json")
         shutil.rmtree(self.folder, ignore_errors=True)
@@ -94,12 +108,12 @@ class Engine(abc.ABC):
     @contextlib.contextmanager
     def _connected(self) -> Iterator[None]:
         network.require_isolation()
-        with self.process(), contextlib.closing(self.protocol(self.port)) as self.client:
+        with self.process(), contextlib.closing(self.connect()) as self.client:
             yield
 
     def _fill(self, workload: Workload) -> None:
         print(f"{self.name}: inserting and indexing {workload.rows:,} rows", flush=True)
-        self.client.create(workload.dim)
+        self.client.create(workload.rows, workload.dim)
         before = self.cpu_seconds()
         for first in range(0, workload.rows, 1_000):
             self.client.insert(first, workload.vectors[first : min(first + 1_000, workload.rows)])
@@ -120,14 +134,14 @@ class Engine(abc.ABC):
 
 
 class Holdfast(Engine):
-    """A standalone server with its default settings."""
+    """A standalone server with its default settings and its default index."""
 
     is_peer = False
 
     def __init__(self, name: str, binary: Path, work: Path, layout: str | None = None):
         super().__init__(name, _output(binary, "--version"), work)
         self._binary = binary
-        self.index_params = {"layout": layout} if layout else {}
+        self.index_params = {"index_type": "AUTOINDEX", "params": {"layout": layout} if layout else {}}
 
     @contextlib.contextmanager
     def process(self) -> Iterator[None]:
@@ -234,6 +248,56 @@ class Postgres(Engine):
                 # Its children have process groups of their own, so it must end them itself.
                 process.send_signal(signal.SIGINT)
                 process.wait(600)
+
+
+class Redis(Engine):
+    """Redis without a log. Its data on disk is one snapshot."""
+
+    protocol = clients.Redis
+
+    def __init__(self, program: Path, work: Path):
+        super().__init__("redis", f"Redis {_output(program, '--version').split('v=')[1].split()[0]}, Q8", work)
+        self._program = program
+
+    @contextlib.contextmanager
+    def process(self) -> Iterator[None]:
+        self.folder.mkdir(exist_ok=True)
+        self.port, logged = free_port(), self.log.stat().st_size
+        settings = ["--bind", "127.0.0.1", "--port", str(self.port), "--save", ""]
+        with self._spawned([self._program, *settings], cwd=self.folder) as process:
+
+            def is_ready() -> bool:
+                if process.poll() is not None:
+                    raise SystemExit(f"Redis has ended; its log is {self.log}")
+                return b"Ready to accept connections" in self.log.read_bytes()[logged:]
+
+            wait_until("Redis is ready", is_ready, 600, 0.1)
+            self.pid = process.pid
+            yield
+
+
+class Library(Engine):
+    """An engine in this process. Its name is NAME or NAME:QUANTIZATION."""
+
+    client: libraries.Library
+
+    def __init__(self, name: str, work: Path):
+        short, _, quantization = name.partition(":")
+        self._kind = kind = libraries.LIBRARIES[short]
+        self._quantization = quantization or kind.quantizations[0]
+        if self._quantization not in kind.quantizations:
+            raise SystemExit(f"--peers {name}: choose from {', '.join(kind.quantizations)}")
+        version = f"{kind.package} {importlib.metadata.version(kind.package)}, {self._quantization} (library)"
+        super().__init__(name.replace(":", "-"), version, work)
+
+    def process(self) -> contextlib.AbstractContextManager[None]:
+        return contextlib.nullcontext()
+
+    def connect(self) -> libraries.Library:
+        return self._kind(self.folder, self._quantization)
+
+    def cpu_seconds(self) -> float:
+        return self.client.cpu_seconds
 
 
 def idle_cores(engines: list[Engine], seconds: float = 2) -> list[float]:

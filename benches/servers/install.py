@@ -10,6 +10,7 @@ from pathlib import Path
 #: The newest Milvus server on PyPI. Later ones come only as containers.
 MILVUS = "milvus==2.3.5"
 POSTGRES = ("postgresql=18", "pgvector=0.8.1")
+REDIS = ("redis-server=8.8",)
 
 
 def environment(home: Path, requirements: str) -> Path:
@@ -40,18 +41,32 @@ def postgres(work: Path, named: Path | None) -> Path:
         if not all((named / program).is_file() for program in ("postgres", "initdb", "pg_config")):
             raise SystemExit(f"--postgres: {named} does not have postgres, initdb and pg_config")
         return named.resolve()
-    home = work / "postgres"
+    remedy = "name the programs of a PostgreSQL that has pgvector 0.8 or later with --postgres FOLDER"
+    return from_conda(work / "postgres", POSTGRES, remedy)
+
+
+def redis(work: Path, named: Path | None) -> Path:
+    """`redis-server`: the named one, or else one from conda-forge."""
+    if named and not named.is_file():
+        raise SystemExit(f"--redis: {named} is not a file")
+    if named:
+        return named.absolute()
+    return from_conda(work / "redis", REDIS, "name the server of Redis 8 with --redis PATH") / "redis-server"
+
+
+def from_conda(home: Path, packages: tuple[str, ...], remedy: str) -> Path:
+    """Installs packages of conda-forge, unless they are there. Returns their folder of programs."""
     installed = home / "installed.txt"
-    if not installed.is_file() or installed.read_text() != " ".join(POSTGRES):
+    if not installed.is_file() or installed.read_text() != " ".join(packages):
         if not shutil.which("micromamba"):
             raise SystemExit(
-                "PostgreSQL is installed with micromamba, which is not in PATH. Install micromamba, or name the programs "
-                "of a PostgreSQL that has pgvector 0.8 or later with --postgres FOLDER, or leave it out with --peers milvus"
+                f"{packages[0]} is installed with micromamba, which is not in PATH. Install micromamba, or {remedy}, "
+                "or leave it out of --peers"
             )
         print(f"installing into {home}", flush=True)
         shutil.rmtree(home, ignore_errors=True)
-        run("micromamba", "create", "-y", "-q", "-p", home, "--override-channels", "-c", "conda-forge", *POSTGRES)
-        installed.write_text(" ".join(POSTGRES))
+        run("micromamba", "create", "-y", "-q", "-p", home, "--override-channels", "-c", "conda-forge", *packages)
+        installed.write_text(" ".join(packages))
     return home / "bin"
 
 

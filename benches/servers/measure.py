@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
-from clients import EXACT, Client
+from clients import EXACT, Remote
 from engines import Engine
 from workload import Search, Workload
 
@@ -36,44 +36,59 @@ class Case:
     turn: Callable[[Engine, Workload, Search, argparse.Namespace], Figures]
 
 
-def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> tuple[int, float]:
-    """The smallest `ef` whose recall is at least `wanted`, or `EXACT` if that is cheaper, and the recall."""
-    single = Search(search.limit, search.percent)
+@dataclasses.dataclass(frozen=True)
+class Effort:
+    """How an engine searches, and what it finds."""
 
-    def recall_at(ef: int) -> float:
-        engine.client.use(ef)
-        return statistics.mean(
-            workload.recall(single, query, engine.client.search(single, query, vector[None])[0])
-            for query, vector in enumerate(workload.queries)
-        )
+    mode: str
+    ef: int
+    recall: float
 
-    key = f"limit {search.limit}, {search.percent} %, {len(workload.queries)} queries, recall {wanted}"
-    ef = engine.notes["ef"].get(key, search.limit)
-    recall, too_small = recall_at(ef), ef - 1
-    while recall < wanted:
-        if ef == EF_MAX:
-            raise SystemExit(f"{engine.name} reaches only {recall:.3f} with ef {ef} ({key}): lower --recall")
-        too_small, ef = ef, min(2 * ef, EF_MAX)
-        recall = recall_at(ef)
-    while ef - too_small > 1:
-        middle = (ef + too_small) // 2
-        if (reached := recall_at(middle)) >= wanted:
-            ef, recall = middle, reached
-        else:
-            too_small = middle
-    engine.notes["ef"][key] = ef
 
-    def cost_at(ef: int) -> float:
-        engine.client.use(ef)
+def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> Effort | None:
+    """The cheapest mode, with the smallest `ef` whose recall is at least `wanted`. None if there is none."""
+    client, single = engine.client, Search(search.limit, search.percent)
+    if search.is_exact:
+        found = client.search(search, 0, workload.queries)
+        return Effort("", EXACT, statistics.mean(workload.recall(search, *one) for one in enumerate(found)))
+
+    def answers(mode: str, ef: int, count: int | None = None) -> list[list[int]]:
+        client.mode = mode
+        client.use(ef)
+        return [client.search(single, query, vector[None])[0] for query, vector in enumerate(workload.queries[:count])]
+
+    def attempt(mode: str, ef: int) -> Effort:
+        return Effort(mode, ef, statistics.mean(workload.recall(single, *one) for one in enumerate(answers(mode, ef))))
+
+    def smallest(mode: str) -> Effort:
+        key = f"limit {search.limit}, {search.percent} %, {len(workload.queries)} queries, recall {wanted}"
+        key += f", {workload.source} {mode}"
+        best = attempt(mode, engine.notes["ef"].get(key, 1 if client.has_lists else search.limit))
+        too_small = best.ef - 1
+        while best.recall < wanted and best.ef < EF_MAX:
+            too_small, best = best.ef, attempt(mode, min(2 * best.ef, EF_MAX))
+        while best.recall >= wanted and best.ef - too_small > 1:
+            middle = attempt(mode, (best.ef + too_small) // 2)
+            too_small, best = (too_small, middle) if middle.recall >= wanted else (middle.ef, best)
+        engine.notes["ef"][key] = best.ef
+        return best
+
+    def cost(effort: Effort) -> float:
         before = engine.cpu_seconds()
-        for query, vector in enumerate(workload.queries[:50]):
-            engine.client.search(single, query, vector[None])
+        answers(effort.mode, effort.ef, 100)
         return engine.cpu_seconds() - before
 
+    tried = [smallest(mode) for mode in client.modes]
     # PostgreSQL's planner walks the graph even where the B-tree is several times as fast.
-    if engine.client.has_exact and search.percent < 100 and cost_at(EXACT) < cost_at(ef):
-        return EXACT, recall_at(EXACT)
-    return ef, recall
+    if client.has_exact and search.percent < 100:
+        tried.append(attempt("", EXACT))
+    if enough := [effort for effort in tried if effort.recall >= wanted]:
+        return min(enough, key=lambda effort: min(cost(effort), cost(effort))) if enough[1:] else enough[0]
+    problem = f"{engine.name} reaches only {max(effort.recall for effort in tried):.3f} for {single}"
+    if not engine.is_peer:
+        raise SystemExit(f"{problem}: lower --recall")
+    print(f"{problem}, and is left out", flush=True)
+    return None
 
 
 def timed(engine: Engine, call: Callable[[int], object], calls: int, seconds: float, queries: int = 1) -> Figures:
@@ -92,28 +107,28 @@ def timed(engine: Engine, call: Callable[[int], object], calls: int, seconds: fl
 
 
 def one_client(engine: Engine, workload: Workload, search: Search, options: argparse.Namespace) -> Figures:
-    """One call at a time: every query once, and at least 10 calls."""
+    """One call at a time: every query once and at least 10 calls, unless that takes longer than a turn."""
     batches = len(workload.queries) // search.batch
 
     def call(number: int) -> None:
         first = number % batches * search.batch
         found = engine.client.search(search, first, workload.queries[first : first + search.batch])
-        if [len(keys) for keys in found] != [search.limit] * search.batch:
+        if [len(keys) for keys in found] != [search.limit] * search.batch and not engine.client.may_return_fewer:
             raise SystemExit(f"{engine.name} has returned too few hits for {search}")
 
     # A strong read of Milvus waits for its clock, a fifth of a second each time.
-    seconds = options.seconds / 2 if search.is_strong else float("inf")
+    seconds = options.seconds / 2 if search.is_strong else options.seconds
     return timed(engine, call, max(batches, 10), seconds, search.batch)
 
 
 def ping(engine: Engine, workload: Workload, _: Search, __: argparse.Namespace) -> Figures:
     """A call that searches nothing."""
-    return timed(engine, lambda _: engine.client.ping(), len(workload.queries), float("inf"))
+    return timed(engine, lambda _: engine.remote.ping(), len(workload.queries), float("inf"))
 
 
 def throughput(engine: Engine, workload: Workload, search: Search, options: argparse.Namespace) -> Figures:
     """Many connections, each of which sends its next request as soon as it has an answer."""
-    requests = [engine.client.encode(vector) for vector in workload.queries]
+    requests = [engine.remote.encode(vector) for vector in workload.queries]
     answers: list[tuple[int, Any]] = []
     with contextlib.ExitStack() as stack:
         selector = stack.enter_context(selectors.DefaultSelector())
@@ -139,7 +154,7 @@ def throughput(engine: Engine, workload: Workload, search: Search, options: argp
                             idle.append(key.data)
 
         connections = [
-            stack.enter_context(contextlib.closing(engine.client.connect())) for _ in range(options.connections)
+            stack.enter_context(contextlib.closing(engine.remote.connect())) for _ in range(options.connections)
         ]
         for connection in connections:
             selector.register(connection, selectors.EVENT_READ, connection)
@@ -148,7 +163,7 @@ def throughput(engine: Engine, workload: Workload, search: Search, options: argp
         before, own, began = engine.cpu_seconds(), time.process_time(), time.perf_counter()
         run(options.seconds)
         took, own, used = time.perf_counter() - began, time.process_time() - own, engine.cpu_seconds() - before
-    found = {query: engine.client.decode(answer) for query, answer in answers}
+    found = {query: engine.remote.decode(answer) for query, answer in answers}
     return {
         "queries_per_second": len(answers) / took,
         "cpu_ms": used / len(answers) * 1e3,
@@ -196,7 +211,7 @@ def _inserting(engine: Engine, workload: Workload, options: argparse.Namespace) 
     engine.rows = rows.value
 
 
-def _insert(protocol: type[Client], port: int, vectors: np.ndarray, rate: int, rows: Any, connected: Any) -> None:
+def _insert(protocol: type[Remote], port: int, vectors: np.ndarray, rate: int, rows: Any, connected: Any) -> None:
     with contextlib.closing(protocol(port)) as client:
         connected.set()
         began, batch = time.monotonic(), max(rate // INSERTS_PER_SECOND, 1)
@@ -210,10 +225,12 @@ def _insert(protocol: type[Client], port: int, vectors: np.ndarray, rate: int, r
 #: In the order in which they run. `inserts` is last, because it changes the rows.
 CASES = {
     "single": Case("one query a call", Search(), one_client),
+    "fields": Case("with two fields", Search(with_fields=True), one_client),
     "batch": Case("100 queries a call", Search(batch=100), one_client),
     "limit-100": Case("limit 100", Search(limit=100), one_client),
     "filter-10": Case("10 % pass a filter", Search(percent=10), one_client),
     "filter-1": Case("1 % pass a filter", Search(percent=1), one_client),
+    "exact": Case("FLAT, 100 queries a call", Search(batch=100, is_exact=True), one_client),
     "vectors": Case("with the vectors of the hits", Search(with_vectors=True), one_client),
     "strong": Case("a strong read", Search(is_strong=True), one_client),
     "ping": Case("a call that does nothing", Search(), ping),
@@ -225,20 +242,21 @@ CASES = {
 def run(engines: list[Engine], workload: Workload, options: argparse.Namespace) -> dict[str, dict[str, Any]]:
     """For each case and server: its `ef`, the figures of every round, and their medians."""
     results: dict[str, dict[str, Any]] = {}
-    tuned: dict[tuple[str, int, int], tuple[int, float]] = {}
+    tuned: dict[tuple[str, int, int, bool], Effort | None] = {}
     for name, case in CASES.items():
         if name not in options.cases:
             continue
         began, search = time.monotonic(), case.search
-        taking_part = [engine for engine in engines if search.batch == 1 or engine.client.has_batches]
-        results[name] = {}
-        for engine in taking_part:
-            key = (engine.name, search.limit, search.percent)
+        taking_part, results[name] = [], {}
+        for engine in (engine for engine in engines if engine.client.takes_part(name)):
+            key = (engine.name, search.limit, search.percent, search.is_exact)
             if key not in tuned:
                 tuned[key] = tune(engine, workload, search, options.recall)
-            ef, recall = tuned[key]
-            engine.client.use(ef)
-            results[name][engine.name] = {"ef": ef, "recall": recall, "rounds": []}
+            if effort := tuned[key]:
+                engine.client.mode = effort.mode
+                engine.client.use(effort.ef)
+                results[name][engine.name] = {**dataclasses.asdict(effort), "rounds": []}
+                taking_part.append(engine)
         for number in range(options.rounds):
             # The order changes, so that no server always follows the same one.
             for engine in taking_part[::-1] if number % 2 else taking_part:

@@ -4,15 +4,28 @@ from __future__ import annotations
 
 import math
 import statistics
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from measure import CASES
 
+BEST_LIBRARY = "the best library"
 #: How many times Holdfast's processor time a peer should need, by case.
-TARGETS = {("single", "milvus"): 12.0, ("single", "pgvector"): 4.5, ("batch", "milvus"): 5.0}
+TARGETS = {
+    ("single", "redis"): 1.0,
+    ("fields", "redis"): 1.0,
+    ("batch", BEST_LIBRARY): 2.0,
+    ("filter-10", "qdrant"): 1.0,
+    ("filter-1", "qdrant"): 1.0,
+    ("limit-100", "zvec"): 1.0,
+    ("exact", "numpy"): 1 / 1.2,
+    ("single", "milvus"): 12.0,
+    ("single", "pgvector"): 4.5,
+    ("batch", "milvus"): 5.0,
+}
 #: Cases that have the `ef` of `single`, and no recall of their own.
-LIKE_SINGLE = ("batch", "vectors", "strong", "ping")
+LIKE_SINGLE = ("fields", "batch", "vectors", "strong", "ping")
 #: The lines for the cases that have more than a time per query.
 DETAILS = (
     ("throughput", "queries_per_second", "queries/s"),
@@ -53,19 +66,33 @@ def tables(run: dict[str, Any]) -> str:
     head("recall (`ef`)")
     for case, results in cases.items():
         if case not in LIKE_SINGLE:
-            line(CASES[case].title, {name: f"{r['recall']:.3f} ({r['ef'] or 'exact'})" for name, r in results.items()})
-    if targets := [(case, peer, least) for (case, peer), least in TARGETS.items() if peer in cases.get(case, ())]:
-        out += ["", f"| processor time over that of {first} | measured | target | |", "|---|---:|---:|---|"]
-        for case, peer, least in targets:
-            ratio = _ratio(cases[case], peer, "cpu_ms")
-            verdict = "reached" if ratio >= least else "missed"
-            out.append(f"| {CASES[case].title}: {peer} | {ratio:.1f} x | {least:g} x | {verdict} |")
+            line(
+                CASES[case].title,
+                {name: f"{r['recall']:.3f} ({r['ef'] or 'exact'}) {r['mode']}" for name, r in results.items()},
+            )
+    if targets := list(_targets(servers, cases)):
+        out += ["", f"| processor time over that of {first} | measured | target | |", "|---|---:|---:|---|", *targets]
     return "\n".join(out)
 
 
-def _ratio(results: dict[str, Any], name: str, what: str) -> float:
+def _targets(servers: dict[str, Any], cases: dict[str, Any]) -> Iterator[str]:
+    for (case, peer), least in TARGETS.items():
+        results = cases.get(case, {})
+        libraries = [name for name in results if servers[name]["is_library"]]
+        named = libraries if peer == BEST_LIBRARY else [name for name in results if name.partition("-")[0] == peer]
+        if not named:
+            continue
+        _, name = min((results[name]["cpu_ms"], name) for name in named)
+        title, empty = f"{CASES[case].title}: {name}", 0.0
+        if name in libraries and CASES[case].search.batch == 1 and "ping" in cases:
+            title, empty = f"{title}, ours less an empty call", next(iter(cases["ping"].values()))["cpu_ms"]
+        ratio = _ratio(results, name, "cpu_ms", empty)
+        yield f"| {title} | {ratio:.2f} x | {least:.2g} x | {'reached' if ratio >= least else 'missed'} |"
+
+
+def _ratio(results: dict[str, Any], name: str, what: str, less: float = 0.0) -> float:
     pairs = zip(results[name]["rounds"], next(iter(results.values()))["rounds"], strict=True)
-    return statistics.median(other[what] / first[what] for other, first in pairs)
+    return statistics.median(other[what] / (first[what] - less) for other, first in pairs)
 
 
 def _number(value: float) -> str:
@@ -82,7 +109,7 @@ def plot(run: dict[str, Any], *paths: Path) -> None:
     from matplotlib import pyplot, ticker
 
     cases, servers = run["cases"], run["servers"]
-    size = (11, 1.8 + 0.42 * len(cases))
+    size = (11, 1.8 + 0.55 * len(cases))
     figure, panels = pyplot.subplots(1, 2, figsize=size, sharey=True, layout="constrained")
     titles = {"cpu_ms": "the server's processor time per query, ms", "elapsed_ms": "elapsed time per query, ms"}
     for panel, (what, title) in zip(panels, titles.items(), strict=True):
@@ -92,7 +119,7 @@ def plot(run: dict[str, Any], *paths: Path) -> None:
             for row, results in enumerate(cases.values()):
                 if what in results.get(name, ()):
                     rounds = [figures[what] for figures in results[name]["rounds"]]
-                    height = row + 0.15 * (place - (len(servers) - 1) / 2)
+                    height = row + 0.8 / len(servers) * (place - (len(servers) - 1) / 2)
                     panel.hlines(height, min(rounds), max(rounds), color=style["color"])
                     panel.plot(results[name][what], height, linestyle="", label=label, **style)
                     label = None
@@ -106,6 +133,6 @@ def plot(run: dict[str, Any], *paths: Path) -> None:
     panels[0].set_yticks(range(len(cases)), [CASES[case].title for case in cases])
     panels[0].set_ylim(len(cases) - 0.5, -0.5)
     figure.suptitle(run["setup"], fontsize="medium")
-    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", ncols=len(servers), frameon=False)
+    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", ncols=4, frameon=False)
     for path in paths:
         figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)

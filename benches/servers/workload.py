@@ -6,17 +6,25 @@ import dataclasses
 import hashlib
 import sys
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "ann"))
+sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (".", "ann")]
 
+import hard_data
 import sets
 
-#: Every server builds HNSW with these parameters, for the inner product.
+#: Every peer builds HNSW with these parameters, for the inner product.
 M, EF_CONSTRUCTION = 16, 200
 #: A row's field `tag` is its key modulo this number.
 TAGS = 100
+TEXT_BYTES = 150
+
+
+def fields_of(key: int) -> dict[str, Any]:
+    """The fields of a row besides its key and vector."""
+    return {"tag": key % TAGS, "text": hashlib.shake_128(str(key).encode()).hexdigest(TEXT_BYTES // 2)}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -29,7 +37,10 @@ class Search:
     #: Queries in one call.
     batch: int = 1
     with_vectors: bool = False
+    with_fields: bool = False
     is_strong: bool = False
+    #: Whether all rows are compared, without an index.
+    is_exact: bool = False
 
     def tags(self, query: int) -> range:
         """The tags that pass. They change from query to query, so that no server can reuse a filter's result."""
@@ -45,16 +56,27 @@ class Search:
 class Workload:
     """Vectors of length one: `rows` that are indexed, then those that are inserted during searches."""
 
-    def __init__(self, folder: Path | None, rows: int | None, queries: int, later: int):
-        if folder:
+    def __init__(self, folder: Path | None, rows: int | None, queries: int, later: int, hard: list[str]):
+        if "dimension" in hard:
+            vectors = hard_data.unit(hard_data.slow_spectrum((rows or 60_000) + queries))
+            self.queries, base = vectors[:queries], vectors[queries:]
+        elif folder:
             if not all((folder / name).is_file() for name in ("base_f16.npy", "query_f32.npy")):
                 raise SystemExit(
                     f"--data: save your vectors with numpy.save as base_f16.npy and query_f32.npy in {folder}"
                 )
             base, self.queries = sets.real(folder, rows, queries)
         else:
-            base, self.queries = map(_normalised, sets.synthetic(rows or 100_000, queries, 384))
+            base, self.queries = map(hard_data.unit, sets.synthetic(rows or 100_000, queries, 384))
         self.source = "embeddings" if folder else "synthetic vectors"
+        if hard:
+            self.source += f" (hard: {', '.join(hard)})"
+        if "queries" in hard:
+            self.queries = hard_data.unit(hard_data.means_of_rows(base, queries))
+        if "filters" in hard:
+            # The keys in the order of their tags get the rows in the order of their ranks.
+            keys = np.argsort(np.arange(len(base)) % TAGS, kind="stable")
+            base = base[np.argsort(keys[hard_data.correlated_ranks(base)])]
         self.rows, self.dim = base.shape
         if self.rows < 10 * TAGS or len(self.queries) < 100:
             raise SystemExit(f"{self.rows} rows and {len(self.queries)} queries are too few: at least 1000 and 100")
@@ -62,17 +84,16 @@ class Workload:
         self.digest = hashlib.sha256(base.data).hexdigest()
         # Each later row lies between two indexed ones, so that it is among them but no copy.
         pairs = np.random.default_rng(3).integers(self.rows, size=(2, later))
-        self.vectors = np.concatenate([base, _normalised(base[pairs[0]] + base[pairs[1]])])
+        self.vectors = np.concatenate([base, hard_data.unit(base[pairs[0]] + base[pairs[1]])])
         self._scores = self.queries @ self.vectors.T
+        self._worst: dict[tuple[int, range, int, int | None], float] = {}
 
     def recall(self, search: Search, query: int, found: list[int], rows: int | None = None) -> float:
         """The share of the hits that are as near as the exact answer among the first `rows`, or the indexed ones."""
         tags, scores = search.tags(query), self._scores[query]
-        tag = np.arange(rows or self.rows) % TAGS
-        passing = scores[: len(tag)][(tag >= tags.start) & (tag < tags.stop)]
-        worst = np.partition(passing, -search.limit)[-search.limit]
+        if (asked := (query, tags, search.limit, rows)) not in self._worst:
+            tag = np.arange(rows or self.rows) % TAGS
+            passing = scores[: len(tag)][(tag >= tags.start) & (tag < tags.stop)]
+            self._worst[asked] = np.partition(passing, -search.limit)[-search.limit]
+        worst = self._worst[asked]
         return sum(key % TAGS in tags and bool(scores[key] >= worst) for key in set(found)) / search.limit
-
-
-def _normalised(vectors: np.ndarray) -> np.ndarray:
-    return vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
