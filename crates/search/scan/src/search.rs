@@ -44,7 +44,7 @@ pub async fn search<S: Readable>(
 ) -> Result<Vec<Vec<Hit>>, Failure> {
     // Before any is left out, so that plans do not depend on which ranges are known already.
     let sealed = segments.iter().filter_map(|segment| segment.sealed());
-    let rows: usize = sealed.map(SealedSegment::len).sum();
+    let rows: usize = sealed.map(|it| it.len() - it.deleted()).sum();
     // An explanation lists the segments that are skipped.
     if let (Some(filter), None) = (&spec.filter, &spec.explain) {
         segments.retain(|segment| !segment.sealed().is_some_and(|s| s.is_ruled_out(filter)));

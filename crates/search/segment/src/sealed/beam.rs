@@ -20,7 +20,7 @@ pub(super) struct Beam {
 }
 
 impl Beam {
-    /// The part of a segment with `rows` of all `rows_searched`. `None` if it is searched for all hits.
+    /// The part of a segment with `rows` of all live `rows_searched`. `None` if it is searched for all hits.
     ///
     /// It is with a filter, because the passing rows of the other segments are not known.
     pub(super) fn of(spec: &SearchSpec, rows: usize, rows_searched: usize) -> Option<Self> {
@@ -29,7 +29,7 @@ impl Beam {
             && spec.filter.is_none()
             && spec.group_by.is_none()
             && spec.within.from == Bound::Unbounded;
-        if !is_plain || 2 * rows > rows_searched {
+        if !is_plain || rows == 0 || 2 * rows > rows_searched {
             return None;
         }
         let share = rows as f64 / rows_searched as f64;

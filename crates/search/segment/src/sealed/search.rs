@@ -166,7 +166,7 @@ impl SealedSegment {
     }
 
     /// The first step of a search without `group_by`: the rows that may be hits, for
-    /// [`crate::best_of_candidates`]. `rows_searched` is the number of rows in all segments of the
+    /// [`crate::best_of_candidates`]. `rows_searched` is the number of live rows in all segments of the
     /// search.
     ///
     /// # Errors
@@ -190,7 +190,9 @@ impl SealedSegment {
         let is_small = column.positions() < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
         let plan = self.plan_for(spec, column.positions(), passing, is_small);
         let beam = match plan {
-            Plan::Index(VectorIndex::Hnsw(_)) => Beam::of(spec, self.len(), rows_searched),
+            Plan::Index(VectorIndex::Hnsw(_)) => {
+                Beam::of(spec, self.len() - self.deleted(), rows_searched)
+            }
             Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
         };
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
@@ -256,7 +258,7 @@ impl SealedSegment {
             }
             Plan::Index(VectorIndex::Hnsw(graph)) => {
                 let limit =
-                    Beam::of(spec, rows, rows_searched).map_or(spec.top_k, |beam| beam.limit);
+                    Beam::of(spec, live, rows_searched).map_or(spec.top_k, |beam| beam.limit);
                 let walked = match graph_effort(spec, limit) {
                     HnswEffort::Recall(target) => graph.cost_of_target(target, passing),
                     HnswEffort::Beam(ef) => {
