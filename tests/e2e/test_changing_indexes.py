@@ -10,7 +10,7 @@ from server import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
-TIMEOUT = 180
+TIMEOUT = 120
 RNG = np.random.default_rng(1)
 VECTORS = (RNG.standard_normal((24_000, 3)) @ RNG.standard_normal((3, 16))).astype(np.float32)
 #: No segment is large enough for an index, so none is built.
