@@ -1,8 +1,10 @@
 //! Has a worker fold the delete logs of a shard into its segments, when they are many or old, or
-//! when it is churning: only folding shows which segments have lost their rows.
+//! when it is churning or a client compacts it: only folding shows which segments have lost their rows.
 //!
 //! The loop that schedules merges does this while the shard has none, because a merge is abandoned
 //! if the deletes of its sources are folded meanwhile.
+
+use std::sync::Arc;
 
 use holdfast_meta::FormatLevel;
 use holdfast_node_api::worker::{CompactionJob, JobOutcome};
@@ -27,6 +29,21 @@ pub(crate) enum Folding {
 }
 
 impl CoordinatorService {
+    /// Has the deletes folded that are too recent for a merge, so that their rows stop counting against
+    /// disk quotas.
+    pub(crate) fn request_folds(&self, manifests: &[Arc<Manifest>], droppable: Timestamp) {
+        for manifest in manifests {
+            if manifest
+                .delete_logs
+                .iter()
+                .any(|log| log.max_ts > droppable)
+            {
+                self.requested_folds.lock().insert(manifest.shard);
+                self.merge_work.announce(manifest.shard.collection);
+            }
+        }
+    }
+
     /// Folds the delete logs of a manifest, if they need it. Rows that were deleted up to `droppable`
     /// may be dropped.
     pub(crate) async fn fold_delete_logs(
@@ -50,7 +67,10 @@ impl CoordinatorService {
         let is_merging = self.compactions.lock().is_merging(shard);
         // Churn alone does not hold up small merges while a large one runs.
         let is_due = merge_plans::needs_folding(manifest, old) || (churn.is_some() && !is_merging);
-        if !is_allowed || !is_due {
+        let is_requested = !is_merging
+            && self.requested_folds.lock().remove(&shard)
+            && !manifest.delete_logs.is_empty();
+        if !is_allowed || !(is_due || is_requested) {
             return Folding::Skipped;
         }
         if is_merging {

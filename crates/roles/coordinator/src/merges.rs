@@ -134,12 +134,15 @@ impl CoordinatorService {
             self.merge_work.looked_at(meta.id, &manifests);
             let is_automatic = properties::merges_automatically(&meta.properties);
             let mut ready = Vec::new();
-            for manifest in manifests.iter().filter(|_| is_automatic) {
+            for manifest in &manifests {
+                if !is_automatic && !self.requested_folds.lock().contains(&manifest.shard) {
+                    continue;
+                }
                 match self
                     .fold_delete_logs(manifest, dead_rows.droppable(meta.id))
                     .await
                 {
-                    Folding::Skipped => ready.push(Arc::clone(manifest)),
+                    Folding::Skipped => ready.extend(is_automatic.then(|| Arc::clone(manifest))),
                     Folding::Postponed => self.merge_work.postpone([meta.id]),
                     Folding::Done => {
                         let rest = metas.map(|meta| meta.id);
@@ -175,6 +178,7 @@ impl CoordinatorService {
         }
         let exists = |shard: ShardId| snapshot.collection(shard.collection).is_some();
         self.fold_failures.lock().retain(exists);
+        self.requested_folds.lock().retain(|shard| exists(*shard));
         let mut failures = self.merge_failures.lock();
         failures.retain(|(collection, segment)| {
             let is_stored = seen.contains(&segment) || !looked_at.contains(&collection);
@@ -505,10 +509,11 @@ impl CoordinatorService {
         let manifests = self.manifests_of(meta).await?;
         let mode = if force { Mode::Forced } else { Mode::Requested };
         let merges = self.worthwhile_merges(meta, &manifests, mode, &dead_rows);
-        if merges.is_empty() {
-            return Ok(None);
-        }
-        let id = self.add_compaction(meta, Requester::Client, merges).await?;
+        let id = match merges.is_empty() {
+            true => None,
+            false => self.add_compaction(meta, Requester::Client, merges).await?,
+        };
+        self.request_folds(&manifests, dead_rows.droppable(meta.id));
         self.merge_work.wake();
         Ok(id)
     }

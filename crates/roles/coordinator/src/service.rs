@@ -1,6 +1,10 @@
 //! The coordinator's components and its loops.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_access::Access;
 use holdfast_backup::OpenLocation;
@@ -79,6 +83,8 @@ pub struct CoordinatorService {
     pub(crate) index_failures: Mutex<Failures<(SegmentId, IndexId)>>,
     pub(crate) merge_failures: Mutex<Failures<(CollectionId, SegmentId)>>,
     pub(crate) fold_failures: Mutex<Failures<ShardId>>,
+    /// The shards whose delete logs are folded next, because a client has asked for a compaction.
+    pub(crate) requested_folds: Mutex<HashSet<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
     pub(crate) auto_index: Mutex<AutoIndex>,
     /// For collections that lose rows quickly, the timestamp of the last delete that was folded.
@@ -117,6 +123,7 @@ impl CoordinatorService {
             reconcile_work: Worklist::new(),
             index_failures: Mutex::new(Failures::new(min, max)),
             merge_failures: Mutex::new(Failures::new(min, max)),
+            requested_folds: Mutex::default(),
             fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
             auto_index: Mutex::default(),
