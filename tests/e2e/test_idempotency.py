@@ -11,6 +11,7 @@ from backups import Operator
 from cluster import run_cluster
 from expect import PARAMETER, refused
 from pymilvus import DataType, FieldOp, MilvusClient
+from regions import run_regions
 from server import Server, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
@@ -196,3 +197,17 @@ def test_a_key_holds_through_another_proxy_and_after_a_take_over(cluster):
         wait_until("another node takes over", lambda: cluster.owner(0) is not owner, 120)
         assert second.insert("c", ROWS, **key("a"))["ids"] == ids
         assert stored(second, "c") == inserted(ids)
+
+
+@pytest.mark.slow
+def test_a_key_holds_through_a_standby_site_and_after_a_switchover(tmp_path, request):
+    with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
+        east, west = regions.sites
+        with closing(east.client()) as client:
+            create(client, "c", auto_id=True)
+            ids = client.insert("c", ROWS, **key("a"))["ids"]
+            client.flush("c")
+            regions.add_standby()
+            west.region("switchover")
+            assert client.insert("c", ROWS, **key("a"))["ids"] == ids
+            assert stored(client, "c") == inserted(ids)
