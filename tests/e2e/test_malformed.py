@@ -788,7 +788,7 @@ def test_the_tables_have_enough_different_requests():
     assert len(names) == len(set(names))
 
 
-@pytest.mark.parametrize("first", [{"topk": 2}, {"offset": 1}, {"params": '{"radius": 0.001}'}])
+@pytest.mark.parametrize("first", [{"topk": 2}, {"offset": 1}, {"params": '{"radius": 9, "range_filter": 1}'}])
 def test_the_first_of_repeated_search_parameters_counts(stub, first):
     """The Java SDK sends its own values after the user's."""
     request = search(**first)
