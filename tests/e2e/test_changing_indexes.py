@@ -155,9 +155,9 @@ def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start
     operator.create("all")
     operator.restore("collection c", "all", "--as", "restored")
 
-    client = restart(
-        server, {"HOLDFAST_COORDINATOR__DEAD_ROWS_RETENTION": "1s", "HOLDFAST_COORDINATOR__SCHEDULING_PERIOD": "200ms"}
-    )
+    # The reads above count as iterators, which would keep their rows.
+    settings = {"DEAD_ROWS_RETENTION": "1s", "ITERATOR_AGE_MAX": "0s", "SCHEDULING_PERIOD": "200ms"}
+    client = restart(server, {f"HOLDFAST_COORDINATOR__{key}": value for key, value in settings.items()})
     wait_until("the retired segments are dropped", lambda: len(client.list_persistent_segments("c")) == 1, TIMEOUT)
     for name, expected in (("c", vectors), ("restored", vectors), ("earlier", states[at])):
         client.load_collection(name)
