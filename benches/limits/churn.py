@@ -9,7 +9,9 @@ from collections.abc import Iterator
 
 import bulk
 import numpy as np
+from container import Container
 from growth import AMPLE, NAME, ROUNDS, Searches, fill, flush, in_turns, nearest, objects, settle, vectors_of
+from pymilvus import MilvusClient
 from setup import Finding, Setup, case, target
 
 BATCH = 200
@@ -25,6 +27,14 @@ def enough_vectors(setup: Setup, rows: int) -> tuple[np.ndarray, np.ndarray]:
     return np.vstack([base, more / np.linalg.norm(more, axis=1, keepdims=True)]), queries
 
 
+def merge_all(container: Container, client: MilvusClient) -> None:
+    """Makes the best case: one indexed segment."""
+    flush(container, client)
+    if len(client.list_persistent_segments(NAME)) > 1:
+        client.compact(NAME, target_size=4_096)
+        settle(container)
+
+
 @case
 def steady_upserts(setup: Setup) -> Iterator[Finding]:
     """A search, and the bytes in the store, while 40,000 rows are replaced five times at random"""
@@ -37,9 +47,9 @@ def steady_upserts(setup: Setup) -> Iterator[Finding]:
     settings = hurry if setup.short else {}
     yield Finding("rows", f"{rows:,} x {vectors.shape[1]}, replaced {times} times, {rate:,} a second")
     with setup.container(AMPLE, None, **settings) as quiet, setup.container(AMPLE, None, **settings) as busy:
-        flush(quiet, fill(setup, quiet, vectors[:rows]))
+        merge_all(quiet, fill(setup, quiet, vectors[:rows]))
         client = fill(setup, busy, vectors[:rows])
-        flush(busy, client)
+        merge_all(busy, client)
         before, upserted, ratios = objects(busy), 0, []
         for number in range(1, times + 1):
             for _ in range(STEPS):
@@ -90,10 +100,7 @@ def bulk_load(setup: Setup) -> Iterator[Finding]:
         hard = measure()
         yield Finding(f"after {pause} s: rows that wait for their index", f"{pending:,}")
         yield hard.recall(f"after {pause} s", truth)
-        flush(container, client)
-        # The best case is one segment.
-        client.compact(NAME, target_size=4_096)
-        settle(container)
+        merge_all(container, client)
         easy = measure()
         yield hard.cost(f"after {pause} s")
         yield easy.cost("merged and indexed")

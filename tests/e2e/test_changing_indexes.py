@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 TIMEOUT = 120
 RNG = np.random.default_rng(1)
-VECTORS = (RNG.standard_normal((24_000, 3)) @ RNG.standard_normal((3, 16))).astype(np.float32)
+VECTORS = (RNG.standard_normal((20_000, 3)) @ RNG.standard_normal((3, 16))).astype(np.float32)
 #: No segment is large enough for an index, so none is built.
 NO_BUILDS = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1000000"}
 QUICK = {"M": 4, "efConstruction": 16}
@@ -30,7 +30,7 @@ def create(server, index_type, texts=False, **params):
     schema.add_field("id", DataType.INT64, is_primary=True)
     schema.add_field("v", DataType.FLOAT_VECTOR, dim=VECTORS.shape[1])
     if texts:
-        schema.add_field("t", DataType.VARCHAR, max_length=200)
+        schema.add_field("t", DataType.VARCHAR, max_length=2_000)
     client.create_collection("c", schema=schema, consistency_level="Strong")
     index(client, index_type, metric_type="L2", **params)
     client.load_collection("c")
@@ -43,6 +43,10 @@ def restart(server, env):
     client = MilvusClient(server.start(TIMEOUT).uri)
     client.load_collection("c", timeout=TIMEOUT)
     return client
+
+
+def served(client):
+    return [(it.num_rows, it.index_name) for it in client._get_connection().get_query_segment_info("c")]
 
 
 def methods(client, name="c"):
@@ -133,15 +137,12 @@ def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start
         found = sorted(client.query(name, "id % 50 == 0", output_fields=["v"]), key=lambda row: row["id"])
         assert np.array_equal([row["v"] for row in found], expected[::50])
 
-    def served():
-        return [(it.num_rows, it.index_name) for it in client._get_connection().get_query_segment_info("c")]
-
     for step, (first, end) in enumerate([(0, rows), (0, 4_200), (1_000, 5_200)]):
         vectors[first:end] = VECTORS[step * rows :][first:end]
         bulk.insert(client, "c", first, vectors[first:end])
         client.flush("c")
         states[moment()] = vectors.copy()
-    wait_until("only live rows are served", lambda: served() == [(rows, "v")], TIMEOUT)
+    wait_until("only live rows are served", lambda: served(client) == [(rows, "v")], TIMEOUT)
     files = (server.data_dir / "objects" / "data").rglob("vector*")
     # What was flushed, and one copy of the live rows.
     assert sum(path.stat().st_size for path in files) < 1.1 * (rows + 2 * 4_200 + rows) * VECTORS[0].nbytes
@@ -165,10 +166,11 @@ def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start
     check(f"c@{at}", states[at])
 
 
-def test_a_bulk_load_is_indexed_before_it_pauses(start_server):
-    early = "HOLDFAST_STREAM_NODE__EARLY_FLUSH"
-    server = start_server(env={f"{early}_BYTES": str(1 << 20), f"{early}_DELAY": "1h"})
+def test_a_bulk_load_is_indexed_before_it_pauses_and_ends_as_one_segment(start_server):
+    server = start_server(env={"HOLDFAST_STREAM_NODE__EARLY_FLUSH_DELAY": "1h"})
     client = create(server, "HNSW", texts=True, **QUICK)
-    bulk.insert(client, "c", 0, VECTORS, texts=["x" * 200] * len(VECTORS))
-    segments = client._get_connection().get_query_segment_info
-    wait_until("the rows have their index", lambda: [it.index_name for it in segments("c")] == ["v"], TIMEOUT)
+    bulk.insert(client, "c", 0, VECTORS[:20_000], texts=["x" * 1_700] * 20_000)
+    wait_until("the first rows have their index", lambda: served(client) == [(20_000, "v")], TIMEOUT)
+    bulk.insert(client, "c", 20_000, -VECTORS[:5_000], texts=["x"] * 5_000)
+    client.flush("c")
+    wait_until("the others are added to it", lambda: served(client) == [(25_000, "v")], TIMEOUT)

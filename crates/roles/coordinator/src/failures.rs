@@ -53,6 +53,11 @@ impl<K: Copy + Eq + Hash> Failures<K> {
         self.by_key.remove(&key);
     }
 
+    /// Whether the last attempt has failed.
+    pub(crate) fn has_failed(&self, key: K) -> bool {
+        self.by_key.contains_key(&key)
+    }
+
     /// Whether it is too early for another attempt, or the failure is final.
     pub(crate) fn must_wait(&self, key: K, now: Duration) -> bool {
         self.by_key

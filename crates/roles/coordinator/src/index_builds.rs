@@ -137,6 +137,7 @@ impl CoordinatorService {
                     let mut jobs =
                         index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
                     self.choose_kinds(&meta, &manifests, &mut jobs);
+                    self.leave_steps_to_merges(&meta, &manifests, &mut jobs);
                     if !jobs.is_empty() {
                         let segments = manifests.iter().flat_map(|m| &m.segments);
                         let segments: HashMap<_, _> = segments.map(|s| (s.id, s)).collect();

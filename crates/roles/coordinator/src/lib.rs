@@ -26,6 +26,7 @@
 //! | `relocate`     | moves segments between nodes by hand                              |
 //! | `flush`        | flush, and statistics of stored segments                          |
 //! | `merge_plans`  | which segments are worth merging                                  |
+//! | `load_steps`   | how the flushes of a bulk load become one segment                 |
 //! | `dead_rows`    | which dead rows merges may drop                                   |
 //! | `delete_logs`  | when delete logs are folded into segments                         |
 //! | `erasure`      | when a segment is rewritten for a few dead rows                   |
@@ -59,6 +60,7 @@ mod index_params;
 mod indexes;
 mod jobs;
 mod load;
+mod load_steps;
 mod merge_plans;
 mod merges;
 mod metrics;

@@ -264,6 +264,14 @@ impl CoordinatorService {
             let planned = segments.filter(|s| s.live_rows() > 0 && !s.is_mixed());
             busy.extend(planned.map(|s| s.id));
         }
+        for manifest in manifests.iter().filter(|_| mode == Mode::Automatic) {
+            if let Some(job) = self.merge_of_steps(meta, manifest, limits)
+                && !job.sources.iter().any(|id| busy.contains(id))
+            {
+                busy.extend(job.sources.iter().copied());
+                jobs.push(job);
+            }
+        }
         let sparse = meta.schema.vectors();
         let sparse = sparse.filter(|f| f.data_type == DataType::SPARSE_VECTOR);
         let fields = merge_plans::Fields {
