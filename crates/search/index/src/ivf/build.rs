@@ -20,6 +20,8 @@ use crate::{
 const LIST_ROWS: usize = 256;
 /// Minimum average number of rows of a list. In shorter ones, many slots of the blocks would be empty.
 const LIST_ROWS_MIN: usize = 64;
+/// A row is long if it is more than this many times as far from the mean as the median row.
+const LONG_FACTOR: f32 = 2.0;
 /// Bytes of a row in k-means besides its codes: its step and length, its lists, and its move.
 const CLUSTERING_BYTES: u64 = 80;
 /// Bytes of a build that do not depend on the rows.
@@ -90,7 +92,14 @@ pub fn build_ivf(
     let (points, outliers) = Points::of_rows(&rows, &space, cancel)?;
     let placed = (0..data.len() as u32).filter(|row| outliers.binary_search(row).is_err());
     let nlist = params.lists(data.len() - outliers.len());
-    let lists = cluster(&points, placed.collect(), nlist, cancel)?;
+    let mut usual: Vec<u32> = placed.collect();
+    let long = match metric {
+        Metric::Ip if nlist > 1 => take_long_rows(&points, &mut usual),
+        _ => Vec::new(),
+    };
+    let long_lists = (nlist * long.len()).div_ceil(data.len().max(1));
+    let mut lists = cluster(&points, usual, nlist - long_lists, cancel)?;
+    lists.extend(cluster(&points, long, long_lists, cancel)?);
     let clusters = Clusters {
         nlist,
         centroids: points.means(&lists),
@@ -107,4 +116,15 @@ pub fn build_ivf(
     };
     let refine = params.refine && bits < dim * element_bytes;
     write_index(&rows, data_type, clusters, refine, progress, cancel)
+}
+
+/// Removes the long rows, which are fewer than half. By inner products they are hits of queries far from
+/// the rows in their direction, so they get lists of their own. `rows` is not empty.
+fn take_long_rows(points: &Points, rows: &mut Vec<u32>) -> Vec<u32> {
+    let mut squares: Vec<f32> = rows.iter().map(|&row| points.size(row).square).collect();
+    let median = *squares
+        .select_nth_unstable_by(rows.len() / 2, f32::total_cmp)
+        .1;
+    let is_long = |row: &mut u32| points.size(*row).square > LONG_FACTOR * LONG_FACTOR * median;
+    rows.extract_if(.., is_long).collect()
 }
