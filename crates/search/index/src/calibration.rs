@@ -46,7 +46,7 @@ const CONFIDENCE_PER_MISSED: f32 = 0.45;
 /// The width that a recall takes grows with about this power of the number of hits.
 const WIDTH_PER_LIMIT: f32 = 0.8;
 /// Remoteness counts up to this number of deviations above that of a typical row.
-const REMOTENESS_MAX: f32 = 3.0;
+const REMOTENESS_MAX: f32 = 2.5;
 
 /// The share of the nearest rows that searches should find, on average.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -166,7 +166,7 @@ pub(crate) struct Calibration {
 }
 
 impl Calibration {
-    /// For an index that is not calibrated yet: what the hardest data of `benches/recall.py` need.
+    /// For an index that is not calibrated yet: more than most data need.
     pub(crate) fn cautious() -> Self {
         let strictest = Rule::of_numbers([3.4, 0.0, 17.0, 21.0]);
         let of_limit = |limit: usize| {

@@ -10,7 +10,7 @@ use super::{
 
 /// The values of [`Rule::caution`] that are tried. None is zero, because real queries may be more remote
 /// than any sample.
-const CAUTIONS: [f32; 4] = [0.15, 0.35, 0.6, 0.9];
+const CAUTIONS: [f32; 4] = [0.15, 0.35, 0.55, 0.75];
 /// With the first confidence every search stops at once, and with the second none does.
 const CONFIDENCES: (f32, f32) = (-5.0, 11.0);
 /// Number of times that this range is halved.
@@ -18,6 +18,8 @@ const BISECTIONS: usize = 10;
 /// Means of two rows may miss this many times as much. Meeting the target for them would double the cost
 /// of all queries.
 const PAIR_TOLERANCE: f32 = 2.5;
+/// Recall may be this much below its target if the samples were easier than real queries by chance.
+const TOLERANCE: f32 = 0.008;
 /// The cost of queries like the rows counts this many times as much as that of others.
 const ROW_WEIGHT: f32 = 3.0;
 /// Smaller differences in remoteness are noise.
@@ -110,7 +112,7 @@ impl Replay<'_> {
             let cost = |missed| {
                 let rule = self.loosest(rule(caution), missed);
                 let cost = |family| mean(&self.costs(&rule, family)).ln();
-                ROW_WEIGHT * cost(Family::Row) + cost(Family::Mean) + cost(Family::Noisy)
+                ROW_WEIGHT * cost(Family::Row) + cost(Family::Mean)
             };
             (cost(MISSED[1]) + cost(MISSED[2]), caution)
         };
@@ -134,10 +136,13 @@ impl Replay<'_> {
         let (mut low, mut high) = CONFIDENCES;
         for _ in 0..BISECTIONS {
             rule.confidence = f32::midpoint(low, high);
-            let is_enough = self.missed(&rule, Family::Mean, 1.0) <= missed
-                && self.missed(&rule, Family::Row, 1.0) <= missed
-                && self.missed(&rule, Family::Noisy, 0.0) <= missed
-                && self.missed(&rule, Family::Pair, 0.0) <= PAIR_TOLERANCE * missed;
+            // Lists need most of it for the rows that their estimates lose, which traces do not show.
+            let tolerated = missed + TOLERANCE / if self.is_beam { 1.0 } else { 4.0 };
+            let is_enough = self.missed(&rule, Family::Mean, 1.7) <= tolerated
+                && self.missed(&rule, Family::Row, 2.5) <= tolerated
+                && self.missed(&rule, Family::Row, 0.5) <= missed
+                && self.missed(&rule, Family::Noisy, 0.0) <= tolerated
+                && self.missed(&rule, Family::Pair, -0.5) <= PAIR_TOLERANCE * missed;
             *(if is_enough { &mut high } else { &mut low }) = rule.confidence;
         }
         // If the first step is enough for the samples, it need not be for queries with less evidence.

@@ -32,6 +32,8 @@ const SAMPLES_MAX: usize = 1_024;
 const SCANS_PER_EF: f32 = 1.25;
 /// The exact answer of a query in a batch costs this part of a scan.
 const EXACT_COST: f32 = 0.3;
+/// With fewer dimensions than this, it costs less in proportion, unlike a scan.
+const EXACT_COST_DIM: f32 = 384.0;
 /// Exact answers have this many more rows than the limit, because codes order the last ones differently.
 const SPARE_HITS: usize = 6;
 
@@ -98,6 +100,7 @@ fn measure(
         cancel,
     };
     let mut scans_left = SCANS_PER_EF * index.ef_construction as f32;
+    let exact_cost = EXACT_COST * (index.dim() as f32 / EXACT_COST_DIM).min(1.0);
     let mut traces = Vec::new();
     let batch_size = 2 * Samples::BATCH;
     for _ in 0..SAMPLES_MAX / batch_size {
@@ -118,11 +121,11 @@ fn measure(
             )?;
             for (sample, exact) in alike.iter().zip(exact) {
                 let width = walks.trace(sample, &exact, &mut traces)?;
-                scans += EXACT_COST + ((width + k) * ROWS_PER_SLOT) as f32 / index.len() as f32;
+                scans += exact_cost + ((width + k) * ROWS_PER_SLOT) as f32 / index.len() as f32;
             }
         }
         scans_left -= scans;
-        if scans_left < scans {
+        if scans_left < scans / 2.0 {
             break;
         }
     }
