@@ -70,7 +70,7 @@ def test_the_parameter_comes_before_level_and_the_property_and_ef_before_all(cli
         return work(client, graph, MEANS[:10], **params)["distances"]
 
     low, usual = distances(recall=0.7), distances()
-    assert low < usual == distances(recall=0.98) == distances(level=5)
+    assert low < usual == distances(recall=0.98) == distances(level=5) == distances(level=0)
     assert distances(level=1) == distances(recall=0.9) < distances(level=10)
     assert distances(recall=0.7, level=10) == low
     assert distances(ef=20, recall=1) == distances(ef=20)
@@ -81,7 +81,7 @@ def test_the_parameter_comes_before_level_and_the_property_and_ef_before_all(cli
 
 
 def test_impossible_targets_are_refused(client, graph):
-    for key, value in (("recall", 0), ("recall", 95), ("recall", "NaN"), ("recall", "high"), ("level", 11)):
+    for key, value in (("recall", 0), ("recall", 95), ("recall", "NaN"), ("recall", "high"), ("level", "high")):
         with pytest.raises(MilvusException, match=f"param '{key}'"):
             search(client, graph, OWN[:1], **{key: value})
     with pytest.raises(MilvusException, match="above 0, and at most 1"):
@@ -104,7 +104,7 @@ def test_live_queries_are_measured_and_their_effort_is_corrected(server, client,
         lines = re.findall(rf"^holdfast_collection_recall{ending}{{(.*)}} (\S+)$", server.get("/metrics")[1], re.M)
         return next((float(value) for of, value in lines if f'"{name}"' in of and f'"{effort}"' in of), None)
 
-    fill(client, name, ROWS, "HNSW")
+    fill(client, name, ROWS, "HNSW", efConstruction=100)
     assert metric("", "target") is None
     # The queries that the index misjudges most.
     first = recalls(search(client, name, PAIRS[:200], recall=0.9), l2(PAIRS[:200]))
@@ -127,6 +127,6 @@ def test_live_queries_are_measured_and_their_effort_is_corrected(server, client,
 def test_lists_with_long_rows_do_not_displace_the_list_of_the_query(client, name):
     rows = ROWS.copy()
     rows[::150] *= 5
-    fill(client, name, rows, "DISKANN", "IP", nlist=100)
+    fill(client, name, rows, "DISKANN", "IP")
     assert recalls(search(client, name, OWN, nprobe=12), -OWN @ rows.T).mean() >= 0.95
     assert recalls(search(client, name, OWN), -OWN @ rows.T).mean() >= 0.95

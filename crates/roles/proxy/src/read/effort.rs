@@ -43,7 +43,8 @@ pub(super) fn recall(
     if !is_dense || !matches!(metric, Metric::L2 | Metric::Ip | Metric::Cosine) {
         return Ok(None);
     }
-    let level = integer(params, "level", 1..=LEVELS.len() as i64)?;
+    // Clients send 0 for a level that was not set, and Milvus takes any number.
+    let level = integer(params, "level", i64::MIN..=i64::MAX)?.filter(|&level| level > 0);
     let property = meta
         .properties
         .get(RECALL)
@@ -53,7 +54,7 @@ pub(super) fn recall(
         usual = usual.max(RECALL_OF_ITERATORS);
     }
     Ok(asked
-        .or(level.map(|level| LEVELS[level - 1]))
+        .or(level.map(|level| LEVELS[level.min(LEVELS.len()) - 1]))
         .or(Some(usual)))
 }
 
