@@ -111,3 +111,23 @@ def test_an_old_primary_that_is_refused_takes_no_write(tmp_path, start_regions, 
             new_key(west, east)
             east.wait_for("standby")
             assert rows(east) == {1: "east"}
+
+
+def test_a_standby_gets_no_row_after_its_login_is_revoked(tmp_path, start_regions):
+    token = tmp_path / "west.token"
+    with start_regions(login="root:Secret-123") as regions:
+        east, west = regions.sites
+        create(east)
+        call(east, "users/create", userName="west", password="Secret-456")
+        call(east, "users/grant_role", userName="west", roleName="admin")
+        token.write_text("west:Secret-456")
+        west.env["HOLDFAST_REGION__TOKEN_FILE"] = str(token)
+        regions.add_standby()
+        assert rows(west) == {}
+        call(east, "users/revoke_role", userName="west", roleName="admin")
+        put(east, [1], "east")
+        refusals = 'holdfast_proxy_requests_total{rpc="FollowRegion",outcome="permission_denied"'
+        wait_until("west has called again", lambda: east.metric(refusals), TIMEOUT)
+        assert call(west, "collections/get_stats", collectionName="books")["rowCount"] == 0
+        token.write_text(east.login)
+        assert rows(west) == {1: "east"}
