@@ -133,7 +133,8 @@ fn segments_share_the_hits_unless_one_has_them_all() {
     let mut shared = search_spec(v, Metric::L2, 10);
     shared.queries = (0..20).map(|seed| query_vector(v, seed)).collect();
     let whole = shared.clone();
-    shared.params.recall = Some(0.9);
+    // For a higher one, such small segments may be scanned.
+    shared.params.recall = Some(0.7);
     let distances = |work: &[SearchWork]| work.iter().map(|w| w.distances).sum::<u64>();
 
     let (hits, work, _) = together(ordinary, &shared, 16 * ROWS as usize);
@@ -145,7 +146,7 @@ fn segments_share_the_hits_unless_one_has_them_all() {
     let exact = exactly(ordinary, &shared);
     let pairs = hits.iter().zip(&exact);
     let right = pairs.flat_map(|(hits, exact)| hits.iter().filter(|hit| exact.contains(hit)));
-    assert!(right.count() >= 180);
+    assert!(right.count() >= 150);
 
     // The other segments of the search have nothing near.
     let alone = &segments[..1];
