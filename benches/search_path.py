@@ -2,7 +2,7 @@
 
     python benches/search_path.py --bin target/release/holdfast [--save]
 
-Valgrind counts, so the load of the machine does not matter. What the server does in the same time without calls is
+Valgrind counts, so the speed of the machine matters little. What the server does in the same time without calls is
 subtracted. The floor is gRPC's health check, which tonic answers on the same port without any code of ours.
 The exit code is 1 if a call takes a tenth more instructions than `search_path.json` has for this kind of processor.
 """
@@ -35,7 +35,9 @@ from server import Server, wait_until
 
 KEPT = Path(__file__).with_suffix(".json")
 GROWTH_MAX = 1.1
-NAME, ROWS, DIM, CALLS = "rows", 5_000, 384, 100
+NAME, ROWS, DIM, CALLS = "rows", 5_000, 384, 30
+#: Valgrind makes a search so slow that the server hands the next ones to other threads, for this many times as long.
+PAUSE_FACTOR = 20
 #: After a start, the server asks the kernel for the vectors of each search until this many have needed no disk.
 WARM_UP = 300
 ALLOCATION = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.MULTILINE)
@@ -97,16 +99,21 @@ def calls(server: Server, client: MilvusClient, queries: np.ndarray) -> dict[str
     client.load_collection(NAME)
     for number in range(WARM_UP):
         search(number)
-    for call in kinds.values():
-        call(CALLS)
     return kinds
 
 
 def per_call(read: Callable[[], Counts], call: Callable[[int], object]) -> dict[str, float]:
     """By how much a call raises the counts that `read` returns."""
+
+    def paced(numbers: range) -> None:
+        for number in numbers:
+            sent = time.monotonic()
+            call(number)
+            time.sleep(PAUSE_FACTOR * (time.monotonic() - sent))
+
+    paced(range(CALLS, CALLS + 2))
     first, began = read(), time.monotonic()
-    for number in range(CALLS):
-        call(number)
+    paced(range(CALLS))
     took, second = time.monotonic() - began, read()
     time.sleep(took)
     third = read()
