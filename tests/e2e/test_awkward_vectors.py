@@ -76,7 +76,8 @@ def test_inner_products_with_a_dimension_far_from_zero(client, name):
     vectors[:, 0] = 60 + 0.1 * vectors[:, 0]
     queries, vectors = vectors[:100], vectors[100:]
     fill(client, name, vectors, "IP")
-    assert recall(search(client, name, queries), queries.astype(np.float64) @ vectors.T) >= 0.97
+    found = search(client, name, queries, params={"recall": 0.995})
+    assert recall(found, queries.astype(np.float64) @ vectors.T) >= 0.97
 
 
 def test_a_wide_search_among_very_different_lengths_is_exact(client, name):
@@ -92,4 +93,4 @@ def test_zero_vectors_do_not_hide_other_rows_by_cosine(client, name):
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
     vectors[::5] = 0
     fill(client, name, vectors, "COSINE")
-    assert recall(search(client, name, queries), queries @ vectors.T) >= 0.95
+    assert recall(search(client, name, queries, params={"recall": 0.99}), queries @ vectors.T) >= 0.95
