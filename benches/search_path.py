@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import collections
 import contextlib
+import itertools
 import json
 import platform
 import re
@@ -35,6 +36,8 @@ from server import Server, wait_until
 
 KEPT = Path(__file__).with_suffix(".json")
 GROWTH_MAX = 1.1
+#: Background work varies, so a count holds only if the one before differs by at most this share.
+SPREAD_MAX, TRIES = 0.05, 5
 NAME, ROWS, DIM, CALLS = "rows", 5_000, 384, 30
 #: Valgrind makes a search so slow that the server hands the next ones to other threads, for this many times as long.
 PAUSE_FACTOR = 20
@@ -45,6 +48,9 @@ ALLOCATION = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(
 CACHES = ("--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64")
 CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no", "--collect-systime=yes")
 COLUMNS = ("instructions", "allocations", "cache lines of code", "of data", "system calls", "wake-ups")
+
+#: Each call has the next number, so that no filter is in a cache.
+NUMBERS = itertools.cycle(range(900))
 
 Counts = collections.Counter[str]
 
@@ -105,15 +111,15 @@ def calls(server: Server, client: MilvusClient, queries: np.ndarray) -> dict[str
 def per_call(read: Callable[[], Counts], call: Callable[[int], object]) -> dict[str, float]:
     """By how much a call raises the counts that `read` returns."""
 
-    def paced(numbers: range) -> None:
-        for number in numbers:
+    def paced(count: int) -> None:
+        for number in itertools.islice(NUMBERS, count):
             sent = time.monotonic()
             call(number)
             time.sleep(PAUSE_FACTOR * (time.monotonic() - sent))
 
-    paced(range(CALLS, CALLS + 2))
+    paced(2)
     first, began = read(), time.monotonic()
-    paced(range(CALLS))
+    paced(CALLS)
     took, second = time.monotonic() - began, read()
     time.sleep(took)
     third = read()
@@ -148,6 +154,18 @@ class Callgrind:
         self._counts.update(dict(zip(COLUMNS, found, strict=False)))
         return self._counts.copy()
 
+    def count(self, name: str, call: Callable[[int], object]) -> dict[str, float]:
+        """The counts of a call. Its profile gets its name."""
+        seen = [0.0]
+        for _ in range(TRIES):
+            counts = per_call(self.read, call)
+            seen.append(counts["instructions"])
+            if abs(seen[-1] - seen[-2]) < SPREAD_MAX * seen[-1]:
+                profile = self._work / f"callgrind.{self._dumps - 1}"
+                profile.rename(self._work / (re.sub(r"\W+", "-", name) + ".profile"))
+                return counts
+        raise SystemExit(f"{name}: the counts {seen[1:]} do not agree; use a release build, on a quieter machine")
+
     def _tell(self, *command: str) -> None:
         subprocess.run(["vgdb", f"--pid={self._pid}", *command], check=True, capture_output=True)
 
@@ -163,7 +181,7 @@ def measure(binary: Path, work: Path) -> dict[str, dict[str, float]]:
         kinds = calls(server, client, queries)
         counters = Callgrind(server.process.pid, work)
         for name, call in kinds.items():
-            counts[name] |= per_call(counters.read, call)
+            counts[name] |= counters.count(name, call)
     return counts
 
 
@@ -180,8 +198,8 @@ def main() -> int:
         counts = measure(options.bin.resolve(), Path(work))
         if options.profiles:
             options.profiles.mkdir(parents=True, exist_ok=True)
-            for number, name in enumerate(counts):
-                shutil.copy(f"{work}/callgrind.{3 * number + 2}", options.profiles / re.sub(r"\W+", "-", name))
+            for profile in Path(work).glob("*.profile"):
+                shutil.copy(profile, options.profiles)
     print(f"| per call | {' | '.join(COLUMNS)} |\n|---|" + "---:|" * len(COLUMNS))
     for name, row in counts.items():
         print(f"| {name} | {' | '.join(f'{row[column]:,.{int(row[column] < 10)}f}' for column in COLUMNS)} |")
