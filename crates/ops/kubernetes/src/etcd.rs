@@ -25,11 +25,11 @@ pub async fn wait(
         };
         match Box::pin(reading).await {
             Ok(None) if with_cluster => {
-                say("etcd is empty: waiting for the bootstrap to begin".to_owned())
+                say("etcd is empty: waiting for the bootstrap to begin".to_owned());
             }
             Ok(_) => return Ok(()),
             Err(error @ MetaError::Unreachable { .. }) => {
-                say(format!("waiting for etcd: {:#}", anyhow::Error::new(error)))
+                say(format!("waiting for etcd: {:#}", anyhow::Error::new(error)));
             }
             Err(error) => return Err(error).context("etcd"),
         }

@@ -45,7 +45,7 @@ impl Node {
                 {
                     Some(Ok(())) => tracing::info!(segment = %id, "calibrated an index"),
                     Some(Err(error)) => {
-                        tracing::warn!(segment = %id, %error, "could not calibrate an index")
+                        tracing::warn!(segment = %id, %error, "could not calibrate an index");
                     }
                     None => return,
                 }

@@ -84,7 +84,7 @@ async fn world() -> (Proxy, BTreeMap<&'static str, String>) {
         enabled: true,
         ..Options::default()
     };
-    proxy.admission.gate = fakes::gate(&options).await;
+    proxy.admission.entrance.gate = fakes::gate(&options).await;
     let access = Arc::clone(proxy.admission.gate.access());
     let grants = [
         ("reader", "CollectionReadOnly", DEFAULT_DATABASE, BOOKS),
@@ -256,7 +256,7 @@ impl Sink for Recorded {
 async fn calls_are_recorded_with_who_made_them_and_what_came_of_it() {
     let (mut proxy, keys) = world().await;
     let recorded = Arc::new(Recorded::default());
-    proxy.admission.audit = AuditLog::to(Arc::clone(&recorded) as Arc<dyn Sink>);
+    proxy.admission.entrance.audit = AuditLog::to(Arc::clone(&recorded) as Arc<dyn Sink>);
     for (who, name) in [
         (Some(&*keys["root"]), "DropCollection"),
         (Some(&*keys["reader"]), "DropCollection"),
