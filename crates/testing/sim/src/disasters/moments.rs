@@ -7,6 +7,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use super::RECOVERY_TIME;
 use crate::{
     Context, Invariant,
     model::{Table, View},
@@ -94,7 +95,9 @@ pub(super) async fn record(cx: Context) {
 
 impl Context {
     pub(super) fn this_moment(&self) -> Rc<Moment> {
-        let is_exact = self.is_undisturbed_since(now()) && now() > 2 * DATED_AHEAD_MAX;
+        // Also in the final checks, which can begin right after a take-over.
+        let calm_since = now().saturating_sub(RECOVERY_TIME);
+        let is_exact = self.history.is_calm_since(calm_since) && now() > 2 * DATED_AHEAD_MAX;
         let from = now().saturating_sub(if is_exact { ROUNDING } else { DATED_AHEAD_MAX });
         Rc::new(Moment {
             time: SystemTime::now(),
