@@ -312,9 +312,10 @@ mod tests {
 
     #[test]
     fn ties_and_extreme_lengths_do_not_change_the_hits() {
+        type Shape = fn(usize, f32) -> f32;
         const SCALES: [f32; 8] = [1.0, 0.0, 1e-40, 1e-24, 1e-12, 1e12, 1e30, f32::NAN];
         let dim = 24;
-        let shapes: [(usize, fn(usize, f32) -> f32); 4] = [
+        let shapes: [(usize, Shape); 4] = [
             (400, |row, x| x * SCALES[row % 8]),
             (400, |_, x| x * 1e-24),
             (400, |_, x| 1e6 + x),
