@@ -210,6 +210,8 @@ mod tests {
         let shown = shown();
         // These are created in other crates.
         let elsewhere = [
+            // With its first sample. Its alert needs many, so it may miss that one.
+            "holdfast_collection_recall_samples_total",
             "holdfast_history_trims_total",
             "holdfast_runtime_memory_refusals_total",
             "holdfast_second_bucket_gaps_total",
