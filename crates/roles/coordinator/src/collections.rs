@@ -342,7 +342,7 @@ impl CoordinatorService {
             Ok(new)
         });
         changed.await.map_err(|failure| match failure.code {
-            Code::Unavailable => Failure::new(
+            Code::Unavailable | Code::QuotaExceeded => Failure::new(
                 Code::OutcomeUnknown,
                 format!("the rows are removed, but the catalog does not say so: {failure}"),
             ),

@@ -179,7 +179,7 @@ impl StreamNode for StreamNodeService {
         }
         let flushed = self.flush(shards).await;
         flushed.map_err(|failure| match failure.code {
-            Code::Unavailable => Failure::new(
+            Code::Unavailable | Code::QuotaExceeded => Failure::new(
                 Code::OutcomeUnknown,
                 format!("the rows are removed, but their files are not: {failure}"),
             ),

@@ -2,6 +2,8 @@
 
 use std::{fs, time::Duration};
 
+use holdfast_sim_os::Disk;
+
 use crate::{
     Client, Context, Done, Layout, Scenario, Shape,
     model::{Spec, Table},
@@ -18,7 +20,21 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_proxy_without_etcd_omits_no_new_partition, || Layout::of(
         &[Shape::Separate]
     )),
+    scenario!(a_truncate_on_a_full_disk_is_not_called_refused, || {
+        Layout::of(&[Shape::Folder])
+    }),
 ];
+
+async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, plain_table(&cx).await?);
+    client.write_keys(&table, &[1, 2]).await?;
+    client.node.machine.set_disk(Disk::Full);
+    // The log has room for its record, but the manifest can't be written.
+    let outcome = client.truncate(&table).await;
+    client.node.machine.set_disk(Disk::Healthy);
+    cx.note(format_args!("{outcome:?}"));
+    client.check_table(&table).await
+}
 
 async fn a_server_knows_its_bucket_after_a_power_loss(cx: Context) -> Done {
     let node = cx.client()?.node;
