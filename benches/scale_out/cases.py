@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -155,6 +156,9 @@ def inserts(bench: Bench) -> None:
                 owned = [owners.count(node) for node in under.cluster.with_role("stream-node")]
                 return max(owned) - min(owned) <= 1
 
+            # Few channels do not spread evenly by themselves.
+            rebalance = [options.bin, "ctl", "rebalance", "--server", under.entry.uri]
+            subprocess.run(rebalance, check=True, stdout=subprocess.DEVNULL)
             wait_until("the channels are spread", is_balanced, 120)
             with closing(MilvusClient(under.entry.uri)) as client:
                 traffic.create(client, bench.rows.shape[1], channels)
