@@ -16,7 +16,7 @@ use crate::Proxy;
 ///
 /// Some clients parse it as a Python or semantic version. Others cut it at the first dash, or split
 /// it at dots. All of them read 3.0.2.
-pub const SERVER_VERSION: &str = "v3.0.2-0+holdfast.0.0.0";
+pub const SERVER_VERSION: &str = concat!("v3.0.2-0+holdfast.", env!("CARGO_PKG_VERSION"));
 /// The number of the only node of a standalone server.
 pub(crate) const NODE: i64 = 1;
 
