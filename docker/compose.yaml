@@ -19,7 +19,7 @@ services:
       - data:/var/lib/holdfast
     # Half of this is the memory budget, unless HOLDFAST_MEMORY_BUDGET is set.
     mem_limit: 4g
-    # For all other settings see docs/configuration.md.
+    # For all other settings see docs/reference/configuration.md.
     environment:
       HOLDFAST_LOG__FORMAT: json
       HOLDFAST_AUTH__ENABLED: "true"

@@ -26,7 +26,7 @@ sys.path.append(str(Path(__file__).parents[2] / "benches" / "servers"))
 import network
 
 ROWS = 1500
-#: What docs/migrating.md tells users to run.
+#: What docs/guides/migrating.md tells users to run.
 SERVE_LITE = (
     "import signal, sys; from milvus_lite.server_manager import server_manager_instance as m; "
     "print(m.start_and_get_uri(sys.argv[1]), flush=True); signal.pause()"

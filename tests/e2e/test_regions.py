@@ -67,7 +67,7 @@ def rest(site, route: str, **request):
 def test_every_call_that_changes_something_is_in_the_table():
     # A test of the proxy holds this page to the code.
     page = (
-        (PROJECT / "docs/compatibility.md")
+        (PROJECT / "docs/reference/compatibility.md")
         .read_text()
         .partition("\n## Calls\n")[2]
         .partition("\n### Other services")[0]

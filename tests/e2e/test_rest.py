@@ -261,7 +261,7 @@ def test_every_route_of_the_description_answers(rest):
 
 
 def test_the_commands_of_the_documentation_print_what_it_shows(server):
-    text = (PROJECT / "docs" / "rest.md").read_text()
+    text = (PROJECT / "docs/reference/rest.md").read_text()
     session = re.search(r"```sh\n(.*?)```.*?```json\n(.*?)```", text, re.DOTALL)
     curl = "curl() { command curl --silent --show-error --write-out '\\n' \"$@\"; }\n"
     commands = curl + session[1].replace("http://127.0.0.1:19530", server.uri)

@@ -85,7 +85,7 @@ class Drill:
         print(f"    all {self.load.compare()} acknowledged rows are there, and no other", flush=True)
 
     def replace(self, servers: list[Server], binary: Path) -> None:
-        """Restarts processes with this binary, one at a time, as docs/upgrading.md says."""
+        """Restarts processes with this binary, one at a time, as docs/operations/upgrading.md says."""
         for server in servers:
             with self.balancer.without(server):
                 assert server.stop(timeout=TIMEOUT) == 0, server.tail()

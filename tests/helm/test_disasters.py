@@ -1,4 +1,4 @@
-"""The disaster that each tier survives, with the steps of docs/kubernetes.md."""
+"""The disaster that each tier survives, with the steps of docs/operations/kubernetes.md."""
 
 import json
 import time

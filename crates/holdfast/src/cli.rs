@@ -508,7 +508,7 @@ mod tests {
 
     #[test]
     fn the_page_of_settings_has_every_flag() {
-        let page = include_str!("../../../docs/configuration.md").lines();
+        let page = include_str!("../../../docs/reference/configuration.md").lines();
         let listed = page.filter_map(|row| row.strip_prefix("| `--")?.split('`').next());
         let cli = Cli::command();
         let flags = cli.find_subcommand("standalone").unwrap().get_arguments();

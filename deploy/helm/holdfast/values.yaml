@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values, and ../tiers has a file for each tier of resilience.
+# docs/operations/kubernetes.md explains these values, and ../tiers has a file for each tier of resilience.
 
 # standalone: one server. combined: a cluster whose nodes have all roles. separate: a cluster with
 # pods for each role. A cluster needs a bucket in `settings.store`.
@@ -12,7 +12,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Settings of docs/configuration.md, as nested keys. Those that the chart sets itself are refused.
+# Settings of docs/reference/configuration.md, as nested keys. Those that the chart sets itself are refused.
 settings:
   log:
     format: json
@@ -51,7 +51,7 @@ backups:
   schedules: {}
 
 # Recovers from lost volumes, with the options of `holdfast bootstrap`. Follow the steps in
-# docs/kubernetes.md, and take these values out afterwards.
+# docs/operations/kubernetes.md, and take these values out afterwards.
 bootstrap:
   # The bucket of settings.store, as s3://bucket/prefix. For a standalone server also a backup.
   from: ""
@@ -60,7 +60,7 @@ bootstrap:
   # For a rehearsal.
   isolated: false
 
-# See docs/regions.md. Both sites need a name, an address, and the same auth.existingSecret.
+# See docs/operations/regions.md. Both sites need a name, an address, and the same auth.existingSecret.
 region:
   name: ""
   # The URL at which clients and the other site reach this one.

@@ -1,4 +1,4 @@
-//! Reads that one replica answers without the stream-nodes (docs/design/reads-on-replicas.md).
+//! Reads that one replica answers without the stream-nodes (docs/internals/reads-on-replicas.md).
 
 use arrow_array::RecordBatch;
 use async_trait::async_trait;

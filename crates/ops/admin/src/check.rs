@@ -49,7 +49,7 @@ impl Tier {
         Self::Synchronous,
     ];
 
-    /// Its name in docs/resilience.md.
+    /// Its name in docs/operations/resilience.md.
     pub fn name(self) -> &'static str {
         match self {
             Self::Single => "single",

@@ -47,7 +47,7 @@ impl Address {
             );
             ensure!(
                 !uri.ends_with(".db"),
-                "{uri} is a file: serve it with milvus-lite, and give that address (docs/migrating.md)"
+                "{uri} is a file: serve it with milvus-lite, and give that address (docs/guides/migrating.md)"
             );
             let usual = match self.ca_file {
                 Some(_) => "https",

@@ -15,7 +15,7 @@ use metrics::{KeyName, SharedString, counter, gauge};
 pub(crate) use self::renamed::with_deprecated_names;
 
 /// The page that describes each metric. A test checks that it matches the code.
-const PAGE: &str = include_str!("../../../../docs/metrics.md");
+const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 /// Clock ticks per second in `/proc/self/stat`; Linux always reports 100 to programs.
 const TICKS_PER_SECOND: u64 = 100;
 

@@ -1,7 +1,7 @@
 //! Keeps the recovery window and the snapshots whole at a standby site.
 //!
 //! While it follows, a site writes its own history and archive. It asks its primary only for what it
-//! has missed. The reasons are in `docs/design/standby-history.md`.
+//! has missed. The reasons are in `docs/internals/standby-history.md`.
 //!
 //! | module      | responsibility                                                   |
 //! |-------------|------------------------------------------------------------------|

@@ -1,4 +1,4 @@
-//! Which site is the primary of a group: terms, leases and the witness. `docs/design/failover.md` has
+//! Which site is the primary of a group: terms, leases and the witness. `docs/internals/failover.md` has
 //! the reasons.
 //!
 //! | module        | responsibility                                               |

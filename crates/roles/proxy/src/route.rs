@@ -100,7 +100,7 @@ fn unbuilt(rpc: &str) -> Failure {
     Failure::new(
         Code::Unsupported,
         format!(
-            "{rpc} is not built in this version of Holdfast; docs/compatibility.md lists what is"
+            "{rpc} is not built in this version of Holdfast; docs/reference/compatibility.md lists what is"
         ),
     )
 }

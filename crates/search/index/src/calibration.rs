@@ -1,4 +1,4 @@
-//! How far a search must go for a recall (docs/design/recall.md).
+//! How far a search must go for a recall (docs/internals/recall.md).
 //!
 //! A search for a [`RecallTarget`] widens in steps: more slots in its beam, or more lists. After a step it
 //! judges its hits, and a rule says whether that is enough. The rules of an index are fitted to

@@ -14,9 +14,9 @@ use holdfast_text::{
 };
 
 const ENGLISH: &str = concat!(
-    include_str!("../../../../docs/data-model.md"),
-    include_str!("../../../../docs/durability.md"),
-    include_str!("../../../../docs/operations.md"),
+    include_str!("../../../../docs/guides/data-model.md"),
+    include_str!("../../../../docs/operations/durability.md"),
+    include_str!("../../../../docs/operations/cluster.md"),
 );
 const CHINESE: &str = "向量数据库用来存储文本和图片的特征，并且按照相似度查找最接近的内容。我们在北京大学学习计算机科学，\
     每天都要阅读很多关于分布式系统的论文。";

@@ -22,7 +22,7 @@ const FILES: &str = r#","files":"#;
 /// What precedes the client's text, if the client sent one.
 const DEFINITION: &str = r#","definition":"#;
 
-/// The rules by which a definition turns texts into terms. `docs/analyzers.md` lists the differences.
+/// The rules by which a definition turns texts into terms. `docs/reference/analyzers.md` lists the differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// That of fields whose stored definition names none.

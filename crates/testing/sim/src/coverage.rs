@@ -52,7 +52,7 @@ const EXCUSED: &[(&str, &str)] = &[
 ];
 
 /// Another test holds this page to the code.
-const COMPATIBILITY: &str = include_str!("../../../../docs/compatibility.md");
+const COMPATIBILITY: &str = include_str!("../../../../docs/reference/compatibility.md");
 
 /// The calls that are neither drawn, read-only, unbuilt nor excused, and the names in those lists
 /// that are no calls.

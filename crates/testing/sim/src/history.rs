@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::{Kind, Operation, now};
 
-/// What must hold. docs/design/simulation.md explains each.
+/// What must hold. docs/internals/simulation.md explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Invariant {
     /// Acknowledged writes survive with every field, and rejected ones never appear.

@@ -1,5 +1,5 @@
 //! Runs whole deployments of the shipping program under one seed, and checks what their clients see.
-//! docs/design/simulation.md explains how.
+//! docs/internals/simulation.md explains how.
 //!
 //! | module                           | responsibility                                          |
 //! |----------------------------------|---------------------------------------------------------|

@@ -1,5 +1,5 @@
 //! Words that the project replaced by those of the field. They are refused in names, comments and
-//! pages, so that one thing keeps one word. `docs/glossary.md` has the current ones.
+//! pages, so that one thing keeps one word. `docs/reference/glossary.md` has the current ones.
 
 use crate::sources::Source;
 

@@ -135,7 +135,10 @@ fn metrics_are_documented_and_used_metrics_exist() {
     let (recorded, mut findings) = metrics::recorded(&code);
     assert!(recorded.len() > 10, "the walk finds metrics");
     let one = |path: &str| *sources.iter().find(|file| file.path == path).expect(path);
-    findings.extend(metrics::check_page(one("docs/metrics.md"), &recorded));
+    findings.extend(metrics::check_page(
+        one("docs/reference/metrics.md"),
+        &recorded,
+    ));
     for asks in [
         "deploy/grafana/holdfast.json",
         "deploy/prometheus/alerts.yaml",
@@ -144,7 +147,7 @@ fn metrics_are_documented_and_used_metrics_exist() {
     }
     findings.extend(metrics::check_runbooks(
         one("deploy/prometheus/alerts.yaml"),
-        one("docs/runbook.md"),
+        one("docs/operations/runbook.md"),
     ));
     assert_tidy(&findings);
 }

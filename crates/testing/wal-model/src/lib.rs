@@ -4,7 +4,7 @@
 //! The model explores **every** order of steps, messages, crashes and faults of a small system, and
 //! checks the promises of the log in each state. It contains no product code: it is the
 //! specification that the crate `wal-protocol` follows, with the same words.
-//! `docs/design/quorum-log-model.md` says what it leaves out, and why that is sound.
+//! `docs/internals/quorum-log-model.md` says what it leaves out, and why that is sound.
 //!
 //! | module         | responsibility                                                       |
 //! |----------------|----------------------------------------------------------------------|

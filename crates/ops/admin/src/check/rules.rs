@@ -1,4 +1,4 @@
-//! What each tier needs. docs/resilience.md has the same rules as a table.
+//! What each tier needs. docs/operations/resilience.md has the same rules as a table.
 
 use std::collections::BTreeSet;
 

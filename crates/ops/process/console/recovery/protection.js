@@ -132,7 +132,7 @@ function tier({ tier, findings, unchecked, advice }) {
       "This deployment has the tier ",
       h("strong", {}, tier),
       ". ",
-      muted("docs/resilience.md compares the tiers."),
+      muted("docs/operations/resilience.md compares the tiers."),
     ),
     findings.length > 0 && lacking,
     advice.map((text) => h("footer", {}, muted(`Advice: ${text}`))),

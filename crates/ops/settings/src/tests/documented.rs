@@ -1,10 +1,10 @@
-//! Tests that `docs/configuration.md` and `configs/holdfast.toml` match the code.
+//! Tests that `docs/reference/configuration.md` and `configs/holdfast.toml` match the code.
 
 use std::collections::BTreeMap;
 
 use crate::{Config, load::sources::ENVIRONMENT};
 
-const PAGE: &str = include_str!("../../../../../docs/configuration.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/configuration.md");
 const FILE: &str = include_str!("../../../../../configs/holdfast.toml");
 
 /// Every key with its default, written as TOML.

@@ -1,10 +1,10 @@
-//! Compares the tables of docs/compatibility.md with the code.
+//! Compares the tables of docs/reference/compatibility.md with the code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{DataType, Metric};
 
-const PAGE: &str = include_str!("../../../../../docs/compatibility.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/compatibility.md");
 const SERVICE: &str = "milvus.proto.milvus.MilvusService/";
 
 /// The page between two headings.

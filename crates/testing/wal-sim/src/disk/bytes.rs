@@ -287,7 +287,7 @@ impl ByteDisk {
                 let len = written(&bytes);
                 match &self.unmarked {
                     // If the other copy were unavailable, acknowledged entries would be lost.
-                    // `docs/design/quorum-log.md` lists this as a limit.
+                    // `docs/internals/quorum-log.md` lists this as a limit.
                     Some((unmarked, at)) if *unmarked == path => (path, len.min(*at as usize)),
                     _ => (path, len),
                 }
