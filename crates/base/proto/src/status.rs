@@ -71,6 +71,7 @@ fn public_error(code: Code) -> PublicError {
             server_error(2, ErrorCode::UnexpectedError, true)
         }
         Code::DeadlineExceeded => server_error(10_001, ErrorCode::UnexpectedError, false),
+        Code::Locked => server_error(2500, ErrorCode::UnexpectedError, false),
         Code::Corrupt => server_error(1001, ErrorCode::UnexpectedError, false),
         Code::OutcomeUnknown | Code::Internal => {
             server_error(UNEXPECTED, ErrorCode::UnexpectedError, false)
@@ -123,6 +124,7 @@ pub fn tonic_status(failure: &Failure) -> tonic::Status {
         | Code::ResourceGroupLacksNodes
         | Code::SnapshotTooOld
         | Code::NotPrimary
+        | Code::Locked
         | Code::SchemaMismatch => tonic::Code::FailedPrecondition,
         Code::AliasNameConflict | Code::AliasExists | Code::ResourceGroupExists => {
             tonic::Code::AlreadyExists

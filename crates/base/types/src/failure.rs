@@ -64,6 +64,9 @@ pub enum Code {
     SnapshotTooOld,
     /// Stored bytes are damaged. They are refused, not interpreted.
     Corrupt,
+    /// The key of an encrypted database is not available. Nothing is damaged or lost: keep what
+    /// can't be read, and try again when the key is back.
+    Locked,
     /// Holdfast does not support this.
     Unsupported,
     /// A bug in Holdfast. Its message may name internals, so it stays in the server's log.
@@ -104,6 +107,7 @@ impl Code {
             Self::Conflict => "conflict",
             Self::SnapshotTooOld => "snapshot_too_old",
             Self::Corrupt => "corrupt",
+            Self::Locked => "locked",
             Self::Unsupported => "unsupported",
             Self::Internal => "internal",
         }

@@ -66,6 +66,7 @@ codes! {
     28 SnapshotTooOld
     29 NotPrimary
     30 TooManyCollections
+    31 Locked
 }
 
 /// The code for processes that do not know this one.

@@ -27,6 +27,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("spatial", "geometry"),
     ("segment", "types geometry expr index spatial text"),
     ("runtime", "types"),
+    // Encryption at rest. A separate crate, because it is fuzzed, and holds all use of ciphers.
+    ("crypto", "types"),
     // Connections with and without TLS. A separate crate, so that only what opens connections must
     // build the tools for certificates.
     ("tls", ""),

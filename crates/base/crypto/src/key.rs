@@ -1,0 +1,131 @@
+//! Data keys, their ids, and the keys that are derived from them.
+
+use std::{fmt, sync::Arc};
+
+use ring::{
+    aead::{AES_256_GCM, LessSafeKey, UnboundKey},
+    hkdf,
+    rand::{SecureRandom, SystemRandom},
+};
+use zeroize::Zeroizing;
+
+use crate::Header;
+
+/// Size of every key.
+pub const KEY_BYTES: usize = 32;
+/// Size of the authentication tag after a message or a chunk.
+pub const TAG_BYTES: usize = 16;
+
+pub(crate) fn fill_random(bytes: &mut [u8]) {
+    let filled = SystemRandom::new().fill(bytes);
+    filled.expect("the operating system provides random bytes");
+}
+
+/// The random id of a database's keyring. It is the same in every backup and at every site.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KeyringId(pub [u8; 16]);
+
+impl KeyringId {
+    /// A new id.
+    #[must_use]
+    pub fn random() -> Self {
+        let mut id = [0; 16];
+        fill_random(&mut id);
+        Self(id)
+    }
+}
+
+impl fmt::Display for KeyringId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+impl fmt::Debug for KeyringId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Names one data key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KeyId {
+    /// The keyring that has it.
+    pub keyring: KeyringId,
+    /// Its number there, from 1.
+    pub version: u32,
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "key {} of keyring {}", self.version, self.keyring)
+    }
+}
+
+/// The bytes of a key. Clones share them, and the last one overwrites them.
+#[derive(Clone)]
+pub struct SecretKey(Arc<Zeroizing<[u8; KEY_BYTES]>>);
+
+impl SecretKey {
+    fn filled_by(fill: impl FnOnce(&mut [u8])) -> Self {
+        // Filled in place, so that no copy stays on the stack.
+        let mut bytes = Arc::new(Zeroizing::new([0; KEY_BYTES]));
+        fill(Arc::make_mut(&mut bytes).as_mut_slice());
+        Self(bytes)
+    }
+
+    /// A new key.
+    #[must_use]
+    pub fn random() -> Self {
+        Self::filled_by(fill_random)
+    }
+
+    /// The key with these bytes, if there are [`KEY_BYTES`] of them.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        (bytes.len() == KEY_BYTES).then(|| Self::filled_by(|key| key.copy_from_slice(bytes)))
+    }
+
+    /// The bytes, to wrap them.
+    #[must_use]
+    pub fn expose(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+}
+
+impl fmt::Debug for SecretKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretKey(hidden)")
+    }
+}
+
+/// An unwrapped key, cheap to clone. Keep it only for one piece of work, so that it leaves memory
+/// when its database is locked.
+#[derive(Clone, Debug)]
+pub struct DataKey {
+    id: KeyId,
+    secret: SecretKey,
+}
+
+impl DataKey {
+    /// The key with this id and these bytes.
+    #[must_use]
+    pub fn new(id: KeyId, secret: SecretKey) -> Self {
+        Self { id, secret }
+    }
+
+    /// The id, which the header of each of its ciphertexts has.
+    #[must_use]
+    pub fn id(&self) -> KeyId {
+        self.id
+    }
+
+    /// The key of one ciphertext. It depends on the whole header, which is thereby authenticated.
+    pub(crate) fn derive(&self, header: &Header, purpose: &[u8]) -> LessSafeKey {
+        let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &header.salt);
+        let extracted = extracted.extract(self.secret.expose());
+        let info = [purpose, &header.to_bytes()];
+        let expanded = extracted.expand(&info, &AES_256_GCM);
+        LessSafeKey::new(UnboundKey::from(expanded.expect("HKDF yields 32 bytes")))
+    }
+}

@@ -1,0 +1,184 @@
+//! Ciphertexts of which any range can be read: a header, then chunks with a tag each.
+//!
+//! A chunk's nonce is its number and whether it is the last, so chunks can't be moved or cut off.
+
+use std::ops::Range;
+
+use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+
+use crate::{Damaged, DataKey, HEADER_BYTES, Header, TAG_BYTES};
+
+/// Plain bytes of every chunk but the last, which is empty only in an empty object.
+pub const CHUNK_BYTES: usize = 4096;
+/// Size of a full chunk with its tag.
+pub const STORED_CHUNK_BYTES: usize = CHUNK_BYTES + TAG_BYTES;
+const PURPOSE: &[u8] = b"holdfast object";
+
+fn chunks_of(plain_size: u64) -> u64 {
+    plain_size.div_ceil(CHUNK_BYTES as u64).max(1)
+}
+
+fn offset_of(chunk: u64) -> u64 {
+    let chunks = chunk.saturating_mul(STORED_CHUNK_BYTES as u64);
+    chunks.saturating_add(HEADER_BYTES as u64)
+}
+
+fn nonce(chunk: u64, is_last: bool) -> Nonce {
+    let mut nonce = [0; NONCE_LEN];
+    nonce[..8].copy_from_slice(&chunk.to_le_bytes());
+    nonce[8] = u8::from(is_last);
+    Nonce::assume_unique_for_key(nonce)
+}
+
+/// The stored size of an object with this many plain bytes.
+#[must_use]
+pub fn encrypted_size(plain_size: u64) -> u64 {
+    plain_size.saturating_add(HEADER_BYTES as u64 + chunks_of(plain_size) * TAG_BYTES as u64)
+}
+
+/// The plain bytes of an object of this stored size; `None` if no object has that size.
+#[must_use]
+pub fn plain_size(stored_size: u64) -> Option<u64> {
+    let body = stored_size.checked_sub(HEADER_BYTES as u64)?;
+    let plain = body.checked_sub(body.div_ceil(STORED_CHUNK_BYTES as u64) * TAG_BYTES as u64)?;
+    (encrypted_size(plain) == stored_size).then_some(plain)
+}
+
+/// Encrypts one object from start to end. It can't go back, so no nonce is used twice.
+pub struct Encryptor {
+    header: Header,
+    key: Box<LessSafeKey>,
+    next_chunk: u64,
+    /// At most one chunk, of which it is not known yet whether it is the last.
+    pending: Vec<u8>,
+}
+
+impl Encryptor {
+    /// Begins an object with a new salt.
+    #[must_use]
+    pub fn new(key: &DataKey) -> Self {
+        let header = Header::random(key.id());
+        Self {
+            header,
+            key: Box::new(key.derive(&header, PURPOSE)),
+            next_chunk: 0,
+            pending: Vec::with_capacity(CHUNK_BYTES),
+        }
+    }
+
+    /// The header, with which the output begins.
+    #[must_use]
+    pub fn header(&self) -> Header {
+        self.header
+    }
+
+    /// Takes any number of plain bytes, and appends the stored bytes that are ready to `out`.
+    pub fn update(&mut self, mut plain: &[u8], out: &mut Vec<u8>) {
+        while self.pending.len() + plain.len() > CHUNK_BYTES {
+            let (filling, rest) = plain.split_at(CHUNK_BYTES - self.pending.len());
+            self.write_chunk(filling, false, out);
+            plain = rest;
+        }
+        self.pending.extend_from_slice(plain);
+    }
+
+    /// Appends the rest of the object to `out`.
+    pub fn finish(mut self, out: &mut Vec<u8>) {
+        self.write_chunk(&[], true, out);
+    }
+
+    fn write_chunk(&mut self, filling: &[u8], is_last: bool, out: &mut Vec<u8>) {
+        if self.next_chunk == 0 {
+            out.extend_from_slice(&self.header.to_bytes());
+        }
+        let start = out.len();
+        out.append(&mut self.pending);
+        out.extend_from_slice(filling);
+        let (nonce, chunk) = (nonce(self.next_chunk, is_last), &mut out[start..]);
+        let tag = self.key.seal_in_place_separate_tag(nonce, Aad::empty(), chunk);
+        out.extend_from_slice(tag.expect("a chunk is below 64 GiB").as_ref());
+        self.next_chunk += 1;
+    }
+}
+
+/// Decrypts any chunks of one object.
+pub struct Decryptor {
+    key: Box<LessSafeKey>,
+    plain_size: u64,
+}
+
+impl Decryptor {
+    /// For the object with this header, which names `key`, and this stored size.
+    ///
+    /// # Errors
+    /// The header names another key, or no object has that size.
+    pub fn new(key: &DataKey, header: &Header, stored_size: u64) -> Result<Self, Damaged> {
+        if header.key != key.id() {
+            return Err(Damaged::Header);
+        }
+        Ok(Self {
+            key: Box::new(key.derive(header, PURPOSE)),
+            plain_size: plain_size(stored_size).ok_or(Damaged::Size)?,
+        })
+    }
+
+    /// The plain bytes of the whole object.
+    #[must_use]
+    pub fn plain_size(&self) -> u64 {
+        self.plain_size
+    }
+
+    /// The number of the first chunk of a plain range, and the stored range of all its chunks.
+    #[must_use]
+    pub fn stored_range(&self, plain: Range<u64>) -> (u64, Range<u64>) {
+        let first = plain.start / CHUNK_BYTES as u64;
+        let end = offset_of(chunks_of(plain.end)).min(encrypted_size(self.plain_size));
+        (first, offset_of(first).min(end)..end)
+    }
+
+    /// Decrypts consecutive whole chunks, and appends their plain bytes to `out`.
+    ///
+    /// # Errors
+    /// They are not those chunks of this object. `out` then has the chunks before the bad one.
+    pub fn decrypt(&self, first_chunk: u64, stored: &[u8], out: &mut Vec<u8>) -> Result<(), Damaged> {
+        let chunks = chunks_of(self.plain_size);
+        if stored.len().div_ceil(STORED_CHUNK_BYTES) as u64 > chunks.saturating_sub(first_chunk) {
+            return Err(Damaged::Size);
+        }
+        out.reserve(stored.len());
+        for (chunk, number) in stored.chunks(STORED_CHUNK_BYTES).zip(first_chunk..) {
+            let start = out.len();
+            out.extend_from_slice(chunk);
+            let nonce = nonce(number, number + 1 == chunks);
+            let plain = self.key.open_in_place(nonce, Aad::empty(), &mut out[start..]);
+            let size = plain.map(|plain| plain.len());
+            out.truncate(start + size.unwrap_or(0));
+            size.map_err(|_| Damaged::Tag(offset_of(number)))?;
+        }
+        Ok(())
+    }
+}
+
+impl DataKey {
+    /// Encrypts a whole object with a new salt. The bytes begin with the header.
+    #[must_use]
+    pub fn encrypt_object(&self, plain: &[u8]) -> (Header, Vec<u8>) {
+        let mut stored = Vec::with_capacity(encrypted_size(plain.len() as u64) as usize);
+        let mut encryptor = Encryptor::new(self);
+        let header = encryptor.header();
+        encryptor.update(plain, &mut stored);
+        encryptor.finish(&mut stored);
+        (header, stored)
+    }
+
+    /// Decrypts a whole object whose [`Header`] names this key.
+    ///
+    /// # Errors
+    /// The bytes are not those that were encrypted.
+    pub fn decrypt_object(&self, stored: &[u8]) -> Result<Vec<u8>, Damaged> {
+        let decryptor = Decryptor::new(self, &Header::parse(stored)?, stored.len() as u64)?;
+        let mut plain = Vec::new();
+        decryptor.decrypt(0, &stored[HEADER_BYTES..], &mut plain)?;
+        Ok(plain)
+    }
+}
