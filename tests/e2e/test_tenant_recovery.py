@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import time
 from contextlib import ExitStack, closing
 from datetime import datetime
 
@@ -128,6 +129,20 @@ def test_undoing_a_delete_changes_nothing_else(tenant):
     client.truncate_collection("books")
     with pytest.raises(RuntimeError, match="was truncated"):
         ann.undo(mistake)
+
+
+@pytest.mark.parametrize("by_filter", [False, True])
+def test_restored_rows_keep_to_the_rate_of_inserts(root, tenant, by_filter):
+    ann = tenant()
+    fill(ann, [0])
+    ann.client.insert("books", rows(range(100), "x" * 2100))
+    then = moment()
+    ann.client.delete("books", filter="id >= 0")
+    which = ("--filter", "id >= 0", "--at", then) if by_filter else ("--undo-delete", ann.deletes()[0])
+    root.client.alter_database_properties(ann.name, {"database.insertRate.max.mb": 0.1})
+    start = time.monotonic()
+    assert ann.report("restore", "rows", ann.books, *which)["rows"]["deleted"] == 100
+    assert time.monotonic() - start >= 2
 
 
 def test_rows_come_back_as_each_request_found_them(tenant):

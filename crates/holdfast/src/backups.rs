@@ -113,6 +113,7 @@ pub(crate) async fn restore(
                 collection,
                 id,
                 is_dry_run: dry_run,
+                bytes_per_second: None,
             })
         }
         RestoreCommand::Rows {
@@ -130,6 +131,7 @@ pub(crate) async fn restore(
                 filter,
                 at,
                 is_dry_run: dry_run,
+                bytes_per_second: None,
             })
         }
         RestoreCommand::Dropped {

@@ -96,23 +96,27 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
             filter,
             at,
             is_dry_run,
+            bytes_per_second,
         }) => Task::RestoreRows(pb::RestoreRows {
             database,
             collection,
             filter,
             at: at.0,
             is_dry_run,
+            bytes_per_second,
         }),
         BackupTask::UndoDelete(UndoDelete {
             database,
             collection,
             id,
             is_dry_run,
+            bytes_per_second,
         }) => Task::UndoDelete(pb::UndoDelete {
             database,
             collection,
             id: id.to_string(),
             is_dry_run,
+            bytes_per_second,
         }),
         BackupTask::ListDropped { database } => Task::ListDropped(pb::ListDropped {
             database: database.unwrap_or_default(),
@@ -248,18 +252,21 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             filter,
             at,
             is_dry_run,
+            bytes_per_second,
         }) => BackupTask::RestoreRows(RestoreRows {
             database,
             collection,
             filter,
             at: Timestamp(at),
             is_dry_run,
+            bytes_per_second: check_rate(bytes_per_second)?,
         }),
         Task::UndoDelete(pb::UndoDelete {
             database,
             collection,
             id,
             is_dry_run,
+            bytes_per_second,
         }) => BackupTask::UndoDelete(UndoDelete {
             database,
             collection,
@@ -267,6 +274,7 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
                 .parse()
                 .map_err(|why| Failure::invalid(format!("id: {why}")))?,
             is_dry_run,
+            bytes_per_second: check_rate(bytes_per_second)?,
         }),
         Task::ListDropped(pb::ListDropped { database }) => BackupTask::ListDropped {
             database: Some(database).filter(|name| !name.is_empty()),
@@ -403,6 +411,7 @@ mod tests {
                 collection: "b".to_owned(),
                 id: "7fL2".parse().unwrap(),
                 is_dry_run: true,
+                bytes_per_second: Some(7),
             }),
             BackupTask::Verify(backup()),
             BackupTask::VerifyByRestore(backup()),
@@ -441,6 +450,7 @@ mod tests {
                 filter: "id > 3".to_owned(),
                 at: Timestamp(7),
                 is_dry_run: true,
+                bytes_per_second: Some(7),
             }),
             BackupTask::CreateSnapshot(NewSnapshot {
                 id: 3,

@@ -133,6 +133,8 @@ pub struct RestoreRows {
     pub at: Timestamp,
     /// Whether the rows are only counted.
     pub is_dry_run: bool,
+    /// The limit for writing rows.
+    pub bytes_per_second: Option<u64>,
 }
 
 /// Brings back the rows of one delete.
@@ -146,6 +148,8 @@ pub struct UndoDelete {
     pub id: DeleteId,
     /// Whether the rows are only counted.
     pub is_dry_run: bool,
+    /// The limit for writing rows.
+    pub bytes_per_second: Option<u64>,
 }
 
 /// A delete as the history shows it: the large requests, or the small ones, of a period.

@@ -6,6 +6,7 @@ use futures::FutureExt;
 use holdfast_meta::{Catalog, Job, JobState};
 use holdfast_runtime::{Backoff, Clock, Shutdown};
 use holdfast_types::{Code, Failure, backup::BackupJob};
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
     Executor,
@@ -63,6 +64,17 @@ impl Claim {
         let outcome = wait.await;
         self.slot.take_again().await;
         outcome
+    }
+
+    /// Takes a lock that other jobs hold for long, and lets another job run meanwhile.
+    pub async fn lock<'m>(&self, mutex: &'m Mutex<()>) -> MutexGuard<'m, ()> {
+        loop {
+            if let Ok(guard) = mutex.try_lock() {
+                return guard;
+            }
+            // The lock is not kept during the wait for a slot, whose holder may need it.
+            self.without_slot(async { drop(mutex.lock().await) }).await;
+        }
     }
 
     /// Changes the record, and returns it.

@@ -14,6 +14,8 @@ use crate::{Claim, Executor};
 /// Each job takes a permit, and then fails with the next failure, if there is one.
 struct Scripted {
     permits: Semaphore,
+    /// Each job passes it first.
+    lock: tokio::sync::Mutex<()>,
     failures: Mutex<Vec<Code>>,
     begun: Mutex<Vec<i64>>,
     given_up: Mutex<Vec<i64>>,
@@ -28,6 +30,7 @@ impl Executor for Scripted {
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure> {
         let work = |job: Job| async move {
             self.begun.lock().push(job.id);
+            drop(claim.lock(&self.lock).await);
             self.permits.acquire().await.unwrap().forget();
             let failure = self.failures.lock().pop();
             match failure {
@@ -79,6 +82,7 @@ impl World {
     async fn start(&self) -> Process {
         let executor = Arc::new(Scripted {
             permits: Semaphore::new(0),
+            lock: tokio::sync::Mutex::default(),
             failures: Mutex::default(),
             begun: Mutex::default(),
             given_up: Mutex::default(),
@@ -149,6 +153,18 @@ async fn four_jobs_of_a_kind_run_and_any_job_can_be_cancelled() {
         [cancelled, done, done, done, done, cancelled]
     );
     assert_eq!(*process.executor.begun.lock(), [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_waits_for_a_lock_holds_no_slot() {
+    let world = World::with_jobs(10).await;
+    let process = world.start().await;
+    let held = process.executor.lock.lock().await;
+    process.allow(1).await;
+    assert_eq!(process.executor.begun.lock().len(), 10);
+    drop(held);
+    process.allow(9).await;
+    assert_eq!(world.states().await, ["completed"; 10]);
 }
 
 #[tokio::test(start_paused = true)]

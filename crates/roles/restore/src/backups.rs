@@ -79,7 +79,9 @@ impl RestoreService {
                 self.list_backups(location, name.as_deref()).await
             }
             BackupTask::Verify(backup) => self.verify_backup(backup, progress).await,
-            BackupTask::VerifyByRestore(backup) => self.verify_by_restore(backup, progress).await,
+            BackupTask::VerifyByRestore(backup) => {
+                self.verify_by_restore(backup, progress, claim).await
+            }
             BackupTask::Delete(backup) => self.delete_backup(backup, progress, claim).await,
             BackupTask::Restore(restore) => self.restore_backup(restore, progress, claim).await,
             BackupTask::Undo {
@@ -91,9 +93,9 @@ impl RestoreService {
                 Box::pin(self.restore_at(restore, progress, claim)).await
             }
             BackupTask::RestoreRows(restore) => {
-                Box::pin(self.restore_rows(restore, progress)).await
+                Box::pin(self.restore_rows(restore, progress, claim)).await
             }
-            BackupTask::UndoDelete(undo) => Box::pin(self.undo_delete(undo, progress)).await,
+            BackupTask::UndoDelete(undo) => Box::pin(self.undo_delete(undo, progress, claim)).await,
             BackupTask::ListDropped { database } => {
                 Box::pin(self.list_dropped(database.as_deref())).await
             }

@@ -9,10 +9,10 @@ use holdfast_meta::{
 };
 use holdfast_types::{
     Code, Failure,
-    backup::{BackupJob, BackupProgress, BackupScope, BackupTask},
+    backup::{BackupJob, BackupProgress, BackupScope, BackupTask, RestoreRows, UndoDelete},
 };
 
-use super::{Limiter, Tenant, denials};
+use super::{Limiter, MIB, Tenant, denials};
 
 /// What a task adds to its database.
 enum Adds<'t> {
@@ -56,7 +56,7 @@ impl Limiter {
     ///
     /// # Errors
     /// A limit refuses it; any error of the coordinator.
-    pub async fn start_task(self: &Arc<Self>, task: BackupTask) -> Result<BackupJob, Failure> {
+    pub async fn start_task(self: &Arc<Self>, mut task: BackupTask) -> Result<BackupJob, Failure> {
         let (snapshot, coordinator) = (self.snapshot(), &self.parts.coordinator);
         if let BackupTask::CreateSnapshot(new) = &task {
             let meta = snapshot.require_collection(new.collection)?;
@@ -71,6 +71,7 @@ impl Limiter {
         else {
             return coordinator.start_backup_task(task).await;
         };
+        let is_throttled = self.throttle(&mut task)?;
         let added = adds(&task);
         if matches!(added, Adds::Collection | Adds::Collections)
             || matches!(task, BackupTask::Undo { .. })
@@ -81,7 +82,10 @@ impl Limiter {
         }
         denials::check(self, database, Denial::Writing)?;
         let mut _turn = None;
-        if database.collections_max().is_some() || self.disk_quota(database).is_some() {
+        if is_throttled
+            || database.collections_max().is_some()
+            || self.disk_quota(database).is_some()
+        {
             _turn = Some(self.starting.lock().await);
             self.check_no_other(database, &task).await?;
         }
@@ -108,7 +112,34 @@ impl Limiter {
         coordinator.start_backup_task(task).await
     }
 
-    /// What a restore adds is known only at its end, so a database with a quota runs one at a time.
+    /// Gives a task that writes rows the lowest rate of inserts and upserts. `false` if there is none.
+    fn throttle(self: &Arc<Self>, task: &mut BackupTask) -> Result<bool, Failure> {
+        let (BackupTask::RestoreRows(RestoreRows {
+            database,
+            collection,
+            bytes_per_second,
+            ..
+        })
+        | BackupTask::UndoDelete(UndoDelete {
+            database,
+            collection,
+            bytes_per_second,
+            ..
+        })) = task
+        else {
+            return Ok(false);
+        };
+        let snapshot = self.snapshot();
+        let tenant = Tenant::of(self, snapshot.resolve(database, collection)?);
+        let rules = tenant
+            .iter()
+            .flat_map(|it| it.rules(Limit::Insert).chain(it.rules(Limit::Upsert)));
+        let lowest = rules.map(|rule| ((rule.value * MIB) as u64).max(1)).min();
+        *bytes_per_second = lowest.into_iter().chain(*bytes_per_second).min();
+        Ok(lowest.is_some())
+    }
+
+    /// What a restore adds is known only at its end, so a database with a quota or a rate runs one at a time.
     async fn check_no_other(
         &self,
         database: &DatabaseMeta,
@@ -121,7 +152,7 @@ impl Limiter {
                 && matches!(&job.work, Work::Backup(its, _) if its != task && !matches!(adds(its), Adds::Nothing))
         });
         other.map_or(Ok(()), |job| {
-            let message = format!("database {} has a quota, so it runs one restore at a time: try again when job {} has ended", database.name, job.id);
+            let message = format!("database {} has a quota or a rate, so it runs one restore at a time: try again when job {} has ended", database.name, job.id);
             Err(Failure::new(Code::RateLimited, message))
         })
     }

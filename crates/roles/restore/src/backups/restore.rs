@@ -96,7 +96,7 @@ impl RestoreService {
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         // While this is held, anything unfinished is orphaned.
-        let _one_at_a_time = self.restore_lock.lock().await;
+        let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
         let location = self.open_location(&restore.backup.location).await?;
         let backup = location.read(&restore.backup.name).await?;

@@ -22,6 +22,7 @@ use arrow_array::{RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 use holdfast_backup::{ExportedCollection, Progress};
 use holdfast_expr::Predicate;
+use holdfast_jobs::Claim;
 use holdfast_meta::{CollectionMeta, KeyPartitions};
 use holdfast_node_api::{
     coordinator::CollectionName,
@@ -47,6 +48,23 @@ const PAGE_BYTES: u64 = 8 << 20;
 const WRITE_TRIES_MAX: u32 = 300;
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
+/// Keeps the writes of a job to a rate.
+#[derive(Clone, Copy)]
+struct Throttle<'c> {
+    claim: &'c Claim,
+    bytes_per_second: Option<u64>,
+}
+
+impl Throttle<'_> {
+    /// Waits until the rate has paid for a write.
+    async fn after(self, bytes: usize) {
+        if let Some(rate) = self.bytes_per_second {
+            let pause = Duration::from_secs_f64(bytes as f64 / rate as f64);
+            self.claim.without_slot(tokio::time::sleep(pause)).await;
+        }
+    }
+}
+
 /// What is restored, and how far that is.
 struct RowRestore<'r> {
     then: &'r ExportedCollection,
@@ -57,6 +75,7 @@ struct RowRestore<'r> {
     /// Reads today's rows, once it has their keys.
     new_spec: QuerySpec,
     is_dry_run: bool,
+    throttle: Throttle<'r>,
     /// Not the threads that answer searches.
     pool: Arc<CpuPool>,
     counts: RestoredRows,
@@ -67,6 +86,7 @@ impl RestoreService {
         &self,
         restore: &RestoreRows,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let RestoreRows {
             database,
@@ -74,6 +94,7 @@ impl RestoreService {
             filter,
             at,
             is_dry_run,
+            bytes_per_second,
         } = restore;
         let name = CollectionName {
             database: database.clone(),
@@ -130,6 +151,10 @@ impl RestoreService {
             new_spec,
             fields,
             is_dry_run: *is_dry_run,
+            throttle: Throttle {
+                claim,
+                bytes_per_second: *bytes_per_second,
+            },
             pool: CpuPool::with_budget(1, &self.parts.budget)
                 .map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
@@ -220,7 +245,7 @@ impl RestoreService {
                 .run(move || compare(&of, &fields, is, &old, &new))
                 .await??;
             if !compared.to_write.is_empty() && !work.is_dry_run {
-                self.write_rows(&meta, shard, compared.to_write, None)
+                self.write_rows(&meta, shard, compared.to_write, None, work.throttle)
                     .await?;
             }
             work.counts.deleted += compared.counts.deleted;
@@ -273,7 +298,9 @@ impl RestoreService {
         shard: u32,
         rows: Vec<(PartitionId, EncodedRows)>,
         unchanged_since: Option<Timestamp>,
+        throttle: Throttle<'_>,
     ) -> Result<(), Failure> {
+        let bytes = rows.iter().map(|(_, rows)| rows.bytes().len()).sum();
         let parts = rows.into_iter().map(|(partition, rows)| WritePart {
             shard,
             partition,
@@ -296,9 +323,12 @@ impl RestoreService {
                 {
                     tokio::time::sleep(WRITE_PAUSE).await;
                 }
-                written => return written.map(drop),
+                Err(failure) => return Err(failure),
+                Ok(_) => break,
             }
         }
+        throttle.after(bytes).await;
+        Ok(())
     }
 }
 

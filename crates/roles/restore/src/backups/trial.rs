@@ -7,6 +7,7 @@
 //! left. Users are restored into a store in memory, so nobody can log in as one of them.
 
 use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
+use holdfast_jobs::Claim;
 use holdfast_meta::{
     CollectionMeta, DatabaseMeta, LoadSpec,
     property::{TTL, TTL_FIELD},
@@ -44,12 +45,13 @@ impl RestoreService {
         &self,
         backup: &BackupName,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let mut report = self.verify_backup(backup, progress).await?;
         if !report.damage.is_empty() {
             return Ok(report);
         }
-        let _one_at_a_time = self.restore_lock.lock().await;
+        let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
         self.drop_trials().await?;
         let location = self.open_location(&backup.location).await?;

@@ -11,6 +11,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use holdfast_backup::{ExportedCollection, Progress};
+use holdfast_jobs::Claim;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_runtime::CpuPool;
@@ -21,7 +22,7 @@ use holdfast_types::{
     columns,
 };
 
-use super::{FieldMap, PAGE_ROWS, encode, keys_of, partition_left_out};
+use super::{FieldMap, PAGE_ROWS, Throttle, encode, keys_of, partition_left_out};
 use crate::{RestoreService, window::DeletedKeys};
 
 /// Maximum number of states that are read. There is more than one only if rows were written between
@@ -36,6 +37,7 @@ struct Undo<'u> {
     today: Arc<CollectionMeta>,
     deleted: BTreeMap<ChannelId, DeletedKeys>,
     is_dry_run: bool,
+    throttle: Throttle<'u>,
     /// Not the threads that answer searches.
     pool: Arc<CpuPool>,
     counts: RestoredRows,
@@ -48,6 +50,7 @@ impl RestoreService {
         &self,
         task: &UndoDelete,
         progress: &Progress,
+        claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let name = CollectionName {
             database: task.database.clone(),
@@ -87,6 +90,10 @@ impl RestoreService {
             today,
             deleted,
             is_dry_run: task.is_dry_run,
+            throttle: Throttle {
+                claim,
+                bytes_per_second: task.bytes_per_second,
+            },
             pool: CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
             notes: BTreeSet::new(),
@@ -215,7 +222,7 @@ impl Undo<'_> {
             });
             let encoded = encoding.await??;
             match service
-                .write_rows(&today, shard, encoded, Some(since))
+                .write_rows(&today, shard, encoded, Some(since), self.throttle)
                 .await
             {
                 Ok(()) => break count,

@@ -188,6 +188,7 @@ impl Family {
                 filter: format!("id >= {from}"),
                 at,
                 is_dry_run,
+                bytes_per_second: None,
             });
             assert_eq!(self.world.run(task).await.rows, Some(expect));
         }
