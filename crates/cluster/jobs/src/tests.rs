@@ -66,7 +66,7 @@ impl World {
         let (catalog, clock) = (catalog.await.unwrap(), ManualClock::new(1 << 40));
         for id in 1..=count {
             let work = Work::Compaction(Compaction {
-                database: "default".to_owned(),
+                database: format!("tenant{id}"),
                 collection_name: "books".to_owned(),
                 collection: CollectionId(7),
                 is_forced: true,
