@@ -1,6 +1,7 @@
 //! Sets the build's name: the version, and the commit if it is given or cheap to determine.
 //!
 //! Builds without the `.git` folder, such as those of an image, pass the commit in `BUILD_COMMIT`.
+//! A release passes its tag there, such as `v0.4.0`, and is named by its version alone.
 //! No variable here starts with `HOLDFAST_`: cargo passes these variables on to the programs that
 //! it runs, which would read them as settings. Unoptimised builds are for development and have no
 //! commit; otherwise every new commit would link the binary again.
@@ -13,6 +14,7 @@ fn main() {
     let is_optimised = variable("OPT_LEVEL").is_some_and(|level| level != "0");
     let commit = given.or_else(|| is_optimised.then(head_commit).flatten());
     let version = env!("CARGO_PKG_VERSION");
+    let commit = commit.filter(|commit| commit.strip_prefix('v') != Some(version));
     let commit = commit.map_or_else(String::new, |commit| format!("+{commit}"));
     println!("cargo::rustc-env=BUILD_VERSION={version}{commit}");
 }
