@@ -12,7 +12,6 @@
 //! | `compare`     | compares the rows of both sides, and updates the target     |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
-//! | `server`      | a connection, its calls, and retries                        |
 //! | `report`      | what was copied, and what was not                           |
 
 mod collection;
@@ -22,8 +21,8 @@ mod definitions;
 mod pages;
 mod report;
 mod rows;
-mod server;
 
 pub use databases::{Options, run};
+use holdfast_client::server;
+pub use holdfast_client::server::Server;
 pub use report::Report;
-pub use server::Server;

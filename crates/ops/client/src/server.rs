@@ -1,9 +1,8 @@
 //! A connection to the public API of a server: its calls, its refusals, and retries.
 
-use std::{error::Error, fmt, time::Duration};
+use std::{error::Error, fmt, pin::Pin, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail};
-use holdfast_client::{Address, Client};
 use holdfast_proto::{
     codec::decode,
     milvus::{common::Status, milvus as api},
@@ -11,18 +10,28 @@ use holdfast_proto::{
 };
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Request, metadata::AsciiMetadataValue};
+use tonic::{Code, Request, codegen::Bytes, metadata::AsciiMetadataValue};
+
+use crate::{Address, Client};
 
 /// A larger answer is not read. Pages are then requested with fewer rows.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// How long a server may be silent, busy or away.
 const PATIENCE: Duration = Duration::from_secs(120);
-pub(crate) const PAUSE: Duration = Duration::from_millis(250);
+/// The time between two attempts.
+pub const PAUSE: Duration = Duration::from_millis(250);
+
+/// The encoded answer to a call.
+pub type Answering = Pin<Box<dyn Future<Output = Result<Bytes, tonic::Status>> + Send>>;
+type Transport = dyn Fn(&'static str, Request<Outgoing>) -> Answering + Send + Sync;
 
 /// A request of the public API. Sent twice, each does nothing more, or is refused.
-pub(crate) trait Call: Message + Clone + Send + Sync + 'static {
+pub trait Call: Message + Clone + Send + Sync + 'static {
+    /// Its answer.
     type Answer: Message + Default + Send + Sync + 'static;
+    /// Its path in gRPC.
     const PATH: &'static str;
+    /// Whether it has succeeded.
     fn status(answer: &Self::Answer) -> Option<&Status>;
 }
 
@@ -71,6 +80,7 @@ calls! {
     "GetRestoreSnapshotState": GetRestoreSnapshotStateRequest -> GetRestoreSnapshotStateResponse;
     "GetVersion": GetVersionRequest -> GetVersionResponse;
     "HasCollection": HasCollectionRequest -> BoolResponse;
+    "HybridSearch": HybridSearchRequest -> SearchResults;
     "Insert": InsertRequest -> MutationResult;
     "ListAliases": ListAliasesRequest -> ListAliasesResponse;
     "ListDatabases": ListDatabasesRequest -> ListDatabasesResponse;
@@ -78,16 +88,18 @@ calls! {
     "Query": QueryRequest -> QueryResults;
     "ReleaseCollection": ReleaseCollectionRequest;
     "RestoreSnapshot": RestoreSnapshotRequest -> RestoreSnapshotResponse;
+    "Search": SearchRequest -> SearchResults;
     "ShowCollections": ShowCollectionsRequest -> ShowCollectionsResponse;
     "ShowPartitions": ShowPartitionsRequest -> ShowPartitionsResponse;
 }
 
 /// A server has answered, and said no.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub struct Refused {
     /// The `code` and the older `error_code` of the answer. Zeros for a gRPC status.
-    pub(crate) codes: (i32, i32),
-    grpc: Code,
+    pub codes: (i32, i32),
+    /// The gRPC status.
+    pub grpc: Code,
     reason: String,
 }
 
@@ -101,7 +113,7 @@ impl Error for Refused {}
 
 /// A server does not answer, so there is no use in trying the next collection.
 #[derive(Debug)]
-pub(crate) struct Unreachable(String);
+pub struct Unreachable(String);
 
 impl fmt::Display for Unreachable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,11 +127,26 @@ impl Error for Unreachable {}
 #[derive(Clone)]
 pub struct Server {
     uri: String,
-    client: Client,
-    pub(crate) database: String,
+    transport: Arc<Transport>,
+    idempotency_key: String,
+    /// The database of its calls.
+    pub database: String,
 }
 
 impl Server {
+    /// The server that `transport` sends calls to. Messages call it `name`.
+    pub fn over(
+        name: &str,
+        transport: impl Fn(&'static str, Request<Outgoing>) -> Answering + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            uri: name.to_owned(),
+            transport: Arc::new(transport),
+            idempotency_key: String::new(),
+            database: String::new(),
+        }
+    }
+
     /// Connects, and tries the login.
     ///
     /// # Errors
@@ -129,11 +156,11 @@ impl Server {
         let advice = format!(
             "no server answers at {uri}: check the address; for TLS give {flags}ca-file, and {flags}cert-file if it demands a client certificate"
         );
-        let server = Self {
-            uri: uri.clone(),
-            client: Client::connect(address.clone()).await?,
-            database: String::new(),
-        };
+        let client = Client::connect(address.clone()).await?;
+        let server = Self::over(uri, move |path, request| {
+            let client = client.clone();
+            Box::pin(async move { client.send(path, request, ANSWER_BYTES_MAX).await })
+        });
         let version = api::GetVersionRequest::default();
         let asked = server.ask_within(version, Duration::ZERO).await;
         match asked.context(advice)? {
@@ -144,23 +171,37 @@ impl Server {
         }
     }
 
-    pub(crate) fn in_database(&self, database: &str) -> Self {
+    /// The same connection, for a write that counts once however often it is sent.
+    #[must_use]
+    pub fn with_idempotency_key(&self, idempotency_key: String) -> Self {
+        Self {
+            idempotency_key,
+            ..self.clone()
+        }
+    }
+
+    /// The same connection, for another database.
+    #[must_use]
+    pub fn in_database(&self, database: &str) -> Self {
         Self {
             database: database.to_owned(),
             ..self.clone()
         }
     }
 
-    /// The answer. A refusal is an error.
-    pub(crate) async fn call<C: Call>(&self, request: C) -> anyhow::Result<C::Answer> {
+    /// The answer.
+    ///
+    /// # Errors
+    /// [`Refused`] or [`Unreachable`].
+    pub async fn call<C: Call>(&self, request: C) -> anyhow::Result<C::Answer> {
         Ok(self.ask(request).await??)
     }
 
     /// The answer, or `None` from a server that does not have this call.
-    pub(crate) async fn call_if_known<C: Call>(
-        &self,
-        request: C,
-    ) -> anyhow::Result<Option<C::Answer>> {
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub async fn call_if_known<C: Call>(&self, request: C) -> anyhow::Result<Option<C::Answer>> {
         match self.ask(request).await? {
             Err(refused) if refused.grpc == Code::Unimplemented => Ok(None),
             answer => Ok(Some(answer?)),
@@ -168,7 +209,10 @@ impl Server {
     }
 
     /// The answer or the refusal. Retries while the server is busy or away.
-    pub(crate) async fn ask<C: Call>(
+    ///
+    /// # Errors
+    /// It stays away.
+    pub async fn ask<C: Call>(
         &self,
         request: C,
     ) -> Result<Result<C::Answer, Refused>, Unreachable> {
@@ -220,23 +264,31 @@ impl Server {
     async fn send<C: Call>(&self, message: C) -> Result<C::Answer, tonic::Status> {
         let mut request = Request::new(Outgoing::new(message));
         // Some servers read the database here, and others in the request.
-        if !self.database.is_empty()
-            && let Ok(name) = self.database.parse::<AsciiMetadataValue>()
-        {
-            request.metadata_mut().insert("dbname", name);
+        for (key, value) in [
+            ("dbname", &self.database),
+            ("idempotency-key", &self.idempotency_key),
+        ] {
+            if !value.is_empty()
+                && let Ok(value) = value.parse::<AsciiMetadataValue>()
+            {
+                request.metadata_mut().insert(key, value);
+            }
         }
-        decode(self.client.send(C::PATH, request, ANSWER_BYTES_MAX).await?)
+        decode((self.transport)(C::PATH, request).await?)
     }
 }
 
 /// A collection of a server.
 #[derive(Clone, Copy)]
-pub(crate) struct Collection<'a> {
-    pub(crate) server: &'a Server,
-    pub(crate) name: &'a str,
+pub struct Collection<'a> {
+    /// The connection, for its database.
+    pub server: &'a Server,
+    /// Its name.
+    pub name: &'a str,
 }
 
 /// A request about a [`Collection`], with these other fields.
+#[macro_export]
 macro_rules! request {
     ($kind:ident, $of:expr $(, $field:ident: $value:expr)* $(,)?) => {
         holdfast_proto::milvus::milvus::$kind {
@@ -247,4 +299,4 @@ macro_rules! request {
         }
     };
 }
-pub(crate) use request;
+pub use request;
