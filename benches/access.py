@@ -6,7 +6,7 @@
 
 `cost` runs three servers with the same rows: open to all, with a login, and with a login and TLS. They get the same
 searches on one connection, several at a time. The measurements alternate (`--rounds`), so that load from other programs
-affects all. The share is the median of the rounds, each compared with the open server in the same round. Processor time
+affects all. The share is the median of the rounds, each compared with the open server in the same round. CPU time
 is that of the server, as the kernel counts it, without what it needs when it is idle; latency includes the client.
 
 `changes` runs a cluster with several proxies. One of them grants a privilege and takes it away again, while a client of
@@ -64,7 +64,7 @@ class Measured:
     uri: str
     ca: Path | None
     pid: int
-    #: Processor time of each second without searches.
+    #: CPU time of each second without searches.
     idle: float = 0.0
     processor: list[float] = dataclasses.field(default_factory=list)
     latency: list[float] = dataclasses.field(default_factory=list)

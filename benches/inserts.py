@@ -1,4 +1,4 @@
-"""Compares how fast several Holdfast binaries store rows, and how much processor time each row costs them.
+"""Compares how fast several Holdfast binaries store rows, and how much CPU time each row costs them.
 
     pip install -r tests/requirements.txt
     python benches/inserts.py --bin before=PATH --bin after=PATH
@@ -8,7 +8,7 @@ measurements alternate (`--rounds`), so that load from other programs affects al
 rounds. Trust the ratios more than the absolute figures.
 
 The requests are encoded once and sent again and again, with several under way at a time. So the client costs little,
-and the processor time is that of the servers: user and system time of their processes, as the kernel counts it.
+and the CPU time is that of the servers: user and system time of their processes, as the kernel counts it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from server import Server, cpu_seconds
 COLLECTION = "inserts"
 INSERT = "/milvus.proto.milvus.MilvusService/Insert"
 TEXT_BYTES = 32
-#: One process per role, so that the processor time of each role is known. A log needs three log-nodes.
+#: One process per role, so that the CPU time of each role is known. A log needs three log-nodes.
 LAYOUT = (
     *(("log", zone, "log-node") for zone in (1, 2, 3)),
     ("coordinator", 1, "coordinator"),
@@ -68,7 +68,7 @@ class Engine:
     uri: str
     processes: dict[str, list[int]]
     rows_per_second: dict[Load, list[float]] = dataclasses.field(default_factory=dict)
-    #: Processor time per row in microseconds, by role.
+    #: CPU time per row in microseconds, by role.
     cost: dict[tuple[Load, str], list[float]] = dataclasses.field(default_factory=dict)
 
 
@@ -117,7 +117,7 @@ def cluster(name: str, path: Path, folder: Path) -> Iterator[Engine]:
         running.stop()
 
 
-def processor_seconds(pids: list[int]) -> float:
+def total_cpu_seconds(pids: list[int]) -> float:
     """User and system time of these processes."""
     return sum(map(cpu_seconds, pids))
 
@@ -187,11 +187,11 @@ def measure(engine: Engine, load: Load, body: bytes, dim: int) -> None:
     """Stores the rows in a new collection."""
     client = MilvusClient(engine.uri)
     create(client, dim)
-    before = {role: processor_seconds(pids) for role, pids in engine.processes.items()}
+    before = {role: total_cpu_seconds(pids) for role, pids in engine.processes.items()}
     seconds = asyncio.run(send(engine.uri.removeprefix("http://"), load, body))
     rows = load.rows * load.requests
     for role, pids in engine.processes.items():
-        spent = processor_seconds(pids) - before[role]
+        spent = total_cpu_seconds(pids) - before[role]
         engine.cost.setdefault((load, role), []).append(spent / rows * 1e6)
     engine.rows_per_second.setdefault(load, []).append(rows / seconds)
     client.drop_collection(COLLECTION)
@@ -213,7 +213,7 @@ def report(engines: list[Engine], loads: list[Load]) -> str:
         for role in engines[0].processes:
             costs = [statistics.median(engine.cost[load, role]) for engine in engines]
             cells = " | ".join(f"{cost:.2f}" for cost in costs)
-            what = "processor time per row" if role == "all" else f"of which {role}"
+            what = "CPU time per row" if role == "all" else f"of which {role}"
             out.append(f"| {title}: {what}, us | {cells} | {costs[-1] / costs[0]:.2f} |")
     return "\n".join(out)
 

@@ -4,7 +4,7 @@
 
 FOLDER has real embeddings as `base_f16.npy` and `query_f32.npy`; without it only synthetic rows are searched. The server
 restarts before each kind of query, so the recall without parameters owes nothing to earlier searches. Cost is the
-server's processor time. That of the best fixed effort is interpolated at the target, with the exact answers at hand.
+server's CPU time. That of the best fixed effort is interpolated at the target, with the exact answers at hand.
 """
 
 from __future__ import annotations

@@ -284,7 +284,7 @@ class Figures:
             )
 
     def inserts(self) -> None:
-        """The bucket shares the cores, so the server's own processor time is shown too."""
+        """The bucket shares the cores, so the server's own CPU time is shown too."""
         vectors, _ = sets.synthetic(min(self.rows, 1_000), 1)
         firsts = range(0, self.rows, len(vectors))
         settings = {"on": {}, "off": NO_ARCHIVE | {"HOLDFAST_RECOVERY__WINDOW": "0s"}}

@@ -1,4 +1,4 @@
-"""The engines that are measured. Each runs in a process of its own, on one thread, and measures its own processor time.
+"""The engines that are measured. Each runs in a process of its own, on one thread, and measures its own CPU time.
 
     PROGRAM build SET INDEX METRIC DIM M EF_CONSTRUCTION    builds the index, writes it to INDEX and ends
     PROGRAM serve SET INDEX METRIC DIM M EF_CONSTRUCTION    opens it, then answers each line of standard input
@@ -55,7 +55,7 @@ class Failed(Exception):
 
 
 def build(engine: Engine, data: VectorSet, index: Path, m: int, ef_construction: int) -> float:
-    """Builds an index. Returns the processor time that it took."""
+    """Builds an index. Returns the CPU time that it took."""
     if index.is_dir():
         shutil.rmtree(index)
     index.unlink(missing_ok=True)
@@ -96,7 +96,7 @@ class Server:
         return json.loads(line)
 
     def search(self, ef: int, passing: str) -> tuple[float, np.ndarray]:
-        """Searches all queries. Returns the processor time, and the rows found."""
+        """Searches all queries. Returns the CPU time, and the rows found."""
         self.requests.write(f"{ef} {TOP_K} {passing}\n")
         self.requests.flush()
         answer = self._answer()

@@ -47,7 +47,7 @@ def run(engines: list[Engine], data: VectorSet, options: argparse.Namespace) -> 
 
 
 def _built(engine: Engine, data: VectorSet, index: Any, options: argparse.Namespace) -> float:
-    """The processor time of building, from an earlier run if the index is there."""
+    """The CPU time of building, from an earlier run if the index is there."""
     note = index.with_name(index.name + ".json")
     program = engine.command[0]
     if engine.name not in options.rebuild and note.is_file() and index.exists():

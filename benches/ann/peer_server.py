@@ -24,7 +24,7 @@ class Peer:
         self.path, self.metric, self.dim, self.m, self.ef_construction = index, metric, dim, m, ef_construction
 
     def build(self, rows: np.ndarray) -> float:
-        """Builds and saves the index. Returns the processor time of building."""
+        """Builds and saves the index. Returns the CPU time of building."""
         raise NotImplementedError
 
     def load(self, folder: Path) -> None:

@@ -5,7 +5,7 @@
 The first run installs the peers into an environment of its own below --work, which takes some minutes and a C++
 compiler. FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, one per row.
 
-All engines search one query at a time on one thread, and report the processor time of their own process, so that
+All engines search one query at a time on one thread, and report the CPU time of their own process, so that
 other programs on the machine count little. They take turns: each round searches with every engine. Trust the ratios,
 which are medians over the rounds of one run; the same engine's rate differs by a quarter between runs.
 

@@ -66,7 +66,7 @@ def main() -> int:
     parser.add_argument("--collections", type=int, help="how many, for the cases with many of them")
     parser.add_argument("--list", action="store_true", help="list the cases")
     parser.add_argument("--scratch", type=Path, help="where the servers keep their data (default: a temporary folder)")
-    parser.add_argument("--cgroup", action="store_true", help="run each server in a control group (needs root)")
+    parser.add_argument("--cgroup", action="store_true", help="run each server in a cgroup (needs root)")
     parser.add_argument("--wrapper", default="", help="a command that starts the server, like `env LD_PRELOAD=FILE`")
     growth = parser.add_argument_group("the cases of a growing collection")
     growth.add_argument("--rows", type=int, help="how many rows; where there are two sizes, the larger")

@@ -83,7 +83,7 @@ class Stored:
 
 
 def stored(setup: Setup, rows: int, dim: int) -> Stored:
-    """Rows with a clustered index, unless another one was asked for. They are made only once."""
+    """Rows with an IVF index, unless another one was asked for. They are made only once."""
     setup = dataclasses.replace(setup, index="IVF_RABITQ" if setup.index == "AUTOINDEX" else setup.index)
     home = setup.kept / f"{rows}x{dim}-{setup.index}"
     done = home / "answers.npz"
@@ -177,13 +177,13 @@ def cold_search(setup: Setup) -> Iterator[Finding]:
             searches.turn()
         yield Finding("warm: requests", f"{(fetched(container) - before)[0]:,.0f}")
         yield searches.cost("warm")
-        yield target("warm: processor time", statistics.median(searches.cpu), 4, "ms")
+        yield target("warm: CPU time", statistics.median(searches.cpu), 4, "ms")
         yield filtered_recall(setup, container, data)
 
 
 @case
 def clustered_build(setup: Setup) -> Iterator[Finding]:
-    """How many flushed rows of 768 dimensions get a clustered index in a second of the server's processor time"""
+    """How many flushed rows of 768 dimensions get an IVF index in a second of the server's CPU time"""
     rows, rates = setup.rows or setup.size(20_000, 170_000), []
     with setup.container(AMPLE, stream_node__archive="false") as container:
         client = MilvusClient(container.uri)
@@ -214,7 +214,7 @@ def ten_million(setup: Setup) -> tuple[Stored, int]:
 
 @case
 def ten_million_on_disk(setup: Setup) -> Iterator[Finding]:
-    """Searches of 10,000,000 x 384 on the local disk, in a control group of 2 GiB (as root)"""
+    """Searches of 10,000,000 x 384 on the local disk, in a cgroup of 2 GiB (as root)"""
     data, mib = ten_million(setup)
     evict(data.folder)
     with setup.container_in(data.folder, max(mib, 256), cgroup=True, stream_node__archive="false") as container:

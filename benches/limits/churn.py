@@ -104,4 +104,4 @@ def bulk_load(setup: Setup) -> Iterator[Finding]:
         easy = measure()
         yield hard.cost(f"after {pause} s")
         yield easy.cost("merged and indexed")
-        yield target("processor time over the indexed one", sum(hard.cpu) / sum(easy.cpu), 2, "times")
+        yield target("CPU time over the indexed one", sum(hard.cpu) / sum(easy.cpu), 2, "times")

@@ -16,7 +16,7 @@ from typing import Literal
 PROJECT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(PROJECT / "tests" / "e2e")]
 
-from control_group import memory_limited  # noqa: E402 - found by the line above
+from cgroup import memory_limited  # noqa: E402 - found by the line above
 from server import Server  # noqa: E402
 
 MIB = 1 << 20
@@ -114,7 +114,7 @@ class Container:
         return int(counters[f"{direction}_bytes"])
 
     def cpu_seconds(self) -> float:
-        """Processor time that the server has used."""
+        """CPU time that the server has used."""
         return self.server.cpu_seconds()
 
 

@@ -1,6 +1,6 @@
 """Serves a folder as an S3 bucket that delays each request: python folder_bucket.py FOLDER PORT SECONDS
 
-A cold search sends hundreds of requests at once. The S3 servers of the tests would need more processor time for them
+A cold search sends hundreds of requests at once. The S3 servers of the tests would need more CPU time for them
 than the delay, and would take it from Holdfast. This one knows only the calls that a running server makes, and checks
 no signature.
 """

@@ -99,7 +99,7 @@ class Searches:
     container: Container
     queries: np.ndarray
     filter: str = ""
-    #: Of each round: the server's processor time per search, and the median elapsed time, in milliseconds.
+    #: Of each round: the server's CPU time per search, and the median elapsed time, in milliseconds.
     cpu: list[float] = dataclasses.field(default_factory=list)
     elapsed: list[float] = dataclasses.field(default_factory=list)
 
@@ -138,11 +138,11 @@ class Searches:
     def cost(self, what: str) -> Finding:
         """The medians of the rounds."""
         cpu, elapsed = statistics.median(self.cpu), statistics.median(self.elapsed)
-        return Finding(f"{what}: a search", f"{cpu:.3f} ms of processor time, {elapsed:.3f} ms elapsed")
+        return Finding(f"{what}: a search", f"{cpu:.3f} ms of CPU time, {elapsed:.3f} ms elapsed")
 
 
 def in_turns(easy: Searches, hard: Searches) -> float:
-    """How many times the processor time of `easy` a search of `hard` takes: the median of the rounds."""
+    """How many times the CPU time of `easy` a search of `hard` takes: the median of the rounds."""
     for number in range(ROUNDS):
         for searches in (easy, hard) if number % 2 else (hard, easy):
             searches.turn()
@@ -166,7 +166,7 @@ def fresh_rows(setup: Setup) -> Iterator[Finding]:
         ratio = in_turns(easy, hard)
         yield easy.cost("flushed")
         yield hard.cost("not flushed")
-        yield target("processor time over the flushed one", ratio, 2, "times")
+        yield target("CPU time over the flushed one", ratio, 2, "times")
 
 
 def _insert_steadily(uri: str, first: int, vectors: np.ndarray, batch: int, rows: Any, ended: Any) -> None:
@@ -224,8 +224,8 @@ def steady_inserts(setup: Setup) -> Iterator[Finding]:
     yield Finding("inserts and their indexes alone", f"{cores:.2f} cores")
     for what, cpu, taken in (("quiet", quiet_cpu, quiet), ("beside inserts", busy_cpu, busy)):
         median, p99 = np.quantile(taken, [0.5, 0.99])
-        yield Finding(f"{what}: a search", f"{cpu:.3f} ms of processor time, {median:.3f} ms elapsed, p99 {p99:.2f} ms")
-    yield target("processor time over the quiet one", busy_cpu / quiet_cpu, 3, "times")
+        yield Finding(f"{what}: a search", f"{cpu:.3f} ms of CPU time, {median:.3f} ms elapsed, p99 {p99:.2f} ms")
+    yield target("CPU time over the quiet one", busy_cpu / quiet_cpu, 3, "times")
     yield target("p99 over the quiet one", float(np.quantile(busy, 0.99) / np.quantile(quiet, 0.99)), 3, "times")
 
 
@@ -266,11 +266,11 @@ def ten_times_the_rows(setup: Setup) -> Iterator[Finding]:
         ratio = in_turns(*both.values())
         for what, searches in both.items():
             yield searches.cost(what)
-        yield target("processor time of ten times the rows", ratio, 2, "times")
+        yield target("CPU time of ten times the rows", ratio, 2, "times")
 
 
 def evict(folder: Path) -> None:
-    """Drops the files from the page cache. Pages that stayed there would not count for a control group."""
+    """Drops the files from the page cache. Pages that stayed there would not count for a cgroup."""
     for path in folder.rglob("*"):
         if path.is_file():
             with path.open("rb") as file:
@@ -280,7 +280,7 @@ def evict(folder: Path) -> None:
 
 @case
 def beyond_memory(setup: Setup) -> Iterator[Finding]:
-    """A search of 1,000,000 x 768 in a control group of 2 GiB, which holds the indexes but not the vectors (as root)"""
+    """A search of 1,000,000 x 768 in a cgroup of 2 GiB, which holds the indexes but not the vectors (as root)"""
     rows, queries, folders = stored(setup)
     folder, truth = folders[rows]
     small = setup.container_mib or max(2_048 * rows // 1_000_000, 128)

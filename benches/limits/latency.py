@@ -132,7 +132,7 @@ def import_rate(setup: Setup) -> Iterator[Finding]:
             stored = client.get_collection_stats("large")["row_count"]
             yield Finding(f"{way}, rows stored", f"{stored:,}", f"{rows:,}", stored == rows)
             yield Finding(f"{way}, rate", f"{rows / seconds:,.0f} rows/s")
-            yield Finding(f"{way}, processor time", f"{spent / rows * 1e6:,.1f} us per row")
+            yield Finding(f"{way}, CPU time", f"{spent / rows * 1e6:,.1f} us per row")
             yield memory(container)
         shutil.rmtree(server.data_dir)
 

@@ -86,9 +86,9 @@ def max_sim(setup: Setup) -> Iterator[Finding]:
             found = [[hit["id"] for hit in search(client, query, params)] for query in queries]
             elapsed = (time.perf_counter() - began) / len(queries) * 1e3
             cpu.append((container.cpu_seconds() - before) / len(queries) * 1e3)
-            yield Finding(f"{what}: a search", f"{cpu[-1]:.1f} ms of processor time, {elapsed:.1f} ms elapsed")
+            yield Finding(f"{what}: a search", f"{cpu[-1]:.1f} ms of CPU time, {elapsed:.1f} ms elapsed")
             share = recall(found, truth)
             yield Finding(f"{what}: recall@{LIMIT}", f"{share:.3f}", f"at least {RECALL_MIN}", share >= RECALL_MIN)
         ratio = cpu[0] / cpu[1]
-        what = "processor time of the scan over that with the index"
+        what = "CPU time of the scan over that with the index"
         yield Finding(what, f"{ratio:.1f} times", f"at least {SPEEDUP} times", ratio >= SPEEDUP, is_target=True)

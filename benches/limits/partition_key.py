@@ -63,4 +63,4 @@ def partition_key(setup: Setup) -> Iterator[Finding]:
             ratio = in_turns(*both.values())
             for what, searches in both.items():
                 yield searches.cost(what)
-            yield target(f"{scope}: processor time with the key over that without", ratio, most, "times")
+            yield target(f"{scope}: CPU time with the key over that without", ratio, most, "times")

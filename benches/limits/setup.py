@@ -47,7 +47,7 @@ class Setup:
     wrapper: tuple[str, ...] = ()
     #: How many collections the cases with many of them have, if not their own number.
     collections: int | None = None
-    #: Whether servers run in control groups.
+    #: Whether servers run in cgroups.
     cgroup: bool = False
     #: For `growth.py` and `bucket.py`: their sizes if not their own, real embeddings, and how they index and search.
     rows: int | None = None

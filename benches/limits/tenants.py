@@ -51,7 +51,7 @@ def _count(client: MilvusClient, number: int, timeout: float) -> int:
 
 
 def _cost(container: Container, times: int, call: Callable[[int], object]) -> float:
-    """The median processor time of the server for one call, in milliseconds."""
+    """The median CPU time of the server for one call, in milliseconds."""
     clock = [container.cpu_seconds()]
     for number in range(times):
         call(number)
@@ -80,11 +80,11 @@ def many_collections(setup: Setup) -> Iterator[Finding]:
         add_many(client, total, first=times)
         per_collection = (container.used() - used) / (total - times)
         average = (container.cpu_seconds() - before) / (total - times) * 1e3
-        yield Finding("processor time per collection on the way, background work included", f"{average:.2f} ms")
+        yield Finding("CPU time per collection on the way, background work included", f"{average:.2f} ms")
         many = _costs(client, container, total, times)
         for what, cost in many.items():
             value = f"{cost:.2f} ms, {cost / few[what]:.1f} times that of the first"
-            yield Finding(f"processor time, {what}", value, "2 times", cost <= 2 * few[what])
+            yield Finding(f"CPU time, {what}", value, "2 times", cost <= 2 * few[what])
         yield at_most("memory per collection", per_collection / 1024, 64, "KiB")
         # Once a minute the server compacts the mirror of its definitions. The first time, that is work for all these.
         time.sleep(setup.size(0, 80))

@@ -1,9 +1,9 @@
-"""Measures what more nodes buy: processor time, internal calls and throughput of clusters on this machine.
+"""Measures what more nodes buy: CPU time, internal calls and throughput of clusters on this machine.
 
     python benches/scale_out --bin target/release/holdfast --data FOLDER --baseline OLD_BINARY
     python benches/scale_out --bin target/release/holdfast --nodes 1 8 --seconds 3 searches overhead
 
-It needs etcd. Quotas need the right to create control groups below its own; `--quota 0` does without them.
+It needs etcd. Quotas need the right to create cgroups below its own; `--quota 0` does without them.
 The exit code is 1 if a call failed. A missed target is marked, and fails nothing.
 """
 
@@ -46,7 +46,7 @@ def main() -> None:
         parser.error("--quota is 0, or at least 0.05")
     options.cases = options.cases or list(CASES)
     options.nodes, options.workers = sorted(set(options.nodes)), sorted(set(options.workers))
-    # So that processes and control groups are removed.
+    # So that processes and cgroups are removed.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
     rows, queries = sets.real(options.data, options.rows, 500) if options.data else sets.synthetic(options.rows, 500)

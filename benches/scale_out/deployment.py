@@ -10,14 +10,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster import Cluster, Node, SharedFolder
-from control_group import cpu_limited
+from cgroup import cpu_limited
 from server import Server, cpu_seconds
 
 CALLS = re.compile(r"^holdfast_(?:node_rpc_calls|log_node_requests)_total\S* (\S+)$", re.MULTILINE)
 
 
 class Usage(NamedTuple):
-    """Processor time of a process, and the calls that it got from others."""
+    """CPU time of a process, and the calls that it got from others."""
 
     seconds: float
     calls: float
@@ -73,7 +73,7 @@ class Deployment:
             self.cluster.nodes.append(node)
 
     def cpu(self) -> dict[str, float]:
-        """Processor time of each process so far."""
+        """CPU time of each process so far."""
         if self.alone:
             return {"standalone": self.alone.cpu_seconds()}
         used = {node.name: node.cpu_seconds() for node in self.cluster.nodes}
@@ -102,7 +102,7 @@ class Deployment:
                     if cores and any(node.has(role) for role in roles):
                         stack.enter_context(cpu_limited(node.process.pid, cores))
             except OSError as error:
-                raise SystemExit(f"no control group with a quota: {error}. Run as root, or with --quota 0") from error
+                raise SystemExit(f"no cgroup with a quota: {error}. Run as root, or with --quota 0") from error
             yield
 
 

@@ -18,7 +18,7 @@ class Result:
     per_second: float
     #: Inserts a second that were made meanwhile.
     beside: float = 0
-    #: Processor time and received internal calls for a unit, by process, without the background.
+    #: CPU time and received internal calls for a unit, by process, without the background.
     cpu_ms: dict[str, float] = field(default_factory=dict)
     calls: dict[str, float] = field(default_factory=dict)
     #: Cores that each process uses without the measured calls.
@@ -64,7 +64,7 @@ METHODS: dict[Callable[[Result], float], str] = {
     Result.allowed: "by the busiest node",
     Result.rate: "measured under quotas",
 }
-#: Two cases whose processor time is compared, and the highest ratio that meets the target.
+#: Two cases whose CPU time is compared, and the highest ratio that meets the target.
 COSTS = (
     ("searches, one client", "standalone, one client", "separate roles over standalone, one client", 2),
     ("searches", "standalone", "separate roles over standalone, saturated", 2),

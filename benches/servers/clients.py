@@ -323,7 +323,7 @@ class Redis(Client):
         return self._ask(("VCARD", NAME))[0]
 
     def search(self, search: Search, query: int, vectors: np.ndarray) -> list[list[int]]:
-        # Handing a search to a thread costs more processor time.
+        # Handing a search to a thread costs more CPU time.
         more: list[Any] = ["NOTHREAD", *(["WITHATTRIBS"] if search.with_fields else [])]
         if search.percent < 100:
             visits = 2 * self._ef * 100 // search.percent

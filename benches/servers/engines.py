@@ -1,4 +1,4 @@
-"""The engines: how each is started, filled and stopped, and how much processor time it has used."""
+"""The engines: how each is started, filled and stopped, and how much CPU time it has used."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Engine(abc.ABC):
         return self.client
 
     def cpu_seconds(self) -> float:
-        """Processor time of the server's process and its children, also of those that have ended."""
+        """CPU time of the server's process and its children, also of those that have ended."""
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
         used = cpu_seconds(self.pid) + (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
         for child in _children(self.pid):

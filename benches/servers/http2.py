@@ -1,6 +1,6 @@
 """Just enough HTTP/2 to send gRPC requests that are encoded already, one at a time.
 
-grpcio needs about as much processor time for a call as Holdfast needs to answer it, so it cannot saturate a server
+grpcio needs about as much CPU time for a call as Holdfast needs to answer it, so it cannot saturate a server
 that shares its machine.
 """
 

@@ -11,7 +11,7 @@ from typing import Any
 from measure import CASES
 
 BEST_LIBRARY = "the best library"
-#: How many times Holdfast's processor time a peer should need, by case.
+#: How many times Holdfast's CPU time a peer should need, by case.
 TARGETS = {
     ("single", "redis"): 1.0,
     ("fields", "redis"): 1.0,
@@ -49,7 +49,7 @@ def tables(run: dict[str, Any]) -> str:
     def line(title: str, cells: dict[str, str]) -> None:
         out.append(f"| {title} | {' | '.join(cells.get(name, '') for name in servers)} |")
 
-    for what, title in (("cpu_ms", "the server's processor time"), ("elapsed_ms", "median elapsed time")):
+    for what, title in (("cpu_ms", "the server's CPU time"), ("elapsed_ms", "median elapsed time")):
         head(f"{title} per query, ms")
         for case, results in cases.items():
             if what in results[first]:
@@ -71,7 +71,7 @@ def tables(run: dict[str, Any]) -> str:
                 {name: f"{r['recall']:.3f} ({r['ef'] or 'exact'}) {r['mode']}" for name, r in results.items()},
             )
     if targets := list(_targets(servers, cases)):
-        out += ["", f"| processor time over that of {first} | measured | target | |", "|---|---:|---:|---|", *targets]
+        out += ["", f"| CPU time over that of {first} | measured | target | |", "|---|---:|---:|---|", *targets]
     return "\n".join(out)
 
 
@@ -111,7 +111,7 @@ def plot(run: dict[str, Any], *paths: Path) -> None:
     cases, servers = run["cases"], run["servers"]
     size = (11, 1.8 + 0.55 * len(cases))
     figure, panels = pyplot.subplots(1, 2, figsize=size, sharey=True, layout="constrained")
-    titles = {"cpu_ms": "the server's processor time per query, ms", "elapsed_ms": "elapsed time per query, ms"}
+    titles = {"cpu_ms": "the server's CPU time per query, ms", "elapsed_ms": "elapsed time per query, ms"}
     for panel, (what, title) in zip(panels, titles.items(), strict=True):
         for place, (name, server) in enumerate(servers.items()):
             label = server["version"] if server["is_peer"] else name

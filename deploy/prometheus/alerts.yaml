@@ -315,7 +315,7 @@ groups:
         expr: max by (schedule) (holdfast_schedule_overdue_seconds{kind="trial"}) > 6 * 3600
         labels: {severity: ticket}
         annotations:
-          summary: "The trial restore of schedule {{ $labels.schedule }} has been due for {{ $value | humanizeDuration }}."
+          summary: "The test restore of schedule {{ $labels.schedule }} has been due for {{ $value | humanizeDuration }}."
           runbook: docs/operations/runbook.md#a-scheduled-backup-is-overdue
 
       - alert: HoldfastClockSkew

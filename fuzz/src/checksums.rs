@@ -40,7 +40,7 @@ pub fn index(bytes: &mut Vec<u8>) {
     fix(bytes).unwrap_or_default();
 }
 
-/// A clustered index: each list in its head, then as any index file.
+/// An IVF index: each list in its head, then as any index file.
 pub fn ivf(bytes: &mut Vec<u8>) {
     let fix = |bytes: &mut Vec<u8>| {
         let section = |tag: usize| {

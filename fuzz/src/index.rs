@@ -90,7 +90,7 @@ pub fn hnsw(input: &[u8]) {
     }
 }
 
-/// Two clustered indexes, one of them with 8-bit codes. The rows are repeated, because narrow ones get none.
+/// Two IVF indexes, one of them with 8-bit codes. The rows are repeated, because narrow ones get none.
 static IVF: LazyLock<(Vec<f32>, [Vec<u8>; 2])> = LazyLock::new(|| {
     let values = VECTORS.repeat(IVF_DIM / DIM);
     let data = VectorData::F32 {
@@ -113,7 +113,7 @@ static IVF: LazyLock<(Vec<f32>, [Vec<u8>; 2])> = LazyLock::new(|| {
 });
 const IVF_DIM: usize = 5 * DIM;
 
-/// Opens and searches a clustered index, whole and by ranges.
+/// Opens and searches an IVF index, whole and by ranges.
 pub fn ivf(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;

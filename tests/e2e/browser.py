@@ -25,7 +25,7 @@ def run_chromium() -> Iterator[Browser]:
 
 
 def new_page(browser: Browser, **options) -> Page:
-    """A tab that shares nothing with others. Nothing in it is animated, which saves processor time."""
+    """A tab that shares nothing with others. Nothing in it is animated, which saves CPU time."""
     context = browser.new_context(reduced_motion="reduce", **options)
     context.set_default_timeout(TIMEOUT)
     return context.new_page()

@@ -1,6 +1,6 @@
 """Stand-ins for Azure Blob Storage and Google Cloud Storage, on the loopback address.
 
-Azurite is Microsoft's own emulator. Google offers none for the XML API, so `Google` imitates the calls that Holdfast makes.
+Azurite is Microsoft's own emulator. Google offers none for the XML API, so `Google` mocks the calls that Holdfast makes.
 The settings of both send every look-up of a machine's identity to `Google`, so that nothing leaves this machine.
 """
 

@@ -1,7 +1,7 @@
 """Serves moto's S3 at the port in the first argument.
 
 `moto.server` lists the folders of all AWS services for each request to find the right one. That takes about as much
-processor time as the request itself.
+CPU time as the request itself.
 """
 
 import io

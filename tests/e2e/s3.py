@@ -1,6 +1,6 @@
 """S3 servers, each in its own process: the project's mock, and moto and SeaweedFS as independent checks.
 
-An `S3Proxy` in front of one of them imitates other S3 implementations, delays requests and interrupts downloads.
+An `S3Proxy` in front of one of them mocks other S3 implementations, delays requests and interrupts downloads.
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ def free_port() -> int:
 def wait_until(what: str, condition, timeout: float = 30.0, interval: float | None = None):
     """Polls `condition` until it is true and returns its value. After `timeout` seconds it fails with the text `what`.
 
-    Without an `interval`, pauses grow with the wait, because polls take processor time from what is awaited.
+    Without an `interval`, pauses grow with the wait, because polls take CPU time from what is awaited.
     """
     began = time.monotonic()
     while True:
@@ -96,7 +96,7 @@ async def wait_until_async(what: str, condition, timeout: float = 30.0, interval
 
 
 def cpu_seconds(pid: int) -> float:
-    """Processor time that a process has used, to the nanosecond."""
+    """CPU time that a process has used, to the nanosecond."""
     # The id that clock_getcpuclockid(3) returns on Linux. Python does not offer that call.
     return time.clock_gettime(~pid << 3 | 2)
 
@@ -262,7 +262,7 @@ class Server:
             return refused.code, refused.read().decode()
 
     def cpu_seconds(self) -> float:
-        """Processor time that the server has used."""
+        """CPU time that the server has used."""
         return cpu_seconds(self.process.pid)
 
     def resident_bytes(self) -> int:

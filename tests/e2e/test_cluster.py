@@ -562,7 +562,7 @@ def test_without_etcd_rows_are_written_and_read_but_catalog_changes_wait(cluster
     assert not create_partition(one, name, "p")
     cluster.etcd.start()
     cluster.start_missing()
-    wait_until("definitions can be changed again", lambda: create_partition(other, name, "q"))
+    wait_until("schemas can be changed again", lambda: create_partition(other, name, "q"))
     assert [count(client, name) for client in clients] == [written, written]
     one.insert(name, rows(range(written, written + 10)))
     assert count(other, name) == written + 10

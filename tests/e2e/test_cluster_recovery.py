@@ -289,7 +289,7 @@ def test_after_a_lost_region_each_collection_is_complete_up_to_its_own_moment(cl
 
 @pytest.fixture
 def late_log_nodes(tmp_path, _servers):
-    """A cluster whose definitions were copied before any log-node had registered."""
+    """A cluster whose schemas were copied before any log-node had registered."""
     layout = (("server", 1, "proxy,coordinator,stream-node,query-node"), *(("log", z, "log-node") for z in (1, 2, 3)))
     cluster = Cluster(tmp_path, layout)
     cluster["server-1"].env |= NO_ARCHIVE
@@ -298,7 +298,7 @@ def late_log_nodes(tmp_path, _servers):
         cluster.etcd.start()
         cluster.s3.start()
         cluster["server-1"].start(90)
-        wait_until("the definitions are copied", lambda: any("complete" in n for n in cluster.s3.names("catalog/")))
+        wait_until("the schemas are copied", lambda: any("complete" in n for n in cluster.s3.names("catalog/")))
         cluster.start_missing()
         yield cluster
     finally:

@@ -110,7 +110,7 @@ def test_objects_may_be_newer_than_the_definitions(history, start_server, tmp_pa
     done = bootstrap(history.copy(tmp_path / "copy", catalog=1), tmp_path / "new")
     assert done.returncode == 1 and "catalog/ lacks" in done.stderr, done.stderr
     assert "collection default.doomed: it was dropped" in done.stdout
-    assert "was created after the definitions were copied" in done.stdout
+    assert "was created after the catalog was copied" in done.stdout
     assert "drop the users and API keys again" in done.stdout
     with closing(MilvusClient(start_server(data_dir=tmp_path / "new").uri)) as client:
         assert sorted(client.list_collections()) == ["books", "idle"]

@@ -11,7 +11,7 @@ import grpc
 import numpy as np
 import pytest
 from cluster import Cluster
-from control_group import memory_limited
+from cgroup import memory_limited
 from files import fill
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.client.utils import check_status
@@ -158,16 +158,16 @@ def test_a_full_disk_of_a_log_node_is_a_warning_and_a_metric(small_disk, tmp_pat
 
 @pytest.fixture
 def in_memory_group():
-    """The words that run a command in a control group with a limit of 1 GiB."""
+    """The words that run a command in a cgroup with a limit of 1 GiB."""
     with contextlib.ExitStack() as stack:
         try:
             wrapper = stack.enter_context(memory_limited(1 << 30))
         except OSError as refused:
-            pytest.skip(f"this user can't create a control group with a memory limit here: {refused}")
+            pytest.skip(f"this user can't create a cgroup with a memory limit here: {refused}")
         yield wrapper
 
 
-def test_the_memory_limit_of_the_control_group_is_respected(in_memory_group, start_server):
+def test_the_memory_limit_of_the_cgroup_is_respected(in_memory_group, start_server):
     server = start_server(wrapper=in_memory_group)
     budget = re.search(r"^holdfast_runtime_memory_budget_bytes (\d+)$", server.get("/metrics")[1], re.MULTILINE)
     assert int(budget.group(1)) == 512 << 20

@@ -1,4 +1,4 @@
-"""Salvages where both sites have changed definitions, have imported the same file, or have lost their old records."""
+"""Salvages where both sites have changed schemas, have imported the same file, or have lost their old records."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""Schedules: the server makes backups, restores them on trial and deletes them, by itself."""
+"""Schedules: the server makes backups, tests them and deletes them, by itself."""
 
 import json
 import re

@@ -64,7 +64,7 @@ class Writer:
         self._thread.start()
 
     def _run(self):
-        # The pause leaves processor time to the servers that restart.
+        # The pause leaves CPU time to the servers that restart.
         while not self._stop.wait(0.02):
             try:
                 self.client.insert("written", [{"id": self.rows, "vector": [self.rows, 1.0]}])

@@ -89,7 +89,7 @@ class Balancer:
 
 
 class Load:
-    """Inserts, deletes, searches, flushes, definitions, imports and backups, each in a thread of its own."""
+    """Inserts, deletes, searches, flushes, schemas, imports and backups, each in a thread of its own."""
 
     def __init__(self, balancer: Balancer, imports: Path, backups: Path):
         self.balancer, self.imports, self.place = balancer, imports, str(backups)

@@ -39,7 +39,7 @@ fn time_of(clock: ClockId) -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The result, and the processor time of all threads.
+/// The result, and the CPU time of all threads.
 fn measured<T>(work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, f64)> {
     let start = time_of(ClockId::ProcessCPUTime);
     let result = work()?;
@@ -47,7 +47,7 @@ fn measured<T>(work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, f
     Ok((result, took.as_secs_f64()))
 }
 
-/// The result, and the processor time of this thread.
+/// The result, and the CPU time of this thread.
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let start = time_of(ClockId::ThreadCPUTime);
     let result = work();

@@ -232,7 +232,7 @@ pub enum BackupTask {
     },
     /// Reads a whole backup and looks for damage.
     Verify(BackupName),
-    /// The same, and then restores it on trial, compares all rows, and drops them again.
+    /// The same, and then does a test restore, compares all rows, and drops them again.
     VerifyByRestore(BackupName),
     /// Deletes a backup, and the objects that no other backup needs.
     Delete(BackupName),

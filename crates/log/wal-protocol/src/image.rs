@@ -33,7 +33,7 @@ pub struct SegmentImage {
     pub epoch: Epoch,
     /// LSN of its first entry.
     pub first: Lsn,
-    /// The last entry that this node holds and can vouch for; `first - 1` if it has none.
+    /// The last entry that this node holds intact; `first - 1` if it has none.
     pub certain: Lsn,
     /// The last entry that this node may have held: above `certain` if damage was found, never
     /// below it.

@@ -242,7 +242,7 @@ pub struct Finish {
 pub enum Visibility {
     /// Only those that the node knows to be committed: all that a reader may see.
     Committed,
-    /// All that the node can vouch for. A recoverer needs them, and a standby may buffer them.
+    /// All that the node holds intact. A recoverer needs them, and a standby may buffer them.
     Durable,
 }
 
@@ -410,7 +410,7 @@ pub struct SealReply {
     /// The highest epoch promised, durably. If it is above `epoch`, the request came too late and
     /// changed nothing.
     pub promise: Epoch,
-    /// The last entry that the node vouches for; [`Lsn`] 0 if it does not know the segment.
+    /// The last entry that the node holds intact; [`Lsn`] 0 if it does not know the segment.
     pub len_certain: Lsn,
     /// The last entry that it may have held; never below `len_certain`.
     pub len_possible: Lsn,
@@ -453,7 +453,7 @@ pub struct SegmentLen {
     pub segment: LogSegment,
     /// LSN of its first entry.
     pub first: Lsn,
-    /// The last entry that the node vouches for.
+    /// The last entry that the node holds intact.
     pub len_certain: Lsn,
     /// The last entry that it may have held.
     pub len_possible: Lsn,

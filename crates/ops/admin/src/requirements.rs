@@ -85,7 +85,7 @@ impl Requirements {
                 .now()
                 .is_none_or(|active| !self.is_member(&active.node))
             {
-                warnings.push("no coordinator is active: definitions can't be changed".to_owned());
+                warnings.push("no coordinator is active: schemas can't be changed".to_owned());
             }
             warnings.extend(self.quorum_problem(|quorum| quorum.is_full));
         }

@@ -1,5 +1,5 @@
 //! Metrics that exist from the start of a process: descriptions of all metrics, counters for alerts
-//! at 0, and the process's own memory, files and processor time.
+//! at 0, and the process's own memory, files and CPU time.
 //!
 //! If a counter first appeared with its first event, Prometheus would see it start at 1, and
 //! `increase` would miss that event.
@@ -171,7 +171,7 @@ fn number(text: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Processor time of the process, in user mode and in the kernel. The program's name comes first
+/// CPU time of the process, in user mode and in the kernel. The program's name comes first
 /// and may contain any character.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_files_and_processor_time_are_shown() {
+    fn memory_files_and_cpu_time_are_shown() {
         let shown = shown();
         let value = |name: &str| {
             let line = shown.lines().find_map(|line| line.strip_prefix(name));

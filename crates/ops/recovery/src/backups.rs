@@ -16,7 +16,7 @@ pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
         BackupTask::List { location, .. } | BackupTask::Verify(BackupName { location, .. }) => {
             match location.is_empty() {
                 true => Err(
-                    "backups in a server's own store are read by that server: give the place of a copy with --from, or make a server from the store with `holdfast bootstrap`",
+                    "backups in a server's own store are read by that server: give the location of a copy with --from, or make a server from the store with `holdfast bootstrap`",
                 ),
                 false => Ok(()),
             }

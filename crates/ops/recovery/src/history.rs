@@ -42,7 +42,7 @@ pub(crate) async fn compare(
     store: &Arc<Store>,
     pointers: bool,
 ) -> anyhow::Result<Verdict> {
-    let what = |revision| format!("definitions of revision {revision}");
+    let what = |revision| format!("schemas of revision {revision}");
     match Mirror::new(Arc::clone(store)).compare_history(etcd).await? {
         // Without a mirror, `holdfast bootstrap` could not repair anything.
         History::NotMirrored => return Ok(Verdict::Current),

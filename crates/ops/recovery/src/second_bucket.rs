@@ -31,7 +31,7 @@ impl Copier {
         coordinator: &Components,
     ) -> Self {
         Self(config.is_on().then(|| SecondBucket {
-            server: Arc::new(Surroundings {
+            server: Arc::new(CopierContext {
                 location: config.location.clone(),
                 locations: Arc::clone(&coordinator.locations),
                 meta: Arc::clone(meta),
@@ -63,7 +63,7 @@ impl Copier {
     }
 }
 
-struct Surroundings {
+struct CopierContext {
     location: String,
     locations: Arc<dyn OpenLocation>,
     meta: Arc<dyn MetaStore>,
@@ -72,7 +72,7 @@ struct Surroundings {
 }
 
 #[async_trait]
-impl Server for Surroundings {
+impl Server for CopierContext {
     async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
         let (locations, location) = (Arc::clone(&self.locations), self.location.clone());
         // A folder may be on a network file system that hangs.

@@ -74,7 +74,7 @@ pub async fn open(
                 data.meta().display()
             );
             Some(format!(
-                "the metadata are older than the objects, which have definitions of revision {} of era {}",
+                "the metadata are older than the objects, which have schemas of revision {} of era {}",
                 mirrored.revision, mirrored.era
             ))
         }
@@ -166,7 +166,7 @@ pub async fn mirror(
 pub(crate) fn warn_of_failed_copy(error: &anyhow::Error) {
     tracing::warn!(
         error = format!("{error:#}"),
-        "definitions can't be copied to the object store: they can't be changed until that works"
+        "schemas can't be copied to the object store: they can't be changed until that works"
     );
 }
 

@@ -59,7 +59,7 @@ impl Region {
     }
 
     /// Rejoins a primary whose settings give it the address of its source, when a site of that source
-    /// calls it there. A copy on trial gets no such call, whatever its settings are.
+    /// calls it there. A copy for a rehearsal gets no such call, whatever its settings are.
     pub(crate) async fn rejoin_if_called(&self, theirs: &Topology) -> Result<(), Failure> {
         if self.topology()?.sites.len() > 1 {
             return Ok(());

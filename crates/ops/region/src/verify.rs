@@ -49,7 +49,7 @@ const EXPIRY_MARGIN_MS: u64 = 60_000;
 /// What a site is asked.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "question", content = "about")]
-enum Question {
+enum VerifyRequest {
     /// A timestamp after every acknowledged write.
     Now,
     /// A revision of its metadata after every acknowledged definition.
@@ -97,7 +97,7 @@ enum Rows {
 #[async_trait]
 trait Site: Send + Sync {
     fn name(&self) -> &str;
-    async fn answer(&self, question: Question) -> Result<Value, Failure>;
+    async fn answer(&self, question: VerifyRequest) -> Result<Value, Failure>;
 }
 
 /// This site if it has no address, or else another one.
@@ -113,7 +113,7 @@ impl Site for Linked<'_> {
         &self.name
     }
 
-    async fn answer(&self, question: Question) -> Result<Value, Failure> {
+    async fn answer(&self, question: VerifyRequest) -> Result<Value, Failure> {
         let Some(address) = &self.address else {
             return answers::answer(self.region, question).await;
         };
@@ -169,7 +169,7 @@ impl Region {
             address: Some(primary.address.clone()),
         };
         let catching_up = async {
-            let revision = ask(&linked, Question::Revision).await?;
+            let revision = ask(&linked, VerifyRequest::Revision).await?;
             Sites::catch_up(self, &group.name, group.term, revision).await
         };
         within(CATCH_UP_MAX, &primary.name, Box::pin(catching_up)).await
@@ -205,7 +205,9 @@ async fn compare(sites: &[&dyn Site]) -> Result<Verified, Failure> {
 }
 
 async fn now(sites: &[&dyn Site]) -> Result<Timestamp, Failure> {
-    let asked = sites.iter().map(|site| ask::<u64>(*site, Question::Now));
+    let asked = sites
+        .iter()
+        .map(|site| ask::<u64>(*site, VerifyRequest::Now));
     let all = try_join_all(asked.collect::<Vec<_>>()).await?;
     Ok(Timestamp(all.into_iter().max().unwrap_or_default()))
 }
@@ -215,14 +217,14 @@ async fn compare_definitions(
     pair: [&dyn Site; 2],
     differences: &mut Vec<Difference>,
 ) -> Result<Definitions, Failure> {
-    let [first, second]: [Definitions; 2] = ask_both(pair, Question::Definitions).await?;
+    let [first, second]: [Definitions; 2] = ask_both(pair, VerifyRequest::Definitions).await?;
     let mut suspects = unequal(&first.hashes, &second.hashes);
     for _ in 1..ROUNDS {
         if suspects.is_empty() {
             break;
         }
         tokio::time::sleep(PAUSE).await;
-        let again: [Definitions; 2] = ask_both(pair, Question::Definitions).await?;
+        let again: [Definitions; 2] = ask_both(pair, VerifyRequest::Definitions).await?;
         let again = unequal(&again[0].hashes, &again[1].hashes);
         suspects.retain(|name, hashes| again.get(name) == Some(hashes));
     }
@@ -252,7 +254,7 @@ async fn compare_collection(
             expiry_ms: present.unix_ms() + EXPIRY_MARGIN_MS,
             listed: BTreeSet::new(),
         };
-        obstacle = match ask_both(pair, Question::Rows(question.clone())).await? {
+        obstacle = match ask_both(pair, VerifyRequest::Rows(question.clone())).await? {
             // It was dropped meanwhile.
             [Rows::Absent, Rows::Absent] => return Ok(()),
             [
@@ -330,7 +332,7 @@ async fn name_rows(
     if let [
         Rows::Read { digest: here, .. },
         Rows::Read { digest: there, .. },
-    ] = ask_both(pair, Question::Rows(question)).await?
+    ] = ask_both(pair, VerifyRequest::Rows(question)).await?
     {
         let keys = unequal(&here.keys, &there.keys).into_iter().take(NAMED_MAX);
         found.extend(keys.map(|(key, hashes)| Difference {
@@ -363,13 +365,13 @@ fn how([first, second]: [&dyn Site; 2], hashes: [Option<u64>; 2]) -> String {
 
 async fn ask_both<T: DeserializeOwned>(
     [first, second]: [&dyn Site; 2],
-    question: Question,
+    question: VerifyRequest,
 ) -> Result<[T; 2], Failure> {
     let both = try_join(ask(first, question.clone()), ask(second, question));
     Ok(both.await?.into())
 }
 
-async fn ask<T: DeserializeOwned>(site: &dyn Site, question: Question) -> Result<T, Failure> {
+async fn ask<T: DeserializeOwned>(site: &dyn Site, question: VerifyRequest) -> Result<T, Failure> {
     let answer = site.answer(question).await;
     let answer = answer.map_err(|failure| failure.within(format_args!("site {}", site.name())))?;
     serde_json::from_value(answer).map_err(|e| not_understood(&e))

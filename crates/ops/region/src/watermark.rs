@@ -48,7 +48,7 @@ impl Watermark {
         {
             return Ok(());
         }
-        let problem = "the standby has definitions that the primary lacks: fail over to it, or start it with empty data";
+        let problem = "the standby has schemas that the primary lacks: fail over to it, or start it with empty data";
         Err(Failure::new(Code::Corrupt, problem))
     }
 
@@ -101,7 +101,7 @@ impl Watermark {
             Ok(TxnOutcome::Done { revision }) => Some(pb::DefinitionsWatermark { era, revision }),
             Ok(TxnOutcome::Failed) => None,
             Err(error) => {
-                tracing::warn!(%error, "definitions are sent to a standby site without a watermark");
+                tracing::warn!(%error, "schemas are sent to a standby site without a watermark");
                 None
             }
         }

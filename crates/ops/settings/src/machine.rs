@@ -60,7 +60,7 @@ fn budget_warning_for(budget: u64, memory: u64) -> Option<String> {
     })
 }
 
-/// Number of cores, or fewer if the control group limits processor time.
+/// Number of cores, or fewer if the cgroup limits CPU time.
 pub fn cores() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }

@@ -160,7 +160,7 @@ impl Locations {
             known.push("none");
         }
         Err(Failure::invalid(format!(
-            "{name:?} is no place for backups: it takes s3://bucket/prefix or the same with gs:// or az://, the full path of a folder on the server's machine, or the name of one of store.backup_places in its settings, which has {}",
+            "{name:?} is not a backup location: it takes s3://bucket/prefix or the same with gs:// or az://, the full path of a folder on the server's machine, or the name of one of store.backup_places in its settings, which has {}",
             known.join(", ")
         )))
     }
@@ -227,7 +227,7 @@ impl Locations {
         }
         if location.is_empty() {
             return Err(Failure::invalid(
-                "a backup without a place is in the store of a running server: give the place of a copy, such as /backups/nightly",
+                "a backup without a location is in the store of a running server: give the location of a copy, such as /backups/nightly",
             ));
         }
         let folder = Path::new(location);

@@ -6,7 +6,7 @@
 //!
 //! | module         | responsibility                                                      |
 //! |----------------|---------------------------------------------------------------------|
-//! | `layout`       | the names of everything in a place of backups                       |
+//! | `layout`       | the names of everything in a backup location                       |
 //! | [`location`]   | a folder or a bucket with backups, or the server's own store        |
 //! | `requests`     | small requests to such a place                                      |
 //! | `contents`     | which objects it has, and which of them were found damaged          |

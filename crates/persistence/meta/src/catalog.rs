@@ -143,7 +143,7 @@ impl Catalog {
         self.outages.lock(lock).await
     }
 
-    /// Returns once the store vouches for what the snapshot shows of a collection. For a call that
+    /// Returns once the store confirms what the snapshot shows of a collection. For a call that
     /// finds its change already applied: the call that made it may not have been acknowledged.
     ///
     /// # Errors

@@ -29,9 +29,9 @@ const VERSIONED_ANALYZER: &str = r#"{"analyzer_version":"#;
 /// Which formats may be written to a store. Once that has data, it only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FormatLevel {
-    /// What release 383e80d7 reads. A store that names no level has this one.
+    /// What release 0.2.0 reads. A store that names no level has this one.
     V1 = 1,
-    /// What release b55654ea reads.
+    /// What release 0.3.0 reads.
     V2 = 2,
     /// What this release adds.
     V3 = 3,
@@ -59,7 +59,7 @@ impl FormatLevel {
                 "analyzers of version 2, for new fields and in restores",
                 "imports of .npy, .tsv, .txt and compressed files, and the option nullkey",
                 "restores of collections with more than about 60 aliases",
-                "clustered indexes, for new indexes of the IVF types, SCANN and DISKANN",
+                "IVF indexes, for new indexes of the IVF types, SCANN and DISKANN",
                 "MinHash functions, and the query mode large_topk",
                 "arrays of structs",
                 "fields of the types Timestamptz, Geometry and Text",
@@ -122,8 +122,8 @@ impl FormatLevel {
         let analyzed = fields.filter(|field| field.enables_analyzer());
         let mut params = analyzed.flat_map(|field| &field.type_params);
         let mut indexes = collection.indexes.iter();
-        let is_clustered = indexes.any(|index| matches!(index.kind, IndexKind::Ivf { .. }));
-        match is_clustered || params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
+        let is_ivf = indexes.any(|index| matches!(index.kind, IndexKind::Ivf { .. }));
+        match is_ivf || params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
             true => Self::V2,
             false => Self::V1,
         }

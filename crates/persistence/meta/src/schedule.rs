@@ -36,7 +36,7 @@ pub struct Schedule {
     pub timing: Timing,
     /// Which of them stay.
     pub retention: Retention,
-    /// Milliseconds between two trial restores, if there are any.
+    /// Milliseconds between two test restores, if there are any.
     pub trial_every_ms: Option<u64>,
     /// Where old backups go, if they don't stay where they are.
     pub tiering: Option<Tiering>,
@@ -83,7 +83,7 @@ impl Tiering {
 pub struct ScheduleStatus {
     /// Making backups.
     pub backup: ScheduleStep,
-    /// Restoring the newest one on trial.
+    /// A test restore of the newest one.
     pub trial: ScheduleStep,
     /// Deleting backups. Its `good_ms` is that of the backup after which nothing was left to do.
     pub deletion: ScheduleStep,

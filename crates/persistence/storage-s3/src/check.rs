@@ -73,7 +73,7 @@ impl Report {
         !self.findings.iter().any(lacking)
     }
 
-    /// For a place of backups, which are made and restored without deleting anything.
+    /// For a backup location, which are made and restored without deleting anything.
     pub fn excuse_deletes(&mut self) {
         for finding in self
             .findings

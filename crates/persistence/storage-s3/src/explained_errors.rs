@@ -160,7 +160,7 @@ impl ObjectStore for ExplainedErrors {
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
         let (listed, offset) = (self.bucket.list_with_offset(prefix, offset), offset.clone());
-        // Servers that imitate Azure may ignore the offset.
+        // Servers that emulate Azure may ignore the offset.
         let listed = listed.try_filter(move |found| ready(found.location > offset));
         explain_all(listed.boxed(), &self.options)
     }

@@ -129,9 +129,9 @@ impl StorageClass {
         };
         let classes = classes(self.requests.options.provider);
         let all = classes.standard.iter().chain(classes.cheaper);
-        let mut dearer = all.take_while(|class| **class != self.name);
+        let mut more_expensive = all.take_while(|class| **class != self.name);
         let present = found.header(classes.header);
-        Ok(present.is_none_or(|present| dearer.any(|class| *class == present)))
+        Ok(present.is_none_or(|present| more_expensive.any(|class| *class == present)))
     }
 
     /// Sends a put without a body that names this class.

@@ -175,7 +175,7 @@ impl SecondBucket {
         let revision = present.revision;
         let position = before.as_ref().map(|before| before.position);
         if position > Some(Position { era, revision }) {
-            return Err(claim::has_more("definitions"));
+            return Err(claim::has_more("schemas"));
         }
         // In an earlier era it may have what this server has lost, and so has never salvaged.
         let forks = match before.as_ref().filter(|it| it.position.era == era) {

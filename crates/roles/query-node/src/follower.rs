@@ -71,11 +71,11 @@ enum Receivers {
     /// All attached ones.
     Attached,
     /// Those that lack some of the records, by id.
-    Lacking(Arc<BTreeMap<ShardId, Lacking>>),
+    Lagging(Arc<BTreeMap<ShardId, LaggingShard>>),
 }
 
 /// A shard that lacks the records from `next` to `upto`.
-struct Lacking {
+struct LaggingShard {
     shard: Arc<ServedShard>,
     next: Lsn,
     upto: Lsn,
@@ -307,7 +307,7 @@ impl Follower {
         let (first, last) = (first.lsn, last.lsn);
         self.batches_delivered.fetch_add(1, Ordering::Relaxed);
         let is_wanted = match to {
-            Receivers::Lacking(_) => true,
+            Receivers::Lagging(_) => true,
             Receivers::Attached => !self.state.lock().take_for_nobody(last),
         };
         if is_wanted {
@@ -340,7 +340,7 @@ impl Follower {
         let records = records?;
         let shards = match to {
             Receivers::Attached => self.state.lock().take(&records, last),
-            Receivers::Lacking(all) => {
+            Receivers::Lagging(all) => {
                 self.state.lock().index.add(&records);
                 // Some shards get a few records more than they lack.
                 records::named(&records, all, |lacking| {
@@ -365,14 +365,14 @@ impl Follower {
 impl Receivers {
     fn lacking(missing: &[Missing]) -> Self {
         let shards = missing.iter().map(|missing| {
-            let lacking = Lacking {
+            let lacking = LaggingShard {
                 shard: Arc::clone(&missing.shard),
                 next: missing.next,
                 upto: missing.upto,
             };
             (missing.shard.id, lacking)
         });
-        Self::Lacking(Arc::new(shards.collect()))
+        Self::Lagging(Arc::new(shards.collect()))
     }
 }
 

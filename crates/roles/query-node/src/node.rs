@@ -18,7 +18,7 @@ use crate::{
     loader::Loader,
     options::Options,
     replica::Replica,
-    room::Room,
+    room::CacheBudget,
     service::Components,
     shard::ServedShard,
     startup::Startup,
@@ -45,7 +45,7 @@ pub(crate) struct Node {
     pub(crate) membership: Option<Membership>,
     pub(crate) loader: Loader,
     pub(crate) shutdown: Shutdown,
-    pub(crate) room: Room,
+    pub(crate) room: CacheBudget,
     pub(crate) replica: Replica,
     pub(crate) collections: RwLock<Collections>,
     followers: Mutex<HashMap<ChannelId, Arc<Follower>>>,
@@ -77,7 +77,7 @@ impl Node {
             components.budget.total(),
         );
         let node = Self {
-            room: Room::new(components.store.cache_bytes_max()),
+            room: CacheBudget::new(components.store.cache_bytes_max()),
             components,
             options,
             membership,

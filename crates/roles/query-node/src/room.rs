@@ -17,7 +17,7 @@ const RELEASE_WAIT: Duration = Duration::from_millis(100);
 
 /// The part of the cache that open segments may use.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct CacheBudget {
     /// Nine tenths of the cache. The rest is for flushes, merges and blocks.
     bytes_max: u64,
     claimed: watch::Sender<u64>,
@@ -38,7 +38,7 @@ pub(crate) fn room_bytes(cache_bytes_max: Option<u64>) -> u64 {
     cache_bytes_max.map_or(u64::MAX, |bytes| bytes / 10 * 9)
 }
 
-impl Room {
+impl CacheBudget {
     pub(crate) fn new(cache_bytes_max: Option<u64>) -> Self {
         Self {
             bytes_max: room_bytes(cache_bytes_max),
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_claim_that_outgrows_the_cache_leaves_its_room_to_others() {
-        let room = Room::new(Some(1_000));
+        let room = CacheBudget::new(Some(1_000));
         let first = room.claim(None, 500);
         let second = room.claim(None, 400);
         assert!(first.is_some() && second.is_some());
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_pin_is_released_segment_by_segment() {
-        let room = Room::new(Some(1_000));
+        let room = CacheBudget::new(Some(1_000));
         let mut both = room.try_pin(600, room.target()).unwrap();
         let one = both.split(200);
         assert_eq!(room.free(), 75);

@@ -16,7 +16,7 @@
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
 //! | `transition` | moving old backups to a cheaper storage class         |
-//! | `trial`   | proving a backup by restoring it on trial                |
+//! | `trial`   | proving a backup by a test restore                |
 //! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
 

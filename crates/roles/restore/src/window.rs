@@ -64,7 +64,7 @@ pub(crate) use self::{
 use self::{moments::Past, recording::Written};
 use crate::RestoreService;
 
-/// The window of the collections of a trial restore, which no minimum applies to. No client can set it.
+/// The window of the collections of a test restore, which no minimum applies to. No client can set it.
 pub(crate) const NO_WINDOW: &str = "none";
 /// Number of history objects that are read concurrently.
 const READS: usize = 16;

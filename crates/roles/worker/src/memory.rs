@@ -51,7 +51,7 @@ pub(crate) fn of_index_build(
         IndexBuild::Hnsw { params, layout, .. } => {
             of_graph(*params, *layout, builder, field, vectors)
         }
-        IndexBuild::Ivf { params, .. } => of_clustered(*params, field, vectors),
+        IndexBuild::Ivf { params, .. } => of_ivf(*params, field, vectors),
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
             let entries = file_bytes(segment, FileRole::Vector(field.id)) / SPARSE_ENTRY;
             sparse_build_memory(segment.rows, entries)
@@ -81,8 +81,8 @@ fn of_graph(
     build_bytes(rows, dim, params, layout, builder)
 }
 
-/// Bytes that building a clustered index over this many rows needs.
-fn of_clustered(params: IvfParams, field: &FieldSchema, rows: u64) -> u64 {
+/// Bytes that building an IVF index over this many rows needs.
+fn of_ivf(params: IvfParams, field: &FieldSchema, rows: u64) -> u64 {
     params.build_bytes(rows, field.dim.unwrap_or(0) as usize)
 }
 

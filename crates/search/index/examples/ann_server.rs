@@ -1,4 +1,4 @@
-//! Builds and searches an index for `benches/ann/run.py`, and measures its own processor time.
+//! Builds and searches an index for `benches/ann/run.py`, and measures its own CPU time.
 //! `benches/ann/engines.py` describes the arguments and the protocol.
 
 use std::{
@@ -28,17 +28,17 @@ struct Arguments {
     layout: HnswLayout,
     /// Number of indexes that are merged. With 0, the index is built from the rows alone.
     merged: u32,
-    /// For a clustered index in place of a graph. `ef` then means `nprobe`, and 0 its default.
-    clustered: Option<IvfParams>,
+    /// For an IVF index in place of a graph. `ef` then means `nprobe`, and 0 its default.
+    ivf: Option<IvfParams>,
 }
 
 /// An open index.
 enum Index {
     Graph(Box<HnswIndex>),
-    Clustered(Box<IvfIndex>),
+    Ivf(Box<IvfIndex>),
 }
 
-/// Processor time of this process in seconds.
+/// CPU time of this process in seconds.
 fn cpu_seconds() -> f64 {
     let mut now = libc::timespec {
         tv_sec: 0,
@@ -125,7 +125,7 @@ fn build(to: &Arguments, base: &[f32], data: &VectorData<'_>) {
         merged: &merged,
         ..HnswBuild::new(to.metric, to.params)
     };
-    let built = match to.clustered {
+    let built = match to.ivf {
         None => build.run(data, None, &Cancel::new()),
         Some(params) => build_ivf(
             data,
@@ -151,9 +151,9 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
         .map(|query| QueryVector::F32(query.to_vec()))
         .collect();
     let before = memory_mib("VmRSS:");
-    let index = match to.clustered {
+    let index = match to.ivf {
         None => HnswIndex::open(map(&to.index)).map(|index| Index::Graph(index.into())),
-        Some(_) => IvfIndex::open(map(&to.index)).map(|index| Index::Clustered(index.into())),
+        Some(_) => IvfIndex::open(map(&to.index)).map(|index| Index::Ivf(index.into())),
     };
     let index = index.expect("the index is valid");
     let memory = memory_mib("VmRSS:") - before;
@@ -184,7 +184,7 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
             Index::Graph(graph) => {
                 graph.search_explained(data, query, top_k, ef, allow, within, &cancel)
             }
-            Index::Clustered(lists) => lists.search(data, query, &in_lists, &cancel),
+            Index::Ivf(lists) => lists.search(data, query, &in_lists, &cancel),
         };
         let (start, clock) = (cpu_seconds(), Instant::now());
         let hits: Vec<_> = queries.par_iter().with_max_len(8).map(search).collect();
@@ -237,7 +237,7 @@ fn main() {
             [name, parts] if name == "merged" => number(parts) as u32,
             _ => 0,
         },
-        clustered: match more {
+        ivf: match more {
             [name, nlist @ ..] if name.starts_with("ivf") => Some(IvfParams {
                 nlist: nlist.first().map(|nlist| number(nlist) as u32),
                 refine: name == "ivf_sq8",

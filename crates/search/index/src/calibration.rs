@@ -25,7 +25,7 @@ use crate::{
     file::{Kind, Reader, le_bytes},
 };
 
-/// Tag of the section in the files of graphs and of clustered indexes.
+/// Tag of the section in the files of graphs and of IVF indexes.
 const TAG: u32 = 32;
 /// A smaller index is not calibrated, because a scan of its codes costs as little as any search.
 pub(crate) const ROWS_MIN: usize = 1_024;

@@ -1,4 +1,4 @@
-//! The clustered index: lists of rows around centroids (IVF), with 1-bit codes (RaBitQ, arXiv:2405.12497).
+//! The IVF index: lists of rows around centroids (IVF), with 1-bit codes (RaBitQ, arXiv:2405.12497).
 //!
 //! A search ranks the centroids, estimates the distances to the rows of the nearest lists, and compares
 //! those rows exactly that the error of the estimates does not rule out.

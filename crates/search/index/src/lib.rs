@@ -1,4 +1,4 @@
-//! Distance kernels, exact search, and the HNSW, clustered, sparse and scalar indexes.
+//! Distance kernels, exact search, and the HNSW, IVF, sparse and scalar indexes.
 //!
 //! | module      | what it contains                             |
 //! |-------------|----------------------------------------------|
@@ -12,7 +12,7 @@
 //! | [`flat`]    | exact search                                 |
 //! | [`max_sim`] | exact distances between lists of vectors     |
 //! | [`hnsw`]    | the graph index over dense vectors           |
-//! | [`ivf`]     | the clustered index over dense vectors       |
+//! | [`ivf`]     | the IVF index over dense vectors       |
 //! | [`calibration`] | how far a search must go for a recall    |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |

@@ -49,7 +49,7 @@ pub enum SearchMethod {
     /// By a walk over the graph.
     Graph,
     /// By estimates for the rows of the nearest lists, and by comparing the nearest of them exactly.
-    ClusteredLists,
+    IvfLists,
     /// By comparing the codes of all allowed rows, and the nearest of them exactly.
     CodeScan,
     /// By comparing all allowed rows exactly.

@@ -61,7 +61,7 @@ pub fn index_build(
         IndexKind::Ivf { nlist, refine } => Ok(Some(IndexBuild::Ivf {
             metric: index
                 .metric
-                .ok_or_else(|| defect("a clustered index without a metric"))?
+                .ok_or_else(|| defect("an IVF index without a metric"))?
                 .of_vectors(),
             params: IvfParams { nlist, refine },
         })),

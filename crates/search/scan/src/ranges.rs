@@ -125,7 +125,7 @@ pub(crate) async fn read_each<T: Send + 'static>(
     together(reads).await
 }
 
-/// Fetches the values of `columns` and the clustered indexes over `indexes` into the cache, which
+/// Fetches the values of `columns` and the IVF indexes over `indexes` into the cache, which
 /// evicts them like other blocks. Does nothing for a segment that was opened as a whole.
 ///
 /// # Errors

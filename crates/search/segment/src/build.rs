@@ -27,7 +27,7 @@ use crate::{
 /// Documents read between two checks of the cancel flag.
 const DOCUMENTS_PER_POLL: usize = 1_024;
 
-/// How a graph is built. A clustered index only reports its progress, and other kinds ignore this.
+/// How a graph is built. An IVF index only reports its progress, and other kinds ignore this.
 #[derive(Clone, Debug, Default)]
 pub struct GraphOptions {
     /// The code that builds it.
@@ -37,7 +37,7 @@ pub struct GraphOptions {
 }
 
 /// Builds an index over a field of a segment, deleted rows included. This uses a lot of CPU time. Graphs
-/// and clustered indexes use the current rayon pool.
+/// and IVF indexes use the current rayon pool.
 ///
 /// # Errors
 /// [`BuildError::Unsupported`] if the index does not support the field's type;

@@ -15,8 +15,8 @@ pub enum Method {
     InvertedLists,
     /// A walk over the graph.
     Graph,
-    /// The 1-bit codes of the nearest lists of a clustered index, then the vectors of the nearest rows.
-    ClusteredLists,
+    /// The 1-bit codes of the nearest lists of an IVF index, then the vectors of the nearest rows.
+    IvfLists,
     /// The 8-bit codes of all passing rows, then the vectors of the nearest.
     CodeScan,
     /// The vectors of all passing rows.
@@ -29,7 +29,7 @@ impl Method {
         Self::Skipped,
         Self::InvertedLists,
         Self::Graph,
-        Self::ClusteredLists,
+        Self::IvfLists,
         Self::CodeScan,
         Self::ExactScan,
     ];
@@ -41,7 +41,7 @@ impl Method {
             Self::Skipped => "skipped",
             Self::InvertedLists => "inverted lists",
             Self::Graph => "graph",
-            Self::ClusteredLists => "clustered lists",
+            Self::IvfLists => "clustered lists",
             Self::CodeScan => "code scan",
             Self::ExactScan => "exact scan",
         }
@@ -52,7 +52,7 @@ impl From<SearchMethod> for Method {
     fn from(method: SearchMethod) -> Self {
         match method {
             SearchMethod::Graph => Self::Graph,
-            SearchMethod::ClusteredLists => Self::ClusteredLists,
+            SearchMethod::IvfLists => Self::IvfLists,
             SearchMethod::CodeScan => Self::CodeScan,
             SearchMethod::ExactScan => Self::ExactScan,
         }

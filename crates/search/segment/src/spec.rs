@@ -64,13 +64,13 @@ impl SearchSpec {
 /// Search-time settings. An index ignores those that do not apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct SearchParams {
-    /// HNSW: beam width. `None` means that it depends on `top_k`. Without `nprobe`, a clustered index
+    /// HNSW: beam width. `None` means that it depends on `top_k`. Without `nprobe`, an IVF index
     /// widens its search by as much as this is above [`Self::EF_DEFAULT`].
     pub ef: Option<usize>,
-    /// Clustered index: number of lists that are scanned at least. `None` means that it depends on how
+    /// IVF index: number of lists that are scanned at least. `None` means that it depends on how
     /// many the segment has.
     pub nprobe: Option<usize>,
-    /// The share of the nearest rows that a graph finds without `ef`, and a clustered index without
+    /// The share of the nearest rows that a graph finds without `ef`, and an IVF index without
     /// `nprobe`. `None` means a fixed effort.
     pub recall: Option<f32>,
     /// Sparse: share of the query's entries to leave out, those with the smallest values. In

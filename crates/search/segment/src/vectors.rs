@@ -138,7 +138,7 @@ impl VectorColumn {
         ranged.map_or(self.values.len(), |ranged| ranged.len())
     }
 
-    /// Whether a clustered index can be searched with these vectors.
+    /// Whether an IVF index can be searched with these vectors.
     pub(crate) fn fits(&self, index: &IvfIndex) -> bool {
         index.fits_vectors(self.positions(), self.dim, self.data_type)
     }

@@ -122,7 +122,7 @@ impl SegmentCopy {
 pub struct SealReply {
     /// Whether it has arrived.
     pub arrived: bool,
-    /// The node vouches for everything up to here. After an acknowledged Repair, this is the
+    /// The node holds everything up to here. After an acknowledged Repair, this is the
     /// repaired end.
     pub len_certain: Lsn,
     /// The node never had anything beyond this position.

@@ -263,7 +263,7 @@ impl OpenJournal {
         }
     }
 
-    /// The entries that the disk vouches for, while the process runs.
+    /// The entries that the disk holds intact, while the process runs.
     pub(crate) fn image(&self) -> Option<NodeImage> {
         Some(self.0.lock().journal.as_ref()?.image())
     }
@@ -332,10 +332,10 @@ fn entries_of<'a>(
     })
 }
 
-/// Reads everything that a newly opened journal vouches for, and reports it to the checker.
+/// Reads everything that a newly opened journal holds intact, and reports it to the checker.
 ///
 /// # Errors
-/// An entry that the journal vouches for can't be read.
+/// An entry that the journal holds intact can't be read.
 pub(crate) fn see_all(journal: &Journal, checker: &Checker) -> Result<(), String> {
     let (reader, disk) = (journal.reader(), journal.identity().storage);
     for (log, image) in &journal.image().logs {
@@ -355,7 +355,7 @@ pub(crate) fn see_all(journal: &Journal, checker: &Checker) -> Result<(), String
     Ok(())
 }
 
-/// The last entry of a segment that a disk vouches for.
+/// The last entry of a segment that a disk holds intact.
 pub(crate) fn certain(image: &NodeImage, log: ChannelId, segment: LogSegment) -> Lsn {
     let held = image.logs.get(&log).and_then(|l| l.segments.get(&segment));
     held.map_or(Lsn(0), |held| held.certain)

@@ -50,7 +50,7 @@ pub(crate) struct NodeState {
     /// An earlier copy of the disk, and its generation.
     pub(crate) snapshot: Option<(SimDisk, u64)>,
     pub(crate) opened: Option<OpenJournal>,
-    /// What the disk vouches for, while no process runs.
+    /// What the disk holds intact, while no process runs.
     pub(crate) image: NodeImage,
     /// The process ended because the disk could not be opened.
     pub(crate) could_not_start: bool,
@@ -265,7 +265,7 @@ impl SimNode {
         }
     }
 
-    /// The disk of this node, and what it vouches for.
+    /// The disk of this node, and what it holds intact.
     pub(crate) fn image(&self) -> (StorageId, NodeImage) {
         let state = self.state.lock();
         let running = state.opened.as_ref().and_then(OpenJournal::image);

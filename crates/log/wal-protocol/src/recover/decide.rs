@@ -10,7 +10,7 @@ use crate::{
 /// What a holder with authority reported after its promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HolderReport {
-    /// The last entry that it vouches for.
+    /// The last entry that it holds intact.
     pub certain: Lsn,
     /// The last entry that it may have had.
     pub possible: Lsn,
@@ -20,11 +20,11 @@ pub struct HolderReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecided {
     /// Indexes of the holders whose reports would help: they have not answered, or may have had
-    /// more than they can vouch for.
+    /// more than they hold intact.
     pub missing: Vec<usize>,
 }
 
-/// The end of a segment that begins after `before`: the longest tail that any holder vouches for,
+/// The end of a segment that begins after `before`: the longest tail that any holder holds intact,
 /// as soon as it is certain that nothing beyond it was acknowledged or ever will be.
 ///
 /// An entry is *absent* if the holders that do not deny having had it are too few, or in too few

@@ -130,7 +130,7 @@ impl LastSegment {
         }
     }
 
-    /// A holder lost entries that it vouched for, before they were copied. Nothing was visible yet,
+    /// A holder lost entries that it had reported, before they were copied. Nothing was visible yet,
     /// so the end is determined again. The holder may answer differently when it is asked again.
     pub(super) fn discard_reply(&mut self, from: &Arc<str>) {
         let holders = &self.descriptor.copies.holders;

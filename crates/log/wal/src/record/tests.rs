@@ -133,7 +133,7 @@ fn the_timestamp_gets_to_its_place_in_records_of_all_sizes() {
     }
 }
 
-/// Records of commit 56486f7. Its servers and those of this version read and write the same logs
+/// Records of release 0.1.0. Its servers and those of this version read and write the same logs
 /// while a cluster is upgraded, so the bytes must stay the same in both directions.
 #[test]
 fn records_of_the_first_release_are_read_and_written_unchanged() {

@@ -191,7 +191,7 @@ fn backups(facts: &Facts) -> Vec<Gap> {
     let steps = [
         ("backup", &newest.backup, BACKUP_DAYS_MAX),
         (
-            "trial restore",
+            "test restore",
             trial.unwrap_or(&newest.trial),
             TRIAL_DAYS_MAX,
         ),
@@ -497,7 +497,7 @@ fn unchecked(facts: &Facts) -> Vec<String> {
         ),
         (
             !runs_schedules(facts),
-            "the age of backups and trial restores: check the primary, which makes them",
+            "the age of backups and test restores: check the primary, which makes them",
         ),
         (
             is_cluster && !config.store.kind.is_bucket(),

@@ -60,7 +60,7 @@ function verify(backup) {
   const trial = input({ type: "checkbox" });
   ask({
     title: `Verify ${backup.name}`,
-    content: [h("p", {}, "Every object is read back and checked."), checkbox("Also restore it on trial", trial)],
+    content: [h("p", {}, "Every object is read back and checked."), checkbox("Also do a test restore", trial)],
     action: "Verify",
     run: async (onProgress) => {
       const { damage, notes } = await runTask({ [trial.checked ? "verify_by_restore" : "verify"]: backup }, onProgress);

@@ -24,7 +24,7 @@ function add() {
       labelled("When", when, "An interval such as 1h, or a cron expression in UTC such as 30 2 * * *."),
       labelled("Keep", keep, "Also last, weekly and monthly. If empty, all are kept."),
       labelled("Location", location, LOCATION_HINT),
-      checkbox("Restore the newest backup on trial once a week", trial),
+      checkbox("Do a test restore of the newest backup once a week", trial),
     ],
     action: "Add",
     run: async () => {
@@ -66,7 +66,7 @@ function scheduleTable(schedules) {
       ["When", (it) => [code(it.when), h("div", {}, h("small", {}, `keeps ${it.keep || "all"}`))]],
       ["Location", ({ location }) => h("a", { href: href("backups", { location }) }, location || "own store")],
       ["Newest", (it) => last(it.backup_ms)],
-      ["Newest trial", (it) => last(it.trial_ms)],
+      ["Newest test restore", (it) => last(it.trial_ms)],
       ["Next", (it) => time(it.next_ms)],
       ["", ({ name }) => button("Remove", () => remove(name), "quiet danger", `Remove ${name}`), "actions"],
     ],

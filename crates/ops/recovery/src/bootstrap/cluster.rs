@@ -35,7 +35,7 @@ use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
 
 use super::{
     DiskReport, Intent, Summary, Ties, cache_folder, check_configured,
-    disks::{Attendance, KnownDisks},
+    disks::{DiskInventory, KnownDisks},
     logs::{Logs, Uploaded},
     store_at,
     ties::{check_is_copy, check_own_cluster},
@@ -90,7 +90,7 @@ pub async fn in_etcd(
     let mirror = Mirror::new(Arc::clone(&store)).verifying(config.scrub.at_bootstrap);
     let Some(mirrored) = mirror.read().await? else {
         bail!(
-            "{from} has no copy of the definitions, which only later releases write: if it is a copy of a bucket, copy catalog/ too; otherwise restore a backup into a new cluster"
+            "{from} has no copy of the catalog, which only later releases write: if it is a copy of a bucket, copy catalog/ too; otherwise restore a backup into a new cluster"
         );
     };
     FormatLevel::decode(mirrored.keys.get(FORMAT_LEVEL)).with_context(|| from.to_owned())?;
@@ -106,7 +106,7 @@ pub async fn in_etcd(
     refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
     say("reading the objects");
     let recovered = mirror.bootstrap().await?;
-    let mut recovered = recovered.context("the copy of the definitions has vanished")?;
+    let mut recovered = recovered.context("the copy of the catalog has vanished")?;
     let mut ties = Ties::settle(&mut recovered, intent).await?;
     let note = mirror.read_disks(recovered.mirrored.era).await?;
     let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
@@ -128,17 +128,17 @@ pub async fn in_etcd(
         None => Uploaded::new(),
     };
     let rule = config.quorum_wal.rule();
-    let (disks, attendance) =
+    let (disks, inventory) =
         collect_disks(&etcd, &known, &uploaded, rule, assume_dead, say).await?;
-    let mut lost = attendance.obsolete.clone();
-    if !attendance.suffices {
-        lost.extend(attendance.missing.keys());
+    let mut lost = inventory.obsolete.clone();
+    if !inventory.suffices {
+        lost.extend(inventory.missing.keys());
     }
     lost.retain(|storage| !known.is_given_up(*storage));
     let logs = Logs {
         disks: &disks,
         lost: &lost,
-        disks_suffice: attendance.suffices,
+        disks_suffice: inventory.suffices,
         objects: objects.as_ref(),
         uploaded,
         channels: mirrored_count(&recovered).unwrap_or(config.channels),
@@ -152,7 +152,7 @@ pub async fn in_etcd(
         let me = topology.site(topology.me);
         me.is_some_and(|me| me.address == config.region.address)
     });
-    ties.keeps_sites = attendance.suffices && has_address && !intent.is_isolated;
+    ties.keeps_sites = inventory.suffices && has_address && !intent.is_isolated;
     if !ties.keeps_sites {
         recovered.detach(&made.remains, &mut outcome)?;
     }
@@ -164,7 +164,7 @@ pub async fn in_etcd(
         summary: Summary::new(&recovered, outcome),
         ties,
         log_nodes: disks.len(),
-        given_up: (!attendance.suffices).then_some(attendance.missing.len()),
+        given_up: (!inventory.suffices).then_some(inventory.missing.len()),
     })
 }
 
@@ -185,7 +185,7 @@ async fn refuse_intact(
             || is_marked
             || history::compare(etcd, store, true).await? != Verdict::Current
             || assume_dead && found::any_lacks_objects(store, etcd).await?,
-        "etcd has the definitions and the manifests that the object store has: there is nothing to bootstrap. Log-nodes compare it \
+        "etcd has the catalog and the manifests that the object store has: there is nothing to bootstrap. Log-nodes compare it \
          with their disks when they start; if one refuses it then, run this again"
     );
     Ok(())
@@ -200,7 +200,7 @@ async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
         let found = recovered.keys.iter().find(|(known, _)| known == key);
         found
             .cloned()
-            .with_context(|| format!("{key} is not among the definitions"))
+            .with_context(|| format!("{key} is not in the catalog"))
     };
     let (id_key, id) = identity(CLUSTER_ID)?;
     // Together, because a log-node that starts now takes its cluster from here.
@@ -237,7 +237,7 @@ async fn collect_disks(
     rule: CopyRule,
     assume_dead: bool,
     say: &(dyn Fn(&str) + Sync),
-) -> anyhow::Result<(Vec<DiskReport>, Attendance)> {
+) -> anyhow::Result<(Vec<DiskReport>, DiskInventory)> {
     let (mut said, mut changed, mut has_advised) = (String::new(), Instant::now(), false);
     loop {
         let items = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
@@ -246,28 +246,28 @@ async fn collect_disks(
         disks.retain(|disk| {
             disk.node.state != NodeState::DataLoss && !known.is_given_up(disk.storage())
         });
-        let attendance = known.attendance(&disks, uploaded, rule);
+        let inventory = known.inventory(&disks, uploaded, rule);
         let now = format!(
             "log-nodes: {} answered; waiting for {}",
             list(disks.iter().map(DiskReport::name)),
-            list(attendance.awaited.iter())
+            list(inventory.awaited.iter())
         );
         if said != now {
             say(&now);
             (said, changed, has_advised) = (now, Instant::now(), false);
         }
         let quiet = changed.elapsed();
-        let is_nobody_awaited = attendance.awaited.is_empty();
-        if attendance.suffices && (is_nobody_awaited || quiet >= PATIENCE) {
-            return Ok((disks, attendance));
+        let is_nobody_awaited = inventory.awaited.is_empty();
+        if inventory.suffices && (is_nobody_awaited || quiet >= PATIENCE) {
+            return Ok((disks, inventory));
         }
         let are_all_here = is_nobody_awaited && disks.len() >= rule.copies;
         if are_all_here || quiet >= RESTART_MAX {
             if assume_dead && !disks.is_empty() {
-                return Ok((disks, attendance));
+                return Ok((disks, inventory));
             }
             if !std::mem::replace(&mut has_advised, true) {
-                say(&advice(&attendance, disks.len(), assume_dead));
+                say(&advice(&inventory, disks.len(), assume_dead));
             }
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -275,17 +275,17 @@ async fn collect_disks(
 }
 
 /// What to do about log-nodes that do not answer.
-fn advice(attendance: &Attendance, answered: usize, assume_dead: bool) -> String {
+fn advice(inventory: &DiskInventory, answered: usize, assume_dead: bool) -> String {
     if assume_dead {
         return "no log-node has answered: start them now, with empty disks where the old ones are lost"
             .to_owned();
     }
-    let missing = match (attendance.missing.is_empty(), answered) {
+    let missing = match (inventory.missing.is_empty(), answered) {
         (true, 0) => "no log-node has answered".to_owned(),
         (true, _) => "the disks that have answered may not be those that have the logs".to_owned(),
         (false, _) => format!(
             "the disks that {} had may hold acknowledged writes",
-            list(attendance.missing.values())
+            list(inventory.missing.values())
         ),
     };
     format!(

@@ -79,7 +79,7 @@ async fn fill(
         .bootstrap()
         .await?;
     let mut recovered =
-        recovered.context("the object store has no complete copy of the definitions")?;
+        recovered.context("the object store has no complete copy of the catalog")?;
     let ties = Ties::settle(&mut recovered, intent).await?;
     Ok((
         standalone::write(config, &data, &recovered, true).await?,

@@ -120,7 +120,7 @@ pub(super) struct KnownDisks {
 
 /// The disks that answer, compared with those that are known.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Attendance {
+pub(super) struct DiskInventory {
     /// The disks that the cluster depends on and that do not answer.
     pub(super) missing: BTreeMap<StorageId, Arc<str>>,
     /// The names of the log-nodes that may still answer with one of them.
@@ -171,12 +171,12 @@ impl KnownDisks {
     }
 
     /// Compares the disks that have answered with those that are known.
-    pub(super) fn attendance(
+    pub(super) fn inventory(
         &self,
         disks: &[DiskReport],
         uploaded: &Uploaded,
         rule: CopyRule,
-    ) -> Attendance {
+    ) -> DiskInventory {
         let answers = |storage: &StorageId| disks.iter().any(|disk| disk.storage() == *storage);
         let used = || disks.iter().filter(|disk| !disk.image.logs.is_empty());
         let mut counted: BTreeMap<StorageId, Arc<str>> = BTreeMap::new();
@@ -218,7 +218,7 @@ impl KnownDisks {
         let awaited = missing.iter().filter(|(storage, name)| {
             !self.has_left(storage) && disks.iter().all(|disk| disk.name() != *name)
         });
-        Attendance {
+        DiskInventory {
             awaited: awaited.map(|(_, name)| Arc::clone(name)).collect(),
             missing,
             obsolete,
@@ -315,7 +315,7 @@ mod tests {
         });
         let reports: Vec<DiskReport> = reports.collect();
         let known = KnownDisks::new(&[], note.as_deref()).unwrap();
-        let found = known.attendance(&reports, &Uploaded::new(), CopyRule::default());
+        let found = known.inventory(&reports, &Uploaded::new(), CopyRule::default());
         (found.suffices, found.awaited.len())
     }
 

@@ -66,7 +66,7 @@ impl Summary {
         );
         anyhow::ensure!(
             !self.lacks_definitions,
-            "catalog/ lacks changes of definitions: the collections that it has are served, and the report says what is missing"
+            "catalog/ lacks schema changes: the collections that it has are served, and the report says what is missing"
         );
         anyhow::ensure!(
             !self.has_gap,
@@ -143,12 +143,12 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
     }
     for name in &recovered.dropped {
         lines.push(format!(
-            "collection {name}: it was dropped after the definitions were copied, and stays dropped"
+            "collection {name}: it was dropped after the catalog was copied, and stays dropped"
         ));
     }
     for id in &recovered.undefined {
         lines.push(format!(
-            "the collection with the id {id} is missing: it has objects, but was created after the definitions were copied. \
+            "the collection with the id {id} is missing: it has objects, but was created after the catalog was copied. \
              Its objects are left as they are"
         ));
     }

@@ -287,7 +287,7 @@ mod tests {
     use crate::{fence::later_terms::Contacts, terms::lease::Policy};
 
     #[tokio::test(start_paused = true)]
-    async fn a_primary_that_may_have_been_replaced_vouches_for_no_read_of_another_site() {
+    async fn a_primary_that_may_have_been_replaced_confirms_no_read_of_another_site() {
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
         let catalog = Catalog::open(Arc::clone(&meta), Timestamp(1))
             .await

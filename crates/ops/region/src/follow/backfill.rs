@@ -261,7 +261,7 @@ impl Follower {
     async fn note_if_dropped(&self, id: CollectionId) -> Result<bool, Failure> {
         let _in_turn = self.pending.storing.lock().await;
         if !self.has_all_keys.load(Ordering::Relaxed) {
-            let problem = "the primary's definitions have not all arrived";
+            let problem = "the primary's schemas have not all arrived";
             return Err(Failure::new(Code::Unavailable, problem));
         }
         let meta = &self.region.meta;

@@ -16,7 +16,9 @@ use holdfast_types::{Code, CollectionId, Failure, FieldId, PartitionId, Timestam
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{CATCH_UP_MAX, Definitions, Question, Rows, RowsQuestion, digest::Digest, to_json};
+use super::{
+    CATCH_UP_MAX, Definitions, Rows, RowsQuestion, VerifyRequest, digest::Digest, to_json,
+};
 use crate::{Region, terms::within};
 
 /// Rows that are read at a time, unless they are large.
@@ -26,12 +28,12 @@ const ACCESS: &str = "access/";
 /// Keys that are compared as they are stored. What follows the prefix names them.
 const PREFIXES: [&str; 3] = [ACCESS, keys::SCHEDULES, keys::FILE_RESOURCES];
 
-pub(super) async fn answer(region: &Region, question: Question) -> Result<Value, Failure> {
+pub(super) async fn answer(region: &Region, question: VerifyRequest) -> Result<Value, Failure> {
     match question {
-        Question::Now => to_json(&now(region).await?.0),
-        Question::Revision => to_json(&Sites::revision(region).await?),
-        Question::Definitions => to_json(&definitions(region).await?),
-        Question::Rows(question) => to_json(&match Box::pin(rows(region, question)).await {
+        VerifyRequest::Now => to_json(&now(region).await?.0),
+        VerifyRequest::Revision => to_json(&Sites::revision(region).await?),
+        VerifyRequest::Definitions => to_json(&definitions(region).await?),
+        VerifyRequest::Rows(question) => to_json(&match Box::pin(rows(region, question)).await {
             Ok(rows) => rows,
             Err(failure) => match failure.code {
                 Code::CollectionNotFound => Rows::Absent,

@@ -49,11 +49,11 @@ impl Site for Given {
         self.name
     }
 
-    async fn answer(&self, question: Question) -> Result<Value, Failure> {
+    async fn answer(&self, question: VerifyRequest) -> Result<Value, Failure> {
         // As it travels between sites.
         match serde_json::from_str(&to_json(&question)?.to_string()).unwrap() {
-            Question::Now | Question::Revision => to_json(&1_u64),
-            Question::Definitions => {
+            VerifyRequest::Now | VerifyRequest::Revision => to_json(&1_u64),
+            VerifyRequest::Definitions => {
                 let busy = ("user busy", self.busy.fetch_add(1, Ordering::Relaxed));
                 let hashes = self.definitions.iter().copied().chain([busy]);
                 to_json(&Definitions {
@@ -61,7 +61,7 @@ impl Site for Given {
                     collections: [(7, "default.books".to_owned())].into(),
                 })
             }
-            Question::Rows(RowsQuestion { listed, .. }) => {
+            VerifyRequest::Rows(RowsQuestion { listed, .. }) => {
                 let (mut digest, redefined) = (Digest::default(), 0);
                 for rows in self.rows.chunks(self.segment_rows) {
                     digest.add(&batch(rows), PartitionId(1), &listed)?;

@@ -1,4 +1,4 @@
-//! Memory limits of this process's control group and its parents, for cgroup v1 and v2.
+//! Memory limits of this process's cgroup and its parents, for cgroup v1 and v2.
 //!
 //! `/proc/self/cgroup` names the process's group in each hierarchy, and `/proc/self/mountinfo` says
 //! where a hierarchy is mounted and which group is the root of the mount. A limit can be set at any

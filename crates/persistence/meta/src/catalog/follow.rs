@@ -120,7 +120,7 @@ pub(super) async fn start(
             } else {
                 tracing::error!(
                     error = %failure,
-                    "the catalog has stopped: this process sees no more changes of definitions"
+                    "the catalog has stopped: this process sees no more schema changes"
                 );
             }
             newest.progress.send_replace(Progress::Stopped(failure));

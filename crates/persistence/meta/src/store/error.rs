@@ -71,7 +71,7 @@ pub enum MetaError {
     },
     /// The object store, which must have a copy of every definition, has failed. Nothing was
     /// written.
-    #[error("definitions can't be changed while the object store fails: {problem}")]
+    #[error("schemas can't be changed while the object store fails: {problem}")]
     NotMirrored {
         /// The error of the object store.
         problem: String,

@@ -159,7 +159,7 @@ async fn an_era_has_the_records_of_earlier_ones_only_up_to_its_fork() {
 }
 
 #[tokio::test]
-async fn only_what_a_mark_vouches_for_is_deleted() {
+async fn only_what_a_mark_covers_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let archive = archive(&dir, 0);
     put(&archive, [1..=4, 5..=6]).await;

@@ -65,7 +65,7 @@ impl Mirror {
             Ok(changes) => (changes.as_ref().map(|changes| changes.position), changes),
             // The next complete copy repairs that, so it must not keep anybody from starting.
             Err(error @ StorageError::Damaged { .. }) => {
-                tracing::warn!(%error, "the copy of the definitions is damaged: only its revision is compared with the metadata");
+                tracing::warn!(%error, "the copy of the catalog is damaged: only its revision is compared with the metadata");
                 (self.position().await?, None)
             }
             Err(other) => return Err(other.into()),

@@ -103,7 +103,7 @@ impl Mirror {
                     return Ok(Some((base, changes)));
                 }
                 Err(damaged @ StorageError::Damaged { .. }) => {
-                    tracing::warn!(error = %damaged, "a copy of all definitions is damaged: the one before it is used, with the changes since");
+                    tracing::warn!(error = %damaged, "a full copy of the catalog is damaged: the one before it is used, with the changes since");
                     refused.get_or_insert(damaged);
                 }
                 Err(other) => return Err(other),
@@ -124,7 +124,7 @@ impl Mirror {
         let objects = stream::iter(reads).buffered(READS).try_collect().await;
         let objects: Vec<Keys> = objects.map_err(|error| match error {
             StorageError::Damaged { path, problem } => {
-                let remedy = "put it back from another copy, or delete it to give up the changes of definitions in it";
+                let remedy = "put it back from another copy, or delete it to give up the schema changes in it";
                 StorageError::damaged(&path, format!("{problem}; {remedy}"))
             }
             other => other,

@@ -68,7 +68,7 @@ impl Mirror {
         if !is_whole {
             damaged.push((
                 format!("{FOLDER}/"),
-                format!("an object with definitions is missing in {FOLDER}/"),
+                format!("an object with schemas is missing in {FOLDER}/"),
             ));
         }
         Ok(damaged)

@@ -65,7 +65,7 @@ pub enum AttachError {
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
     /// The object store failed.
-    #[error("definitions can't be written to the object store")]
+    #[error("schemas can't be written to the object store")]
     Storage(#[from] StorageError),
     /// The metadata store failed.
     #[error(transparent)]
@@ -98,7 +98,7 @@ impl MirrorError {
         match self {
             Self::Superseded { .. } => MetaError::Closed(self.to_string()),
             other => MetaError::OutcomeUnknown {
-                what: "copy of the definitions".to_owned(),
+                what: "copy of the catalog".to_owned(),
                 problem: chain(&other),
             },
         }
@@ -231,7 +231,7 @@ impl MirroredStore {
             if let Err(error) = self.tidy(looks % LOOKS_PER_COPY == 0).await {
                 tracing::warn!(
                     error = chain(&error),
-                    "the definitions in the object store can't be tidied: trying again"
+                    "the schemas in the object store can't be tidied: trying again"
                 );
             }
         }
@@ -397,7 +397,7 @@ async fn keep_settled(store: Weak<Shared>) {
 fn log_waiting(error: &MirrorError) {
     tracing::warn!(
         error = chain(error),
-        "a change of definitions waits for the object store"
+        "a schema change waits for the object store"
     );
 }
 
@@ -461,7 +461,7 @@ impl MetaStore for MirroredStore {
         let outcome = committing
             .await
             .map_err(|stopped| MetaError::OutcomeUnknown {
-                what: "copy of the definitions".to_owned(),
+                what: "copy of the catalog".to_owned(),
                 problem: stopped.to_string(),
             })??;
         let TxnOutcome::Done { revision } = outcome else {

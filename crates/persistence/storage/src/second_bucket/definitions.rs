@@ -134,7 +134,7 @@ impl Session<'_> {
                 tracing::warn!(
                     after = after.to_utc(),
                     until = entry.ts.to_utc(),
-                    "definitions changed while the second bucket did not follow them; it has them now, but the moments of that time can't be restored from it"
+                    "schemas changed while the second bucket did not follow them; it has them now, but the moments of that time can't be restored from it"
                 );
             }
         }

@@ -83,7 +83,7 @@ impl Files {
     pub(super) fn check_not_ahead(&self, present: &Range) -> Result<(), Failure> {
         for item in &present.items {
             if keys::collection_id(&item.key).is_some_and(|id| self.dropped.contains(&id)) {
-                return Err(claim::has_more("definitions"));
+                return Err(claim::has_more("schemas"));
             }
             if item.key.starts_with(keys::MANIFESTS)
                 && let Ok((shard, pointer)) = manifests::parse(&item.key, &item.value)
@@ -145,7 +145,7 @@ impl Files {
             };
             if is_reachable && began >= garbage_due {
                 if matches!(session.mirror.position().await, Ok(None)) {
-                    let problem = "it has lost its definitions";
+                    let problem = "it has lost its schemas";
                     return Err(Failure::new(Code::Unavailable, problem));
                 }
                 // Between two copies, so that no object is waiting for its manifest.
@@ -279,7 +279,7 @@ impl Files {
         Ok(())
     }
 
-    /// Writes the flush marks that have changed. They vouch for no shard that is `lacking`.
+    /// Writes the flush marks that have changed. They cover no shard that is `lacking`.
     async fn mark(
         &mut self,
         session: &Session<'_>,
@@ -315,7 +315,7 @@ impl Files {
                     mark.shards.insert(shard, covers.min(lsn));
                 }
             }
-            // It would replace an older mark that vouches for more shards.
+            // It would replace an older mark that covers more shards.
             let is_worse =
                 mark.shards.keys().any(|id| lacking.contains_key(id)) && !records.has_gap();
             if lsn > Lsn(0) && !is_worse && self.marks.get(channel) != Some(&mark) {

@@ -34,7 +34,7 @@ impl fmt::Display for Lane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Opening => f.write_str("it can't be used"),
-            Self::Definitions => f.write_str("definitions can't be copied"),
+            Self::Definitions => f.write_str("schemas can't be copied"),
             Self::Records(id) => write!(f, "records of channel {id} can't be copied"),
             Self::Gap(id) => write!(f, "the archive of channel {id} has a gap there"),
             Self::Collections => f.write_str("collections have not arrived yet"),

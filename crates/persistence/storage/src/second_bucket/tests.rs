@@ -253,7 +253,7 @@ async fn it_catches_up_after_an_outage_and_a_change_of_coordinator_and_then_rest
     sleep(A_WHILE).await;
     assert!(world.status().lag >= A_WHILE, "{:?}", world.status());
     world.check_problem("records of channel 0 can't be copied");
-    world.check_problem("definitions can't be copied");
+    world.check_problem("schemas can't be copied");
     second.clear_puts();
     world.restart().await;
     assert_eq!(world.status(), Status::default());
@@ -393,7 +393,7 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
     let second = Arc::clone(&world.server.second);
     for (cluster, store, expect) in [
         ("theirs", &second, "the second bucket of cluster ours"),
-        ("ours", &second, "it has later definitions"),
+        ("ours", &second, "it has later schemas"),
         ("ours", &world.first, "is not marked as a second bucket"),
     ] {
         let before = objects(store, "").await;

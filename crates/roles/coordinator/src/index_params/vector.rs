@@ -284,7 +284,7 @@ pub(super) fn float<T: FromStr>(params: &ParamMap, key: &str) -> Result<Option<T
 }
 
 /// Checks the parameters of the index type. The IVF types, `SCANN` and `DISKANN` are served by the
-/// clustered index where that is possible, unless the client names the layout of a graph. The graph uses the
+/// IVF index where that is possible, unless the client names the layout of a graph. The graph uses the
 /// client's graph parameters if the index type has them.
 fn dense(
     field: &FieldSchema,

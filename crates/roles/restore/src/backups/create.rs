@@ -169,5 +169,5 @@ pub(super) async fn may_block<T: Send + 'static>(
     look: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let found = tokio::task::spawn_blocking(look).await;
-    found.map_err(|e| Failure::internal(format!("looking for a place of backups: {e}")))?
+    found.map_err(|e| Failure::internal(format!("looking for a backup location: {e}")))?
 }

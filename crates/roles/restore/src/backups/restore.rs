@@ -239,7 +239,7 @@ impl RestoreService {
         }
     }
 
-    /// Cleans up after failed or interrupted restores, including trial restores.
+    /// Cleans up after failed or interrupted restores, including test restores.
     pub async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
         let unfinished = self.give_up_unfinished().await;

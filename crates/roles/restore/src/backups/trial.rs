@@ -1,4 +1,4 @@
-//! Proves a backup by restoring it on trial.
+//! Proves a backup by a test restore.
 //!
 //! Each collection in turn is restored into a dedicated database, with every step of a real
 //! restore: under its name, with its aliases and properties, and replacing an empty collection of
@@ -40,7 +40,7 @@ pub(super) fn is_trial(database: &DatabaseMeta) -> bool {
 }
 
 impl RestoreService {
-    /// Reads a whole backup, and then does a trial restore of each collection.
+    /// Reads a whole backup, and then does a test restore of each collection.
     pub(super) async fn verify_by_restore(
         &self,
         backup: &BackupName,

@@ -211,7 +211,7 @@ impl<'s> Pass<'s> {
             ..
         } = &self.request;
         let (mut done, mut imported) = (Vec::new(), Vec::new());
-        // A later checkpoint would vouch for what the failed part has not read.
+        // A later checkpoint would cover what the failed part has not read.
         let stop_checkpoints = |_: &Failure| *self.checkpoint.lock() = None;
         if !only_live {
             done.push(("definitions", Box::pin(self.scrub_mirror(target)).await));

@@ -154,7 +154,7 @@ impl RestoreService {
                 && after < to
             {
                 let (after, until) = (after.to_utc(), ts.to_utc());
-                report.notes.push(format!("moments between {after} and {until} can't be restored: the second bucket missed when definitions changed"));
+                report.notes.push(format!("moments between {after} and {until} can't be restored: the second bucket missed when schemas changed"));
             }
         }
         events.sort_by_key(|event| event.ts);

@@ -153,7 +153,7 @@ impl RestoreService {
         if let Some((after, until)) = past.listing.gap_at(at) {
             let (at, after, until) = (at.to_utc(), after.to_utc(), until.to_utc());
             let problem = format!(
-                "{at} is in a gap of the history: the second bucket missed when definitions changed between {after} and {until}; choose a time before or after that"
+                "{at} is in a gap of the history: the second bucket missed when schemas changed between {after} and {until}; choose a time before or after that"
             );
             return Err(Failure::new(Code::SnapshotTooOld, problem));
         }

@@ -171,12 +171,12 @@ fn needs(recovered: &Recovered, channel: ChannelId, marks: &[FlushMark]) -> BTre
         let placed = collection.shard_ids().zip(&collection.shards);
         for (shard, _) in placed.filter(|(_, on)| **on == channel) {
             let flushed = recovered.flushed(shard);
-            let vouching = marks.iter().filter(|mark| match mark.shards.get(&shard) {
+            let covering = marks.iter().filter(|mark| match mark.shards.get(&shard) {
                 Some(covers) => flushed >= *covers,
                 // Otherwise it was dropped before the mark, and these definitions are older.
                 None => collection.created > mark.ts,
             });
-            needs.insert(shard, vouching.fold(flushed, |lsn, mark| lsn.max(mark.lsn)));
+            needs.insert(shard, covering.fold(flushed, |lsn, mark| lsn.max(mark.lsn)));
         }
     }
     needs

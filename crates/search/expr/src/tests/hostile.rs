@@ -94,8 +94,8 @@ fn chains_of_any_length_are_one_level() {
     });
 }
 
-/// Processor time of this thread: other processes on the machine do not change it.
-fn processor_time() -> Duration {
+/// CPU time of this thread: other processes on the machine do not change it.
+fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux has it");
     let nanos = stat.split(' ').next().expect("it has three numbers");
     Duration::from_nanos(
@@ -118,9 +118,9 @@ fn long_lists_take_linear_time() {
         format!("s in [{words}]"),
         "id in {ids}".to_owned(),
     ] {
-        let start = processor_time();
+        let start = cpu_time();
         let predicate = crate::parse(&text, &dynamic_schema(), &params).expect("a long list");
-        let took = processor_time() - start;
+        let took = cpu_time() - start;
         assert!(matches!(predicate, Predicate::In { values, .. } if values.len() == 200_000));
         // This takes a fraction of a second, even unoptimised. A quadratic step would take minutes.
         assert!(took.as_secs() < 20, "{took:?}");

@@ -1,4 +1,4 @@
-//! The parameters of a clustered index, the memory that a build needs, and its steps.
+//! The parameters of an IVF index, the memory that a build needs, and its steps.
 
 use holdfast_types::{Metric, VectorType};
 
@@ -27,7 +27,7 @@ const CLUSTERING_BYTES: u64 = 80;
 /// Bytes of a build that do not depend on the rows.
 const FIXED_BYTES: u64 = 1 << 20;
 
-/// Parameters for building a clustered index.
+/// Parameters for building an IVF index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IvfParams {
     /// Number of lists, unless there are too few rows for it. `None` means one list for 256 rows.
@@ -82,7 +82,7 @@ pub fn build_ivf(
     let rows = FloatRows::new(*data, metric).filter(|_| metric.applies_to(data_type));
     let (Some(rows), Some(bits)) = (rows, bits_for(dim)) else {
         return Err(BuildError::Unsupported {
-            what: format!("a clustered index over {data_type} of {dim} dimensions by {metric}"),
+            what: format!("an IVF index over {data_type} of {dim} dimensions by {metric}"),
         });
     };
     if data.len() >= 1 << 31 {

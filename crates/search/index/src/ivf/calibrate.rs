@@ -1,4 +1,4 @@
-//! Calibrates a clustered index: scans all lists for sample queries, and sees which of them had the hits.
+//! Calibrates an IVF index: scans all lists for sample queries, and sees which of them had the hits.
 
 use std::{borrow::Cow, ops::RangeInclusive};
 
@@ -24,7 +24,7 @@ const SAMPLES_MAX: usize = 256;
 /// Besides its scan, a sample costs as much as a scan of this many rows.
 const SAMPLE_COST_ROWS: usize = 40_000;
 
-/// Adds its calibration to a clustered index that was just built over `data`.
+/// Adds its calibration to an IVF index that was just built over `data`.
 ///
 /// # Errors
 /// [`BuildError::Cancelled`].

@@ -1,4 +1,4 @@
-//! Opens the file of a clustered index, and validates it.
+//! Opens the file of an IVF index, and validates it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +24,7 @@ use crate::{
 /// The header and the section table are within this many bytes.
 const TABLE_BYTES: usize = 4 << 10;
 
-/// A clustered index, read in place or by ranges.
+/// An IVF index, read in place or by ranges.
 pub struct IvfIndex {
     metric: Metric,
     data_type: VectorType,

@@ -1,4 +1,4 @@
-//! Reads the lists of a clustered index one by one, from a file that is not at hand as a whole.
+//! Reads the lists of an IVF index one by one, from a file that is not at hand as a whole.
 
 use std::sync::Arc;
 

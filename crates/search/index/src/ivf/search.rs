@@ -1,4 +1,4 @@
-//! One search of a clustered index: candidates by their codes, then exact distances.
+//! One search of an IVF index: candidates by their codes, then exact distances.
 
 use super::{
     index::IvfIndex,
@@ -158,7 +158,7 @@ impl IvfIndex {
         cancel.check().map_err(ReadError::from)?;
         let mut hits = Vec::new();
         let mut stats = SearchStats {
-            method: SearchMethod::ClusteredLists,
+            method: SearchMethod::IvfLists,
             distances: 0,
         };
         if search.k == 0 || self.is_empty() {
@@ -219,7 +219,7 @@ impl IvfIndex {
         cancel: &Cancel,
     ) -> Result<(Candidates, SearchMethod), ReadError> {
         if let Some(found) = probe::candidates(self, query, search, effort, cancel)? {
-            return Ok((found, SearchMethod::ClusteredLists));
+            return Ok((found, SearchMethod::IvfLists));
         }
         // For a query that has no estimates, every allowed row is a candidate.
         let rows = (0..self.len() as u32).filter(|&row| search.allows(row));

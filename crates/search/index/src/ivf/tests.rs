@@ -1,4 +1,4 @@
-//! The clustered index beside exact search, and its file.
+//! The IVF index beside exact search, and its file.
 
 use std::ops::Bound;
 

@@ -1,5 +1,5 @@
 //! Recall on awkward distributions, for all metrics and both layouts: never more than 0.02 below that of
-//! `hnsw_rs` at the same `ef`, and complete with a large one. The clustered index is nearly complete with
+//! `hnsw_rs` at the same `ef`, and complete with a large one. The IVF index is nearly complete with
 //! its defaults, and complete with all lists.
 
 mod distributions;

@@ -20,7 +20,7 @@ struct Division<'a> {
     whole_indexes: Vec<&'a IndexEntry>,
     columns: Option<&'a ObjectInfo>,
     vectors: Vec<(FieldId, &'a ObjectInfo)>,
-    clustered: Vec<(&'a IndexEntry, Metric)>,
+    ivf: Vec<(&'a IndexEntry, Metric)>,
 }
 
 impl<'a> Division<'a> {
@@ -33,7 +33,7 @@ impl<'a> Division<'a> {
         let mut division = Self::default();
         for index in entry.indexes.iter().filter(|index| is_wanted(index.field)) {
             match build_of_file(index, meta)? {
-                Some(IndexBuild::Ivf { metric, .. }) => division.clustered.push((index, metric)),
+                Some(IndexBuild::Ivf { metric, .. }) => division.ivf.push((index, metric)),
                 Some(_) => division.whole_indexes.push(index),
                 None => {}
             }
@@ -76,7 +76,7 @@ impl<'a> Division<'a> {
         for &(field, object) in &self.vectors {
             files.vectors.push((field, open(object)?));
         }
-        for &(entry, metric) in &self.clustered {
+        for &(entry, metric) in &self.ivf {
             files.indexes.push(RangedIndex {
                 index: entry.index,
                 field: entry.field,
@@ -104,7 +104,7 @@ pub fn whole_file_bytes(
     files.chain(indexes).sum()
 }
 
-/// Like [`open_segment`], with the indexes of these fields (`None`: of all). Scalar columns, clustered
+/// Like [`open_segment`], with the indexes of these fields (`None`: of all). Scalar columns, IVF
 /// indexes, and vectors that no other index covers are left in the bucket: reads fetch the blocks that
 /// they need. The files of a local folder are all mapped.
 ///
@@ -123,8 +123,8 @@ pub async fn open_by_ranges(
         ..entry.clone()
     };
     let Some((ranged, objects)) = division.ranged(store) else {
-        let clustered = division.clustered.iter().map(|(index, _)| *index);
-        whole.indexes.extend(clustered.cloned());
+        let ivf = division.ivf.iter().map(|(index, _)| *index);
+        whole.indexes.extend(ivf.cloned());
         let indexes = index_files(store, &whole, meta).await?;
         return Box::pin(open_segment(store, pool, entry, meta, indexes)).await;
     };

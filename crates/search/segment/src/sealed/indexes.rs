@@ -93,7 +93,7 @@ impl OpenIndex {
             }
             IndexBuild::Ivf { metric, .. } => {
                 let lists = IvfIndex::open(file.bytes).map_err(broken)?;
-                clustered(core, file.field, metric, lists, &name)?
+                ivf_kind(core, file.field, metric, lists, &name)?
             }
             IndexBuild::Sparse | IndexBuild::SparseBm25 => {
                 let lists = SparseIndex::open(file.bytes).map_err(broken)?;
@@ -125,7 +125,7 @@ impl OpenIndex {
         })
     }
 
-    /// Checks that a clustered index which is read by ranges was built over these rows.
+    /// Checks that an IVF index which is read by ranges was built over these rows.
     pub(super) fn ranged(
         core: &Core,
         of: &RangedIndex,
@@ -135,13 +135,13 @@ impl OpenIndex {
         Ok(Self {
             id: of.index,
             field: of.field,
-            kind: clustered(core, of.field, of.metric, lists, name)?,
+            kind: ivf_kind(core, of.field, of.metric, lists, name)?,
             file: (name.to_owned(), Bytes::new()),
         })
     }
 
-    /// The field and the index, if it is a clustered one.
-    pub(super) fn clustered(&self) -> Option<(FieldId, &IvfIndex)> {
+    /// The field and the index, if it is an IVF one.
+    pub(super) fn ivf(&self) -> Option<(FieldId, &IvfIndex)> {
         match &self.kind {
             Kind::Vectors(VectorIndex::Ivf(lists)) => Some((self.field, lists)),
             _ => None,
@@ -219,7 +219,7 @@ impl OpenIndex {
     }
 }
 
-fn clustered(
+fn ivf_kind(
     core: &Core,
     field: FieldId,
     metric: Metric,

@@ -1,6 +1,6 @@
 //! Segments that are read by ranges: what is read to open them, and how reads are divided.
 //!
-//! Only keys, deletes, and indexes other than clustered ones must be at hand. Any read of such a
+//! Only keys, deletes, and indexes other than IVF ones must be at hand. Any read of such a
 //! segment may fail with [`SegmentError::Missing`], and succeeds after a few rounds of fetching. Its
 //! answer is that of the whole segment.
 
@@ -24,11 +24,11 @@ pub struct RangedFiles {
     pub columns: Arc<dyn RangedFile>,
     /// Vector files. Not those of fields with a graph or an index of inverted lists.
     pub vectors: Vec<(FieldId, Arc<dyn RangedFile>)>,
-    /// Clustered indexes.
+    /// IVF indexes.
     pub indexes: Vec<RangedIndex>,
 }
 
-/// A clustered index that is read by ranges.
+/// An IVF index that is read by ranges.
 #[derive(Clone, Debug)]
 pub struct RangedIndex {
     /// The index definition it belongs to.
@@ -120,7 +120,7 @@ impl SealedSegment {
         blocks
     }
 
-    /// All blocks of the values of `columns`, and of the lists of the clustered indexes over
+    /// All blocks of the values of `columns`, and of the lists of the IVF indexes over
     /// `indexes`. None of files that are mapped.
     #[must_use]
     pub fn blocks_of_fields(&self, columns: &[FieldId], indexes: &[FieldId]) -> MissingBlocks {
@@ -135,8 +135,8 @@ impl SealedSegment {
         if !columns.is_empty() {
             blocks.add(self.core.scalars.blocks_of(TIMESTAMP_FIELD));
         }
-        let clustered = self.indexes.iter().filter_map(|index| index.clustered());
-        for (_, lists) in clustered.filter(|(field, _)| indexes.contains(field)) {
+        let ivf = self.indexes.iter().filter_map(|index| index.ivf());
+        for (_, lists) in ivf.filter(|(field, _)| indexes.contains(field)) {
             blocks.add(lists.blocks_of_lists());
         }
         blocks
@@ -149,7 +149,7 @@ impl SealedSegment {
         };
         let vectors = self.core.vectors.iter();
         let vectors = vectors.map(|(_, column)| column.ranged_memory_bytes());
-        let indexes = self.indexes.iter().filter_map(|index| index.clustered());
+        let indexes = self.indexes.iter().filter_map(|index| index.ivf());
         let indexes = indexes.map(|(_, lists)| lists.memory_bytes());
         columns.memory_bytes() + vectors.chain(indexes).sum::<usize>()
     }

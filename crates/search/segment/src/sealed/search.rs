@@ -37,7 +37,7 @@ const FLAT_SHARE: f64 = 0.04;
 const ROWS_PER_EF: usize = 16;
 /// This many rows are compared by their codes in the time of one by its vector.
 const CODES_PER_VECTOR: usize = 3;
-/// The same for the 1-bit codes of a clustered index.
+/// The same for the 1-bit codes of an IVF index.
 const BIT_CODES_PER_VECTOR: usize = 16;
 
 /// How a search is run.
@@ -501,7 +501,7 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// This search, for a clustered index.
+    /// This search, for an IVF index.
     fn in_lists<'b>(
         &'b self,
         index: &IvfIndex,

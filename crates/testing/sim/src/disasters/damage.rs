@@ -1,5 +1,5 @@
-//! Damages stored objects. Reads may fail meanwhile but are never wrong, and a command that vouches
-//! for a file succeeds only if that is intact.
+//! Damages stored objects. Reads may fail meanwhile but are never wrong, and a command that verifies
+//! a file succeeds only if that is intact.
 
 use bytes::Bytes;
 
@@ -83,7 +83,7 @@ async fn damage_object(cx: Context) -> Done {
         return Ok(());
     }
     // A backup needs no deleted rows, and no deletes that it has applied.
-    let is_vouched_for = if args[0] == "backup" {
+    let is_verified = if args[0] == "backup" {
         store
             .backed_up()
             .get(&name)
@@ -91,7 +91,7 @@ async fn damage_object(cx: Context) -> Done {
     } else {
         true
     };
-    if is_vouched_for
+    if is_verified
         && store.live().contains_key(&name)
         && cx.is_only_fault_since(began)
         && (done.is_ok() || has_copy)

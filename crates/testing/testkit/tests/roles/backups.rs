@@ -42,7 +42,7 @@ enum Op {
         keys: Vec<i64>,
         own: bool,
     },
-    /// Verifies by a restore on trial.
+    /// Verifies by a test restore.
     Prove(Index),
     /// Restores under another name, compares, and drops the copy.
     RestoreCopy(Index),

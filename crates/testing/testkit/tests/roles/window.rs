@@ -262,7 +262,7 @@ impl World {
 
     fn wrote(&mut self, ts: Timestamp, change: Change) {
         let changed = self.rig.catalog.snapshot().last_change();
-        assert!(ts > changed, "rows are later than their definitions");
+        assert!(ts > changed, "rows are later than their schemas");
         // The timestamp of a truncate is that of the last of its channels.
         if change != Change::Truncate {
             self.moments.push(Timestamp(ts.0 - 1));

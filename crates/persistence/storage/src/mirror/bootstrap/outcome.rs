@@ -1,7 +1,7 @@
 //! From which state each shard continues, and up to which moment each collection is complete.
 //!
-//! The moment is a lower bound, never a guess. A manifest vouches for its shard up to the timestamp
-//! that it covers. A log vouches for more only if it continues from there without a gap.
+//! The moment is a lower bound, never a guess. A manifest covers its shard up to the timestamp
+//! that it covers. A log covers more only if it continues from there without a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -47,7 +47,7 @@ async fn write_archived(owner: &Owner, collection: CollectionId) -> Timestamp {
 }
 
 #[tokio::test]
-async fn a_flush_that_is_ahead_of_the_archive_vouches_only_for_its_own_collection() {
+async fn a_flush_that_is_ahead_of_the_archive_covers_only_its_own_collection() {
     let (owner, books, idle) = start().await;
     write_archived(&owner, books).await;
     let archived = write_archived(&owner, idle).await;

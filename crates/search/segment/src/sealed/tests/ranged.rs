@@ -91,7 +91,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// With a clustered index over the field `v`, if there are parameters.
+    /// With an IVF index over the field `v`, if there are parameters.
     fn new(schema: &Arc<CollectionSchema>, files: &SegmentFiles, lists: Option<IvfParams>) -> Self {
         let (id, partition, metric) = (SegmentId(1), PartitionId(1), Metric::L2);
         let whole = SealedSegment::open(id, partition, schema.clone(), files.files.clone(), vec![]);
@@ -249,7 +249,7 @@ fn deletes_expiry_and_limits_count_in_every_chunk() {
 }
 
 #[test]
-fn a_clustered_index_is_searched_by_its_lists() {
+fn an_ivf_index_is_searched_by_its_lists() {
     let schema = dense();
     let (v, n) = (schema.field("v").unwrap(), schema.field("n").unwrap());
     let files = sealed_files(&schema, &descending(9_000), 3);
@@ -262,7 +262,7 @@ fn a_clustered_index_is_searched_by_its_lists() {
         let hits = pair.same(|s, cancel| in_steps(s, &plain, cancel));
         assert!(pair.rounds.load(Relaxed) <= 8);
         let (_, work) = pair.whole.search_explained(&plain, &Cancel::new()).unwrap();
-        assert_eq!(work.method, crate::Method::ClusteredLists);
+        assert_eq!(work.method, crate::Method::IvfLists);
 
         let changed = |change: &dyn Fn(&mut SearchSpec)| {
             let mut spec = plain.clone();

@@ -131,7 +131,7 @@ fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
         let pair = Pair::new(&schema, &files, lists);
         for spec in [&by_element, &by_list] {
             let (hits, work) = pair.same(|s, cancel| s.search_explained(spec, cancel));
-            assert_eq!(work.method == Method::ClusteredLists, lists.is_some());
+            assert_eq!(work.method == Method::IvfLists, lists.is_some());
             assert_eq!(hits[0].len(), 3);
             assert_eq!(hits[0][0].element.is_none(), spec.metric.is_max_sim());
             let stepped = pair.same(|s, cancel| in_steps(s, spec, cancel));

@@ -1,4 +1,4 @@
-"""Control groups with a limit, like those that systemd creates for `MemoryMax=` and `CPUQuota=`."""
+"""Cgroups with a limit, like those that systemd creates for `MemoryMax=` and `CPUQuota=`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def memory_limited(limit: int) -> Iterator[tuple[str, ...]]:
 
 @contextlib.contextmanager
 def cpu_limited(pid: int, cores: float) -> Iterator[None]:
-    """Keeps a child of this process in a group of its own during the block, with this much processor time.
+    """Keeps a child of this process in a group of its own during the block, with this much CPU time.
 
     Raises `OSError` if the machine or the user can't do that.
     """

@@ -1,4 +1,4 @@
-"""The clustered index, which serves the IVF types, SCANN and DISKANN."""
+"""The IVF index, which serves the IVF types, SCANN and DISKANN."""
 
 import numpy as np
 import pytest
