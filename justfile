@@ -143,9 +143,14 @@ format:
     .venv/bin/ruff format tests examples benches deploy
     .venv/bin/ruff check --fix tests examples benches deploy
 
-# Write the settings files in configs/ again, from the code
+# Write the settings page and the files in configs/ again, from the code
 configs:
-    UPDATE=1 cargo test -q -p holdfast-settings each_role_has_a_file
+    cargo build --bin holdfast
+    python3 docs/tools/settings.py "${CARGO_TARGET_DIR:-target}/debug/holdfast"
+
+# Build the manual as a book with search, in target/book. Needs mdbook
+book:
+    python3 docs/tools/book.py
 
 # Test the Helm chart under a real Kubernetes control plane: just helm -k drill
 helm *words:

@@ -335,7 +335,7 @@ class Figures:
 
     def idle(self) -> None:
         """The clean-up is made to run every second, so that many of its passes are seen."""
-        with self.serving("idle", {"HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_PERIOD": "1s"}) as (server, client):
+        with self.serving("idle", {"HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_INTERVAL": "1s"}) as (server, client):
             insert(client, 0, sets.synthetic(100, 1)[0])
             client.flush(NAME)
             wait_for_archive(server)

@@ -43,7 +43,7 @@ def steady_upserts(setup: Setup) -> Iterator[Finding]:
     # Each key has two vectors, and gets them in turn.
     current, rng = np.arange(rows), np.random.default_rng(7)
     # So that the faster upserts of a short run are flushed in pieces of the same size.
-    hurry = {"stream_node__early_flush_delay": "500ms", "stream_node__maintenance_period": "100ms"}
+    hurry = {"stream_node__early_flush_delay": "500ms", "stream_node__maintenance_interval": "100ms"}
     settings = hurry if setup.short else {}
     yield Finding("rows", f"{rows:,} x {vectors.shape[1]}, replaced {times} times, {rate:,} a second")
     with setup.container(AMPLE, None, **settings) as quiet, setup.container(AMPLE, None, **settings) as busy:

@@ -9,8 +9,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster import Cluster, Node, SharedFolder
 from cgroup import cpu_limited
+from cluster import Cluster, Node, SharedFolder
 from server import Server, cpu_seconds
 
 CALLS = re.compile(r"^holdfast_(?:node_rpc_calls|log_node_requests)_total\S* (\S+)$", re.MULTILINE)

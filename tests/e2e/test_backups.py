@@ -141,7 +141,7 @@ def test_only_what_is_new_is_copied(operator):
 
 def test_a_backup_keeps_its_objects_while_others_are_deleted(start_server, tmp_path):
     """A slow backup: meanwhile everything that it needs is replaced or dropped, and garbage is collected."""
-    impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "3s", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"}
+    impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "3s", "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms"}
     server = start_server(env=impatient | {"HOLDFAST_RECOVERY__WINDOW": "0s"})
     operator = Operator(server, tmp_path / "backups")
     store(server.uri)

@@ -235,7 +235,7 @@ class TestWithoutARecoveryWindow:
 def test_a_branch_shares_files_and_outlives_its_parent_and_the_metadata(start_server, tmp_path):
     env = {
         "HOLDFAST_COORDINATOR__GC_GRACE": "3s",
-        "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms",
+        "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms",
         "HOLDFAST_RECOVERY__WINDOW": "0s",
         "HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1",
     }

@@ -108,7 +108,7 @@ def test_the_old_index_serves_until_its_replacement_is_built(start_server, tmp_p
 
 def test_autoindex_gives_lists_to_the_segments_that_do_not_fit(start_server):
     memory = "HOLDFAST_COORDINATOR__INDEX_MEMORY_BYTES"
-    server = start_server(env={memory: "1200000", "HOLDFAST_COORDINATOR__SCHEDULING_PERIOD": "100ms"})
+    server = start_server(env={memory: "1200000", "HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "100ms"})
     client = create(server, "AUTOINDEX")
     for first, end in ((0, 4_200), (4_200, 8_500)):
         bulk.insert(client, "c", first, VECTORS[first:end])
@@ -157,7 +157,7 @@ def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start
     operator.restore("collection c", "all", "--as", "restored")
 
     # The reads above count as iterators, which would keep their rows.
-    settings = {"DEAD_ROWS_RETENTION": "1s", "ITERATOR_AGE_MAX": "0s", "SCHEDULING_PERIOD": "200ms"}
+    settings = {"DEAD_ROWS_RETENTION": "1s", "ITERATOR_AGE_MAX": "0s", "SCHEDULING_INTERVAL": "200ms"}
     client = restart(server, {f"HOLDFAST_COORDINATOR__{key}": value for key, value in settings.items()})
     wait_until("the retired segments are dropped", lambda: len(client.list_persistent_segments("c")) == 1, TIMEOUT)
     for name, expected in (("c", vectors), ("restored", vectors), ("earlier", states[at])):

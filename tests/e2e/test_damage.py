@@ -294,7 +294,7 @@ def test_nothing_of_a_collection_with_a_damaged_manifest_is_lost(intact, start_s
     before = objects()
     assert len(before) > 5
     eager = {
-        "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms",
+        "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms",
         "HOLDFAST_COORDINATOR__GC_GRACE": "3s",
         "HOLDFAST_RECOVERY__WINDOW": "0s",
         "HOLDFAST_STREAM_NODE__LINGER": "100ms",

@@ -154,7 +154,7 @@ def test_a_purge_leaves_the_history_of_other_collections(open_shop):
 
 
 def test_a_dropped_collection_keeps_no_later_writes(open_shop):
-    shop = open_shop({"HOLDFAST_RECOVERY__WINDOW": "0s", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"})
+    shop = open_shop({"HOLDFAST_RECOVERY__WINDOW": "0s", "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms"})
     shop.make("scratch", **{"recovery.window": "365d"})
     shop.write("scratch", 1)
     shop.client.drop_collection("scratch")
@@ -169,7 +169,7 @@ def test_a_dropped_collection_keeps_no_later_writes(open_shop):
 
 
 def test_the_oldest_history_goes_when_it_exceeds_its_limit(open_shop):
-    shop = open_shop({"HOLDFAST_RECOVERY__HISTORY_BYTES_MAX": "3500KiB", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"})
+    shop = open_shop({"HOLDFAST_RECOVERY__HISTORY_BYTES_MAX": "3500KiB", "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms"})
     moments = []
     for version in range(1, 5):
         shop.make(f"c{version}")
@@ -241,7 +241,7 @@ def test_erased_rows_leave_the_cache(open_shop, tmp_path):
             wait_until("it is cached", lambda v=version: shop.has(v, "cache"))
         shop.client.release_collection("kept")
         shop.client.drop_collection("before")
-        shop.server.env["HOLDFAST_COORDINATOR__GC_PERIOD"] = "500ms"
+        shop.server.env["HOLDFAST_COORDINATOR__GC_INTERVAL"] = "500ms"
         shop.restart()
         assert shop.version("after") == 2
         shop.client.drop_collection("after")

@@ -10,8 +10,8 @@ import bulk
 import grpc
 import numpy as np
 import pytest
-from cluster import Cluster
 from cgroup import memory_limited
+from cluster import Cluster
 from files import fill
 from pymilvus import DataType, MilvusClient, MilvusException
 from pymilvus.client.utils import check_status

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 
 SETTINGS = {
     "HOLDFAST_REGION__PEER_TIMEOUT": "20s",
-    "HOLDFAST_COORDINATOR__GC_PERIOD": "1s",
+    "HOLDFAST_COORDINATOR__GC_INTERVAL": "1s",
     "HOLDFAST_COORDINATOR__GC_GRACE": "10s",
 }
 

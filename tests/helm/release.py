@@ -62,8 +62,8 @@ class Release:
     def apply(self, tiers: tuple[str, ...], values: str = "", *flags: str) -> None:
         """Installs or upgrades it, with all buckets at the S3 server of the tests."""
         stores = ["s3"]
-        stores += ["backup_places.offsite"] * ("second-bucket" in tiers)
-        stores += ["backup_places.witness"] * ("synchronous" in tiers)
+        stores += ["backup_locations.offsite"] * ("second-bucket" in tiers)
+        stores += ["backup_locations.witness"] * ("synchronous" in tiers)
         own = [f"settings.store.{store}.endpoint=http://{S3_ADDRESS[0]}:{S3_ADDRESS[1]}" for store in stores]
         if "zones" in tiers:
             own += BUSY_MACHINE

@@ -154,8 +154,8 @@ impl Process<'_> {
         if cluster.is_none() {
             store.space().set_reserve(config.wal.reserve_bytes);
         }
-        let gc_period = config.coordinator.gc_period;
-        let evicting = holdfast_storage::evict_obsolete_copies(Arc::clone(&manifests), gc_period);
+        let gc_interval = config.coordinator.gc_interval;
+        let evicting = holdfast_storage::evict_obsolete_copies(Arc::clone(&manifests), gc_interval);
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(evicting)));
         let coordinates = config.has(ConfiguredRole::Coordinator);
         let mut services = Services {
@@ -364,7 +364,7 @@ impl Process<'_> {
             options: config.scrub.clone(),
             replicas: Arc::new(region.clone()),
             second_bucket: second_bucket.progress(),
-            locations: config.store.backup_places.keys().cloned().collect(),
+            locations: config.store.backup_locations.keys().cloned().collect(),
             has_archive: config.stream_node.archive,
             findings: reporter.findings.clone(),
         };

@@ -3,5 +3,5 @@
 settings:
   second_bucket: {location: offsite, retention: 7d}
   store:
-    backup_places:
+    backup_locations:
       offsite: {bucket: my-second-bucket, region: us-west-2}

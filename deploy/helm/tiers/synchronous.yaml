@@ -5,5 +5,5 @@ region:
   witness: witness
 settings:
   store:
-    backup_places:
+    backup_locations:
       witness: {bucket: my-witness, region: us-east-2}

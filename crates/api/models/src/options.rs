@@ -35,7 +35,7 @@ pub struct Options {
     /// How long a call may take.
     #[serde(with = "humantime_serde")]
     pub timeout: Duration,
-    /// How long a write or a search waits out a server's rate limit without getting an answer.
+    /// How long a write or a search waits out a rate limit without getting an answer: up to 1h.
     #[serde(with = "humantime_serde")]
     pub wait_max: Duration,
 }

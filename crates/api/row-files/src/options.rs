@@ -17,14 +17,14 @@ pub struct Options {
     pub location: String,
     /// Whether a database may import only the files in the folder named after it within `location`.
     pub by_database: bool,
-    /// Maximum number of files of an import.
+    /// Maximum number of files of an import: 1 to 1024.
     pub files_max: usize,
     /// Maximum size of a file, in bytes, also after it is decompressed.
     pub file_bytes_max: u64,
     /// An import whose files have at least this many bytes writes segments directly, instead of
     /// sending its rows through the log.
     pub direct_bytes_min: u64,
-    /// Maximum number of running or pending imports of one database.
+    /// Maximum number of running or pending imports of one database. Four run at the same time.
     pub unfinished_max: usize,
     /// How long a finished import stays listed.
     #[serde(with = "humantime_serde")]

@@ -14,10 +14,11 @@ pub struct Options {
     pub standby_of: String,
     /// Name of this site. Empty: `site-1` for the first primary, then `site-2` and so on.
     pub name: String,
-    /// URL at which clients and other sites reach this one. Empty: the address that it listens on.
+    /// Where clients and other sites reach this one. Empty: `grpc_advertised`, or the address that
+    /// it listens on.
     pub address: String,
     /// File with `user:password` or an API key of a user with the role `admin`, for calls to other
-    /// sites. Every site needs one if clients must log in.
+    /// sites. Every site needs one if clients must log in. It can be changed without a restart.
     pub token_file: PathBuf,
     /// CAs of the other sites' certificates, in PEM. Needed for `https://`.
     pub ca_file: PathBuf,
@@ -25,8 +26,8 @@ pub struct Options {
     pub cert_file: PathBuf,
     /// Its private key, in PEM and not encrypted.
     pub key_file: PathBuf,
-    /// Maximum bytes per second that this site reads from its primary. Records go before files. 0:
-    /// no limit.
+    /// Maximum bytes per second that this site reads from a primary. Records go before files. 0: no
+    /// limit.
     pub bandwidth_max: Reloadable<u64>,
     /// Whether a large import waits while standby sites copy its files, so that it does not hold up
     /// other writes there. In synchronous mode it always does.
@@ -39,7 +40,7 @@ pub struct Options {
     /// written like the location of a backup.
     pub witness: String,
     /// Another site counts as away after this long without an answer. An automatic failover takes
-    /// three and a half times as long.
+    /// three and a half times as long. 200ms to 10min.
     #[serde(with = "humantime_serde")]
     pub peer_timeout: Duration,
 }

@@ -63,11 +63,14 @@ pub struct Options {
     /// Free space in bytes that the log leaves on its disk, for metadata that must be written even
     /// on a full disk. With less, writes are refused.
     pub reserve_bytes: u64,
-    /// Approximate maximum number of bytes that one sync makes durable.
+    /// Approximate maximum that one sync makes durable: 1 to 1 GiB. The buffers of all channels
+    /// together take at most a thirty-second of `memory_budget`.
     pub batch_bytes_max: usize,
-    /// Maximum bytes of records that wait to be written. Beyond that, appends are refused as busy.
+    /// Maximum size of the records that wait to be written. Beyond that, writes are refused as busy
+    /// and can be retried.
     pub queue_bytes_max: usize,
-    /// Bytes of the newest records that are kept in memory for readers, per channel.
+    /// Newest records that are kept in memory for readers of the log. Those of all channels
+    /// together take at most a sixteenth of `memory_budget`.
     pub ring_bytes_max: usize,
     /// How often a log that is written to begins a new file and removes its recycled ones, so that
     /// trimmed records leave the disk.

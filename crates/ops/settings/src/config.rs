@@ -107,7 +107,7 @@ pub struct Config {
     /// Failure domain of this node, such as a rack or an availability zone. Copies are spread over
     /// different zones.
     pub zone: String,
-    /// Directory for this node's data.
+    /// Directory for all data. One server at a time may use it.
     pub data_dir: PathBuf,
     /// Address that the log-node role listens on.
     pub log_node_address: SocketAddr,
@@ -121,18 +121,26 @@ pub struct Config {
     pub rpc_advertised: String,
     /// Share of work that this node gets, relative to other nodes with the same role.
     pub weight: f64,
-    /// Address of the public gRPC API.
+    /// Address of the public gRPC API: an IP address, not a name. Port 0 picks a free port, which
+    /// the ready line shows.
     pub grpc_address: SocketAddr,
-    /// A Unix socket that serves the public API instead of `grpc_address`. Empty: none.
+    /// A Unix socket that serves the public API instead of `grpc_address`, without TLS; clients and
+    /// `--server` name it as `unix:PATH`. Anyone with write access to the file can connect. For
+    /// pymilvus the file name needs an `@`, such as `grpc@localhost`: its gRPC library sends the
+    /// path as a host name, which is valid only then. Standalone only.
     pub grpc_socket: PathBuf,
     /// Address (`host:port`) at which clients reach the public API. Empty: the one it listens on.
     pub grpc_advertised: String,
-    /// Address for health, readiness, metrics, status and version.
+    /// Address of the console (`/ui/`), of `/healthz`, `/readyz`, `/metrics`, `/status` and
+    /// `/version`.
     pub http_address: SocketAddr,
-    /// Memory that data and queries may use. 0: half of the memory of the machine or its container.
+    /// Memory that data and queries may use; see how it is divided. 0 is half of the machine's
+    /// memory, or of the lowest limit that a container or systemd's `MemoryMax=` sets for the
+    /// process. Below 64 MiB there is a warning.
     pub memory_budget: Size,
-    /// Number of threads for short CPU jobs. Long ones, such as index builds, run on additional
-    /// threads with a lower priority. 0: one per core.
+    /// Threads for short CPU jobs. Long ones, such as index builds, run on additional threads with
+    /// a lower priority. 0 is one per core, fewer where a cgroup (`CPUQuota=`, `--cpus`) allows
+    /// less.
     pub cpu_threads: usize,
     /// Number of channels, each with its own log, over which the shards of all collections are
     /// spread. It can only rise: by `holdfast ctl channels`, or when a standalone server or a

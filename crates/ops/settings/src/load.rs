@@ -2,7 +2,7 @@
 //! (`HOLDFAST_WAL__SEGMENT_BYTES=...`), flags.
 
 mod renamed;
-pub(crate) mod sources;
+mod sources;
 
 use std::path::{Path, PathBuf};
 

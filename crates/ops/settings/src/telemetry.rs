@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
-    /// `text` for people, `json` for programs.
+    /// `text` for people, `json` for programs. Log lines go to standard error.
     pub format: LogFormat,
     /// Filter for log lines: a level, then exceptions by module, such as `info,holdfast_wal=debug`.
     pub filter: String,

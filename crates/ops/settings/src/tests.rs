@@ -1,8 +1,5 @@
 //! Loads settings of both kinds from files and flags.
 
-mod documented;
-mod role_files;
-
 use std::path::Path;
 
 use holdfast_stores::Size;
@@ -78,8 +75,8 @@ fn a_wrong_key_or_value_is_refused_by_name() {
     check("[log]\nfilter = \"infoo\"", "\"infoo\" is no level");
     check("[stream_node]\nsegment_bytes_max = 1", "segment_bytes_max");
     check(
-        "[query_node]\nmaintenance_period = \"0s\"",
-        "query_node: maintenance_period",
+        "[query_node]\nmaintenance_interval = \"0s\"",
+        "query_node: maintenance_interval",
     );
 }
 

@@ -46,7 +46,7 @@ impl Locations {
     pub async fn open_here(&self, location: &str) -> Result<Location, Failure> {
         let objects = match self.place(location)? {
             Place::Named(name)
-                if !self.store.backup_places.contains_key(name) && Path::new(name).is_dir() =>
+                if !self.store.backup_locations.contains_key(name) && Path::new(name).is_dir() =>
             {
                 self.folder(Path::new(name))?
             }
@@ -147,12 +147,12 @@ impl Locations {
     }
 
     fn options_of(&self, name: &str) -> Result<&Options, Failure> {
-        if let Some(options) = self.store.backup_places.get(name) {
+        if let Some(options) = self.store.backup_locations.get(name) {
             return Ok(options);
         }
         let mut known: Vec<&str> = self
             .store
-            .backup_places
+            .backup_locations
             .keys()
             .map(String::as_str)
             .collect();
@@ -160,7 +160,7 @@ impl Locations {
             known.push("none");
         }
         Err(Failure::invalid(format!(
-            "{name:?} is not a backup location: it takes s3://bucket/prefix or the same with gs:// or az://, the full path of a folder on the server's machine, or the name of one of store.backup_places in its settings, which has {}",
+            "{name:?} is not a backup location: it takes s3://bucket/prefix or the same with gs:// or az://, the full path of a folder on the server's machine, or the name of one of store.backup_locations in its settings, which has {}",
             known.join(", ")
         )))
     }
@@ -407,7 +407,7 @@ mod tests {
         let mut elsewhere = store.s3.clone();
         elsewhere.endpoint = "http://127.0.0.1:1".to_owned();
         let places = [("offsite", elsewhere), ("here", store.s3.clone())];
-        store.backup_places = places.map(|(name, o)| (name.to_owned(), o)).into();
+        store.backup_locations = places.map(|(name, o)| (name.to_owned(), o)).into();
         store.validate().unwrap();
         let locations = Locations::new(&store, Path::new("nowhere"));
         // The same bucket name at another endpoint is another bucket.
@@ -415,8 +415,8 @@ mod tests {
         refused(locations.existing("here"), "own data");
         refused(locations.existing("onsite"), "which has here, offsite");
         refused(locations.existing(""), "running server");
-        let nameless = store.backup_places.remove("here").unwrap();
-        store.backup_places.insert("a/b".to_owned(), nameless);
+        let nameless = store.backup_locations.remove("here").unwrap();
+        store.backup_locations.insert("a/b".to_owned(), nameless);
         let error = format!("{:#}", store.validate().unwrap_err());
         assert!(error.contains("a/b"), "{error}");
     }

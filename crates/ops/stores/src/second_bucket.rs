@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SecondBucketConfig {
-    /// Where it is, written like the location of a backup: the full path of a folder, a URL such as
-    /// `s3://bucket/prefix`, or the name of one of `store.backup_places`, which has its own endpoint
-    /// and credentials. It must be empty at first. Empty: there is no second bucket.
+    /// Backup location of the second bucket, which must be empty at first. It needs
+    /// `stream_node.archive`. Empty: there is none.
     pub location: String,
     /// How far back it keeps the history, and so deleted rows and dropped collections, whatever
     /// `recovery.window` is. At least 1s.
@@ -49,11 +48,11 @@ impl SecondBucketConfig {
         );
         let is_known = location.starts_with('/')
             || location.contains("://")
-            || store.backup_places.contains_key(location);
+            || store.backup_locations.contains_key(location);
         ensure!(
             !self.is_on() || is_known,
             "location: {location:?} is not the full path of a folder, a URL such as s3://bucket/prefix, or the name of one of \
-             store.backup_places"
+             store.backup_locations"
         );
         Ok(())
     }

@@ -47,13 +47,14 @@ const KEEP_OBJECTS: &str = "remove the rule, or limit it to other prefixes: an o
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// Kind of object store: `local` for a folder; `s3`, `gcs` or `azure` for a bucket, whose
-    /// settings are in the table of that name.
+    /// `local` for a folder; `s3`, `gcs` or `azure` for a bucket, whose settings are in the table
+    /// of that name. Fixed once there is data.
     pub kind: StoreKind,
-    /// The folder, if kind is `local`. Empty: `objects` in the data directory.
+    /// The folder, if `kind` is `local`. Empty: `objects` in `data_dir`. In a cluster, all servers
+    /// must see the same folder.
     pub path: PathBuf,
-    /// Maximum size in bytes of local copies of a bucket's objects. The files of all loaded
-    /// collections must fit.
+    /// Maximum size of the local copies of a bucket's objects, in `cache` in `data_dir`.
+    /// Collections that do not fit are loaded on demand. The least recently used are removed first.
     pub cache_bytes_max: Size,
     /// The bucket, if kind is `s3`.
     pub s3: Options,
@@ -63,7 +64,7 @@ pub struct StoreConfig {
     pub azure: Options,
     /// Buckets for backups at other endpoints, or with other credentials, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub backup_places: BTreeMap<String, Options>,
+    pub backup_locations: BTreeMap<String, Options>,
 }
 
 /// The cluster that a store must belong to.
@@ -127,7 +128,7 @@ impl Default for StoreConfig {
             s3: Options::default(),
             gcs: Options::default(),
             azure: Options::default(),
-            backup_places: BTreeMap::new(),
+            backup_locations: BTreeMap::new(),
         }
     }
 }
@@ -138,14 +139,14 @@ impl StoreConfig {
     /// # Errors
     /// Names the setting that is wrong.
     pub fn validate(&self) -> anyhow::Result<()> {
-        for (name, options) in &self.backup_places {
+        for (name, options) in &self.backup_locations {
             let letters = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
             ensure!(
                 !name.is_empty() && name.chars().all(letters),
-                "backup_places: the name {name:?} may only have letters, digits, '-' and '_'"
+                "backup_locations: the name {name:?} may only have letters, digits, '-' and '_'"
             );
             let valid = options.validate().map_err(anyhow::Error::msg);
-            valid.with_context(|| format!("backup_places.{name}"))?;
+            valid.with_context(|| format!("backup_locations.{name}"))?;
         }
         for provider in Provider::ALL {
             ensure!(

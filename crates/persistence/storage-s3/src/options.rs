@@ -22,7 +22,8 @@ pub struct Options {
     /// Prefix of all object names, followed by a slash. Empty: no prefix; then no other cluster may
     /// use the bucket.
     pub prefix: String,
-    /// `https://host:port` or `http://host:port`. Empty: AWS, in the region below.
+    /// Such as `https://s3.example.com` or `http://10.0.0.5:9000`. Empty: that of AWS in the
+    /// region. Nothing may follow the host when `path_style` is off.
     pub endpoint: String,
     /// The region that requests are signed for.
     pub region: String,
@@ -34,18 +35,19 @@ pub struct Options {
     pub credentials_file: PathBuf,
     /// The profile in that file.
     pub profile: String,
-    /// Time limit for connecting.
+    /// Time limit for connecting. At least 100ms.
     #[serde(with = "humantime_serde")]
     pub connect_timeout: Duration,
     /// How long the bucket may be silent: before it answers, and between two pieces of an object
     /// that is read. It is also the time limit for sending an object, or each part of 8 MiB if the
-    /// object has more than 16 MiB.
+    /// object has more than 16 MiB. At least 100ms.
     #[serde(with = "humantime_serde")]
     pub request_timeout: Duration,
-    /// How many times a request is retried when the bucket is busy or unreachable, and how many
-    /// consecutive interruptions without progress a download survives.
+    /// How many times a request is retried when the bucket is busy (5xx, 429) or unreachable, and
+    /// how many consecutive interruptions without progress a download survives. The backoff grows
+    /// from 100 ms to 5 s.
     pub retries_max: usize,
-    /// Time after which a request is not retried.
+    /// Time after which a request is not retried. At most 5m.
     #[serde(with = "humantime_serde")]
     pub retry_time_max: Duration,
 }

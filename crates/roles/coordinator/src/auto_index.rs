@@ -84,7 +84,7 @@ impl CoordinatorService {
         let now = self.parts.clock.monotonic();
         let delay = self
             .options
-            .scheduling_period
+            .scheduling_interval
             .saturating_mul(REBUILD_PERIODS);
         let (mut first, mut outdated) = (HashMap::new(), HashMap::new());
         for Choice { job, file, tier } in choices {
@@ -176,7 +176,7 @@ impl CoordinatorService {
         let now = self.parts.clock.monotonic();
         let patience = self
             .options
-            .scheduling_period
+            .scheduling_interval
             .saturating_mul(RESTART_PERIODS);
         let (memory, seen) = &mut self.auto_index.lock().memory;
         if present >= *memory || now.saturating_sub(*seen) >= patience {

@@ -10,14 +10,14 @@ use crate::CoordinatorService;
 impl CoordinatorService {
     /// Measures the store and keeps the history within its budget, until `shutdown`.
     pub fn start_budget(&self, shutdown: &Shutdown) {
-        let (restore, period) = (Arc::clone(&self.restore), self.options.gc_period);
+        let (restore, period) = (Arc::clone(&self.restore), self.options.gc_interval);
         let keeping = async move { restore.keep_budget(period).await };
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(keeping)));
     }
 
     /// Deletes unreachable objects periodically, until `shutdown`.
     pub(crate) async fn delete_unreachable_objects(&self, shutdown: &Shutdown) {
-        while !shutdown.triggered_within(self.options.gc_period).await {
+        while !shutdown.triggered_within(self.options.gc_interval).await {
             tokio::select! {
                 () = shutdown.triggered() => return,
                 collected = Box::pin(self.collect_garbage()) => if let Err(failure) = collected {

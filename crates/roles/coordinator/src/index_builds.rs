@@ -111,7 +111,7 @@ impl CoordinatorService {
     fn index_pause(&self) -> Duration {
         let now = self.parts.clock.monotonic();
         let retry = self.index_failures.lock().next_retry(now);
-        let period = self.options.scheduling_period;
+        let period = self.options.scheduling_interval;
         retry.map_or(period, |retry| {
             period.min(retry.max(self.options.retry_min))
         })

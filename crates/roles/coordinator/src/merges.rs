@@ -86,7 +86,7 @@ impl CoordinatorService {
                 drop(start.unbounded_send(merge));
             } else if !(has_room && self.plan_merge().await) {
                 self.merge_work
-                    .wait(&self.parts.catalog, self.options.scheduling_period)
+                    .wait(&self.parts.catalog, self.options.scheduling_interval)
                     .await;
             }
         }

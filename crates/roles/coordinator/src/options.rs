@@ -9,35 +9,43 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// How often to look for work that was not announced.
+    /// How often to look for work that was not announced, in up to 1 000 collections at a time, in
+    /// turn. Also the longest that a collection of 512 segments or more collects commits before
+    /// merges and index builds are planned.
     #[serde(with = "humantime_serde")]
-    pub scheduling_period: Duration,
-    /// Segments are merged into ones of up to this many bytes. Segments of at least half this size
-    /// are full.
+    pub scheduling_interval: Duration,
+    /// Segments are merged into ones of up to this size, and of a quarter of `memory_budget` at
+    /// most. Segments of at least half this size are full. At least 1 MiB.
     pub segment_bytes: u64,
-    /// The same for a compaction that a client forces.
+    /// Like `segment_bytes`, and at least as much, for a compaction that a client forces.
     pub forced_segment_bytes: u64,
-    /// Full segments with an index over dense vectors are merged into ones of up to this many bytes.
-    /// With a clustering key, this many bytes are divided by it at a time. With 0, full segments stay.
+    /// Full segments with an index over dense vectors are merged into ones of up to this size, and
+    /// of 5 GiB or a quarter of `store.cache_bytes_max` at most. With a clustering key, this much
+    /// is divided by it at a time. With 0, full segments stay.
     pub large_segment_bytes: u64,
-    /// Minimum number of small segments that are merged together.
+    /// Minimum number of small segments that are merged together, unless fewer fill a segment. At
+    /// least 2.
     pub small_segments_min: usize,
-    /// A segment is rewritten when more than this fraction of its rows is dead or expired.
+    /// A segment is rewritten when more than this fraction of its rows is deleted or expired; while
+    /// rows are replaced quickly, at least half. Above 0, up to 1.
     pub dead_fraction_max: f64,
-    /// How long dead rows are kept for reads at older timestamps.
+    /// How long changed and deleted rows are kept for reads at older timestamps. A read at a
+    /// timestamp from which rows are gone is refused.
     #[serde(with = "humantime_serde")]
     pub dead_rows_retention: Duration,
-    /// A segment with dead or expired rows is rewritten when it is this old, however few they are.
+    /// A segment with deleted or expired rows is rewritten when it is this old, however few they
+    /// are.
     #[serde(with = "humantime_serde")]
     pub erase_after: Duration,
-    /// Maximum number of older moments that are open for reads, each as a hidden branch.
+    /// Maximum number of older moments that are open for reads, each as a hidden branch. With 0,
+    /// such reads are refused.
     pub open_moments_max: usize,
     /// Maximum pause between two pages of an iterator. After a longer pause it counts as abandoned,
     /// and the dead rows that it reads are no longer kept.
     #[serde(with = "humantime_serde")]
     pub iterator_pause_max: Duration,
-    /// Maximum time for which an iterator keeps dead rows. With 0, only `dead_rows_retention`
-    /// counts.
+    /// Maximum time for which an iterator keeps changed and deleted rows. With `"0s"` only
+    /// `coordinator.dead_rows_retention` counts.
     #[serde(with = "humantime_serde")]
     pub iterator_age_max: Duration,
     /// Segments with fewer rows get no index, because comparing all rows is as fast.
@@ -45,27 +53,29 @@ pub struct Options {
     /// The memory for indexes on each query-node, by which `AUTOINDEX` chooses. With 0, as much as the
     /// node's `memory_budget`.
     pub index_memory_bytes: u64,
-    /// Maximum concurrent index builds, unless there are more workers: each can build one.
+    /// Maximum concurrent index builds, unless there are more workers: each can build one. One over
+    /// up to 20,000 rows may run beside larger ones. At least 1.
     pub index_builds_max: Reloadable<usize>,
     /// Initial backoff before a failed job is retried. It doubles with each failure.
     #[serde(with = "humantime_serde")]
     pub retry_min: Duration,
-    /// Maximum backoff before a failed job is retried.
+    /// Maximum backoff before a failed job is retried. At least `coordinator.retry_min`.
     #[serde(with = "humantime_serde")]
     pub retry_max: Duration,
     /// How long an object must have been unreachable before it is deleted. Must be longer than the
     /// longest read, and longer than the time from writing an object to the commit that names it.
     #[serde(with = "humantime_serde")]
     pub gc_grace: Duration,
-    /// How often to look for unreachable objects.
+    /// How often to look for unreachable objects, and how often each node evicts replaced files
+    /// from its cache.
     #[serde(with = "humantime_serde")]
-    pub gc_period: Duration,
+    pub gc_interval: Duration,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
-            scheduling_period: Duration::from_secs(10),
+            scheduling_interval: Duration::from_secs(10),
             segment_bytes: 512 << 20,
             forced_segment_bytes: 4 << 30,
             large_segment_bytes: 4 << 30,
@@ -82,7 +92,7 @@ impl Default for Options {
             retry_min: Duration::from_secs(1),
             retry_max: Duration::from_secs(300),
             gc_grace: Duration::from_secs(3_600),
-            gc_period: Duration::from_secs(600),
+            gc_interval: Duration::from_secs(600),
         }
     }
 }
@@ -94,11 +104,11 @@ impl Options {
     /// The key and what is wrong with its value.
     pub fn validate(&self) -> Result<(), String> {
         for (key, period) in [
-            ("scheduling_period", self.scheduling_period),
+            ("scheduling_interval", self.scheduling_interval),
             ("retry_min", self.retry_min),
             ("erase_after", self.erase_after),
             ("gc_grace", self.gc_grace),
-            ("gc_period", self.gc_period),
+            ("gc_interval", self.gc_interval),
         ] {
             if period.is_zero() {
                 return Err(format!("{key}: it must be longer than 0"));
@@ -155,8 +165,8 @@ mod tests {
         type Spoil = fn(&mut Options);
         let cases: [(Spoil, &str); 8] = [
             (
-                |o| o.scheduling_period = Duration::ZERO,
-                "scheduling_period:",
+                |o| o.scheduling_interval = Duration::ZERO,
+                "scheduling_interval:",
             ),
             (|o| o.gc_grace = Duration::ZERO, "gc_grace:"),
             (|o| o.retry_max = Duration::ZERO, "retry_max:"),

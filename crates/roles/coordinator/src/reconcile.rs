@@ -19,7 +19,7 @@ impl CoordinatorService {
         loop {
             tokio::select! {
                 () = shutdown.triggered() => return,
-                () = self.reconcile_work.wait(&self.parts.catalog, self.options.scheduling_period) => {}
+                () = self.reconcile_work.wait(&self.parts.catalog, self.options.scheduling_interval) => {}
             }
             tokio::select! {
                 () = shutdown.triggered() => return,

@@ -33,7 +33,7 @@ pub(crate) fn service(
         dead_rows_retention: options.dead_rows_retention,
         gc_grace: options.gc_grace,
         open_moments_max: options.open_moments_max,
-        scheduling_period: options.scheduling_period,
+        scheduling_interval: options.scheduling_interval,
     };
     let parts = holdfast_restore::Components {
         catalog: Arc::clone(&parts.catalog),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Options {
     /// Maximum size of a message from a client, in bytes.
     pub message_bytes_max: usize,
-    /// Maximum size of an answer, in bytes.
+    /// Maximum size of an answer. A larger one is refused: ask for fewer rows or fields.
     pub answer_bytes_max: usize,
     /// How long a request waits for memory before it is refused.
     #[serde(with = "humantime_serde")]
@@ -27,8 +27,9 @@ pub struct Options {
     /// How long a change waits for a primary: during a switchover, or while none can be reached.
     #[serde(with = "humantime_serde")]
     pub forward_wait_max: Duration,
-    /// Age at which a client is asked to replace its connection, so that a load balancer can give it
-    /// to a new proxy. With 0, never.
+    /// Age at which a client is asked to replace its connection, so that a load balancer can give
+    /// it to a new proxy. With 0, never. Calls in progress go on. Clients built on Rust's tonic,
+    /// such as commands and other sites, are not asked, because a call of theirs would fail.
     #[serde(with = "humantime_serde")]
     pub connection_age_max: Duration,
     /// A request that takes this long is listed among the slow requests.

@@ -107,7 +107,7 @@ impl Node {
 
     /// Closes what is not needed any more, and opens what is now assigned to this node.
     async fn run_maintenance(self: &Arc<Self>) {
-        let mut tick = tokio::time::interval(self.options.maintenance_period);
+        let mut tick = tokio::time::interval(self.options.maintenance_interval);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let now = || self.components.clock.monotonic();
         let mut spares_at = now();

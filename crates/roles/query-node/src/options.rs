@@ -16,7 +16,7 @@ pub struct Options {
     pub linger: Duration,
     /// Interval between checks for versions and segments that need not be served any more.
     #[serde(with = "humantime_serde")]
-    pub maintenance_period: Duration,
+    pub maintenance_interval: Duration,
     /// Maximum time that a read waits for the log to be applied, or for a segment to load.
     #[serde(with = "humantime_serde")]
     pub wait_max: Duration,
@@ -35,7 +35,7 @@ pub struct Options {
     /// With more loaded collections than this, the least recently read become idle: they are
     /// closed until the next read.
     pub active_collections_max: usize,
-    /// Minimum time since its last read before a collection becomes idle.
+    /// Minimum time since its last read before a collection becomes idle. At least 1 s.
     #[serde(with = "humantime_serde")]
     pub idle_after: Duration,
 }
@@ -44,7 +44,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             linger: Duration::from_secs(10),
-            maintenance_period: Duration::from_secs(1),
+            maintenance_interval: Duration::from_secs(1),
             wait_max: Duration::from_secs(30),
             retry_max: Duration::from_secs(10),
             spare_linger: Duration::from_secs(120),
@@ -62,8 +62,8 @@ impl Options {
     /// # Errors
     /// The key, and what is wrong with its value.
     pub fn validate(&self) -> Result<(), String> {
-        if self.maintenance_period.is_zero() {
-            return Err("maintenance_period: it must not be zero".to_owned());
+        if self.maintenance_interval.is_zero() {
+            return Err("maintenance_interval: it must not be zero".to_owned());
         }
         if self.idle_after < Duration::from_secs(1) {
             return Err("idle_after: it must be at least 1s".to_owned());

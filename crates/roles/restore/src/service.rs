@@ -84,7 +84,7 @@ pub struct Options {
     /// Maximum number of older moments that are open for reads.
     pub open_moments_max: usize,
     /// How often schedules are looked at.
-    pub scheduling_period: Duration,
+    pub scheduling_interval: Duration,
 }
 
 /// The components that backups and restores need.

@@ -75,14 +75,16 @@ const READS: usize = 16;
 pub struct RecoveryOptions {
     /// How far back any moment can be restored, and so how long deleted rows and dropped
     /// collections stay in the object store. With `"0s"`, nothing is kept. The property
-    /// `recovery.window` of a collection takes precedence.
+    /// `recovery.window` of a collection takes precedence. The same in all coordinators and
+    /// proxies.
     #[serde(with = "humantime_serde")]
     pub window: Duration,
     /// Limit for the bytes of history: the archive, and the files that only the window needs. Above
     /// it, the oldest history is given up. With 0, there is no limit.
     pub history_bytes_max: u64,
-    /// History younger than this is not given up for `history_bytes_max`, nor for a local disk that
-    /// fills up: writes are refused instead. No collection can have a shorter window of its own.
+    /// History younger than this is not given up for that limit, nor for a local disk that fills
+    /// up: writes are refused instead. No collection can have a shorter window of its own. It does
+    /// not lengthen `recovery.window`.
     #[serde(with = "humantime_serde")]
     pub window_min: Duration,
     /// No collection can have a longer window, for which the writes of all others would stay in the

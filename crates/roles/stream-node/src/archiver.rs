@@ -83,7 +83,7 @@ impl Archiver {
     async fn report_lag(&self) {
         loop {
             metrics::archive_lag(self.channel.id.0, self.backlog.lag());
-            tokio::time::sleep(self.channel.node.options.maintenance_period).await;
+            tokio::time::sleep(self.channel.node.options.maintenance_interval).await;
         }
     }
 

@@ -199,7 +199,7 @@ impl Flusher {
 
     /// Flushes the shards that need it, when woken and at regular intervals, until shutdown.
     pub(crate) async fn run(self: Arc<Self>, wake: Arc<Notify>, shutdown: Shutdown) {
-        let mut tick = tokio::time::interval(self.channel.node.options.maintenance_period);
+        let mut tick = tokio::time::interval(self.channel.node.options.maintenance_interval);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut backoff = Backoff::new(RETRY_MIN, self.channel.node.options.flush_retry_max);
         let mut not_before = Duration::ZERO;
@@ -279,7 +279,7 @@ impl Flusher {
     /// Runs maintenance at regular intervals until shutdown, even during a long flush: drops
     /// segments whose linger time is over, and trims the log.
     pub(crate) async fn run_maintenance(self: Arc<Self>, shutdown: Shutdown) {
-        let mut tick = tokio::time::interval(self.channel.node.options.maintenance_period);
+        let mut tick = tokio::time::interval(self.channel.node.options.maintenance_interval);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {

@@ -65,7 +65,7 @@ pub(crate) async fn follow(
         }
     };
     let mut repaired = Box::pin(state.damage.repaired(&node.components.manifests));
-    let mut tick = tokio::time::interval(node.options.maintenance_period);
+    let mut tick = tokio::time::interval(node.options.maintenance_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         reached(Followed {

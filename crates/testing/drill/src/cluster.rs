@@ -136,8 +136,8 @@ fn cluster_env(
     let second_settings = second.map_or_else(Vec::new, |second| {
         let endpoint = format!("http://{}", second.address(Port::Api));
         let settings = [
-            ("store.backup_places.second.endpoint", &*endpoint),
-            ("store.backup_places.second.bucket", BUCKET),
+            ("store.backup_locations.second.endpoint", &*endpoint),
+            ("store.backup_locations.second.bucket", BUCKET),
             ("second_bucket.location", "second"),
         ];
         Vec::from(settings.map(|(name, value)| (name.to_owned(), value.to_owned())))

@@ -46,7 +46,7 @@ impl Site {
         let second_bucket = world.layout.second_bucket.then(|| {
             start_bucket(
                 "second",
-                "store.backup_places.second",
+                "store.backup_locations.second",
                 "second_bucket.location",
                 "second",
             )

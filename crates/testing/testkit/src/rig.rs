@@ -68,14 +68,14 @@ impl Default for Settings {
         Self {
             stream: holdfast_stream_node::Options {
                 linger: Duration::from_millis(60),
-                maintenance_period: quick,
+                maintenance_interval: quick,
                 // Its puts would hit the faults that tests prepare for those of a flush.
                 archive: false,
                 ..holdfast_stream_node::Options::default()
             },
             query: holdfast_query_node::Options {
                 linger: Duration::from_millis(100),
-                maintenance_period: quick,
+                maintenance_interval: quick,
                 wait_max: Duration::from_secs(10),
                 ..holdfast_query_node::Options::default()
             },

@@ -42,17 +42,16 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// File for the audit log, in JSON lines. It records every call that changes definitions, users
-    /// or privileges. Empty: no audit log.
+    /// File for the audit log, in JSON lines. Each process needs its own. Empty: no audit log.
     pub file: PathBuf,
     /// Whether it also records the calls that read rows.
     pub reads: bool,
     /// Whether it also records the calls that write rows.
     pub writes: bool,
-    /// Size in bytes at which the file is rotated. The previous one gets the suffix `.1`, the one
-    /// before `.2`, and so on.
+    /// Size at which the file is rotated. The previous one gets the suffix `.1`, the one before
+    /// `.2`, and so on. At least 64 KiB.
     pub file_bytes_max: u64,
-    /// Number of rotated files to keep.
+    /// Number of rotated files to keep: 1 to 1000.
     pub files_max: u32,
 }
 

@@ -223,7 +223,7 @@ fn backups(facts: &Facts) -> Vec<Gap> {
 /// Whether a location is another prefix of the store's bucket, and so is lost with it.
 fn is_in_own_bucket(facts: &Facts, location: &str) -> bool {
     let store = &facts.config.store;
-    let named = store.backup_places.get(location).cloned();
+    let named = store.backup_locations.get(location).cloned();
     let both = store
         .bucket_options()
         .zip(store.options_at(location).or(named));

@@ -263,7 +263,7 @@ fn another_prefix_of_the_own_bucket_is_lost_with_it() {
         over_a_bucket(it);
         let store = &mut config(it).store;
         let place = store.options_at("s3://own/backups").unwrap();
-        store.backup_places.insert("offsite".to_owned(), place);
+        store.backup_locations.insert("offsite".to_owned(), place);
     };
     check(by_name, Tier::Single, "no schedule");
     let by_url = |it: &mut Facts| {

@@ -8,7 +8,7 @@ import { href, refresh } from "../lib/route.js";
 import { badge, button, card, checkbox, code, empty, input, labelled, muted, table, time } from "../lib/widgets.js";
 
 export const LOCATION_HINT =
-  "A folder on the server, s3://bucket/prefix, or a name in store.backup_places. If empty, the server's own store, which protects only against mistakes.";
+  "A folder on the server, s3://bucket/prefix, or a name in store.backup_locations. If empty, the server's own store, which protects only against mistakes.";
 const WEEK_MS = 7 * 86400e3;
 
 function add() {

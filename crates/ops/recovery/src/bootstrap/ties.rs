@@ -54,7 +54,7 @@ pub(super) async fn check_is_copy(from: &StoreConfig, config: &Config) -> anyhow
     let store = Store::without_cache(objects_of(from)?);
     let written_at = second_bucket::location(&store).await?;
     for location in written_at.iter().chain([&config.second_bucket.location]) {
-        let place = match config.store.backup_places.get(location) {
+        let place = match config.store.backup_locations.get(location) {
             Some(bucket) => Some(config.store.with_bucket(bucket.clone())),
             None => store_at(location, &config.store).ok(),
         };

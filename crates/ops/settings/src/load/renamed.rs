@@ -27,6 +27,15 @@ const RENAMED: &[(&str, &str)] = &[
     ("quorum_wal.confirm_max", "confirm_timeout"),
     ("quorum_wal.poll_every", "poll_interval"),
     ("proxy.partial_upsert_tries_max", "write_retries_max"),
+    ("coordinator.gc_period", "gc_interval"),
+    ("coordinator.scheduling_period", "scheduling_interval"),
+    (
+        "stream_node.archive_cleanup_period",
+        "archive_cleanup_interval",
+    ),
+    ("stream_node.maintenance_period", "maintenance_interval"),
+    ("query_node.maintenance_period", "maintenance_interval"),
+    ("store.backup_places", "backup_locations"),
 ];
 
 /// Keys that are accepted and ignored.
@@ -135,7 +144,11 @@ mod tests {
 
     #[test]
     fn current_names_are_those_of_the_code_and_earlier_ones_are_not() {
-        let settings = Value::from(as_dict(Config::default()).unwrap());
+        // An empty table of locations is not serialized.
+        let mut config = Config::default();
+        let bucket = config.store.s3.clone();
+        config.store.backup_locations = [("offsite".to_owned(), bucket)].into();
+        let settings = Value::from(as_dict(config).unwrap());
         for (old, _) in RENAMED {
             assert!(settings.find_ref(old).is_none(), "{old}");
             let name = current_name(old);

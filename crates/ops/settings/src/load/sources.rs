@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::renamed;
 
 /// Prefix of environment variables.
-pub(crate) const ENVIRONMENT: &str = "HOLDFAST_";
+pub(super) const ENVIRONMENT: &str = "HOLDFAST_";
 /// A variable with this prefix that is not a setting: `HOLDFAST_SERVER` tells `backup` and
 /// `restore` which server to ask.
 const NO_SETTING: &str = "server";

@@ -466,7 +466,7 @@ pub fn check_no_secret(place: &str) -> Result<(), Failure> {
     match host.contains([':', '@']) || after_scheme.contains('?') {
         false => Ok(()),
         true => Err(Failure::invalid(
-            "a place for backups has no keys, port or query in its URL: write s3://bucket/prefix, and put the rest into the server's settings",
+            "a backup location has no keys, port or query in its URL: write s3://bucket/prefix, and put the rest into the server's settings",
         )),
     }
 }

@@ -19,7 +19,7 @@ use crate::Options;
 /// With such long periods, work can only begin because it was announced.
 fn long_periods() -> Options {
     Options {
-        scheduling_period: Duration::from_secs(3_600),
+        scheduling_interval: Duration::from_secs(3_600),
         retry_min: Duration::from_millis(1),
         ..Options::default()
     }
@@ -474,7 +474,7 @@ async fn undone_work_is_finished_while_running() {
 #[tokio::test]
 async fn objects_of_a_dropped_collection_are_deleted_after_the_grace() {
     let options = Options {
-        gc_period: Duration::from_millis(1),
+        gc_interval: Duration::from_millis(1),
         gc_grace: Duration::from_millis(1),
         ..long_periods()
     };

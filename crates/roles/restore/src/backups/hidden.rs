@@ -127,7 +127,7 @@ impl RestoreService {
             }
             let next = moments.state.lock().next();
             let Some(request) = next else {
-                let period = self.options.scheduling_period;
+                let period = self.options.scheduling_interval;
                 timeout(period, moments.wanted.notified())
                     .await
                     .unwrap_or_default();

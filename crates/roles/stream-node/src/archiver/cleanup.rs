@@ -25,7 +25,7 @@ pub(super) struct LastPass {
 impl Archiver {
     /// Cleans up at regular intervals, and closes gaps. Never returns.
     pub(super) async fn run_cleanup(&self) {
-        let period = self.channel.node.options.archive_cleanup_period;
+        let period = self.channel.node.options.archive_cleanup_interval;
         let (mut last, mut due) = (LastPass::default(), Instant::now() + period);
         loop {
             tokio::select! {

@@ -45,7 +45,7 @@ fn short_window() -> Layout {
     layout.settings.set("coordinator.gc_grace", "5s");
     layout
         .settings
-        .set("stream_node.archive_cleanup_period", "5s");
+        .set("stream_node.archive_cleanup_interval", "5s");
     layout
 }
 

@@ -550,7 +550,7 @@ async fn histories(mut settings: Settings) {
         setting("HOLDFAST_HISTORIES", 2),
         setting("HOLDFAST_MOMENTS", 10),
     );
-    settings.stream.archive_cleanup_period = Duration::from_millis(100);
+    settings.stream.archive_cleanup_interval = Duration::from_millis(100);
     let (mut seed, mut counts) = (0, Counts::from([(MOMENTS, 0)]));
     while seed < histories || counts[MOMENTS] < moments {
         println!("seed {seed}");

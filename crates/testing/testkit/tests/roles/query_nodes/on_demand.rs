@@ -37,7 +37,7 @@ impl Node {
             ..rig.query_components.clone()
         };
         let options = Options {
-            maintenance_period: Duration::from_millis(20),
+            maintenance_interval: Duration::from_millis(20),
             ..options
         };
         let shutdown = Shutdown::new();

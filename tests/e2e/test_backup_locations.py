@@ -56,7 +56,7 @@ def test_a_backup_goes_on_after_the_server_was_killed_and_copies_nothing_twice(s
 
 
 def test_a_backup_in_the_own_store_keeps_what_it_names(start_server):
-    impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "3s", "HOLDFAST_COORDINATOR__GC_PERIOD": "200ms"}
+    impatient = {"HOLDFAST_COORDINATOR__GC_GRACE": "3s", "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms"}
     server = start_server(env=impatient | {"HOLDFAST_RECOVERY__WINDOW": "0s"})
     operator = Operator(server, None)
     store(server.uri)
@@ -106,7 +106,7 @@ def test_backups_are_copied_to_another_provider_without_the_right_to_delete(star
     bucket, proxy = elsewhere
     settings = tmp_path / "holdfast.toml"
     settings.write_text(f"""
-[store.backup_places.offsite]
+[store.backup_locations.offsite]
 bucket = "{BUCKET}"
 prefix = "dr"
 endpoint = "{proxy.endpoint}"
