@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub struct Address {
     /// `HOST:PORT`, with or without `http://` or `https://`, or `unix:PATH`.
     pub uri: String,
-    /// File with `user:password` or an API key.
+    /// File with `user:password`, an API key or a JWT.
     pub token_file: Option<PathBuf>,
     /// CAs of the server's certificate. Turns TLS on.
     pub ca_file: Option<PathBuf>,
@@ -107,6 +107,13 @@ impl Address {
         let mut login: MetadataValue<Ascii> = STANDARD.encode(read(file)?.trim_ascii()).parse()?;
         login.set_sensitive(true);
         Ok(Some(login))
+    }
+
+    /// What the token file has now, because a JWT may be renewed while a command runs. `None` for a
+    /// pipe, which can be read only once, and while the file is being replaced.
+    pub(crate) fn renewed_login(&self) -> Option<MetadataValue<Ascii>> {
+        self.token_file.as_ref().filter(|file| file.is_file())?;
+        self.login().ok()?.filter(|login| !login.is_empty())
     }
 }
 

@@ -113,10 +113,10 @@ impl Client {
 
     /// The connection, for a client that tonic has generated.
     pub fn service(&self) -> InterceptedService<Channel, impl Interceptor + use<>> {
-        let login = self.login.clone();
+        let (address, first) = (self.address.clone(), self.login.clone());
         InterceptedService::new(self.channel.clone(), move |mut request: Request<()>| {
-            if let Some(who) = &login {
-                request.metadata_mut().insert("authorization", who.clone());
+            if let Some(who) = address.renewed_login().or_else(|| first.clone()) {
+                request.metadata_mut().insert("authorization", who);
             }
             Ok::<_, Status>(request)
         })
