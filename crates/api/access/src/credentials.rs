@@ -14,7 +14,12 @@ use holdfast_runtime::Secret;
 /// never mistaken for something encoded.
 pub const KEY_PREFIX: &str = "hf_";
 
-/// Longest `authorization` that is examined, in bytes.
+/// The limit that a server needs for the headers of a request: enough for the longest JWT in
+/// base64. No longer `authorization` is examined.
+pub const HEADER_BYTES_MAX: u32 = 64 << 10;
+/// Longest JWT, in bytes. It may list hundreds of groups.
+pub(crate) const JWT_BYTES_MAX: usize = 32 << 10;
+/// Longest `authorization` of any other kind, in bytes.
 const BYTES_MAX: usize = 4_096;
 
 /// Base64 with or without padding.
@@ -35,13 +40,15 @@ pub enum Credentials {
     },
     /// An API key.
     Key(Secret),
+    /// A token of an identity provider.
+    Jwt(Secret),
 }
 
 impl Credentials {
     /// Parses an `authorization`. `None` if it is malformed.
     #[must_use]
     pub fn parse(authorization: &str) -> Option<Self> {
-        if authorization.len() > BYTES_MAX {
+        if authorization.len() > HEADER_BYTES_MAX as usize {
             return None;
         }
         let text = authorization.trim();
@@ -60,6 +67,8 @@ impl Credentials {
         let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
         let text = decoded.unwrap_or_else(|| text.to_owned());
         match text.split_once(':') {
+            None if text.matches('.').count() == 2 => Some(Self::Jwt(Secret::new(text.trim()))),
+            _ if authorization.len() > BYTES_MAX => None,
             Some((user, password)) => Some(Self::Password {
                 user: user.to_owned(),
                 password: Secret::new(password),
@@ -96,6 +105,10 @@ mod tests {
         assert_eq!(Credentials::parse(&ENCODER.encode("hf_abc")), key);
         assert_eq!(Credentials::parse("hf_abc"), key);
         assert_eq!(Credentials::parse("bearer hf_abc"), key);
+        let jwt = Some(Credentials::Jwt(Secret::new("a.b.c")));
+        assert_eq!(Credentials::parse(&ENCODER.encode("a.b.c")), jwt);
+        assert_eq!(Credentials::parse("Bearer a.b.c"), jwt);
+        check("a.b:c.d", "a.b", "c.d");
         assert_eq!(Credentials::parse(" "), None);
         assert_eq!(Credentials::parse(&"a".repeat(BYTES_MAX + 1)), None);
     }

@@ -17,6 +17,7 @@ use crate::{
     Privilege,
     codec::{self, OPERATORS, Stored},
     model::{ADMIN, PUBLIC, PrivilegeGroup, ROOT, Role, RoleId, User},
+    oidc::Identity,
     privilege::{Level, PrivilegeSet},
 };
 use rights::Right;
@@ -107,6 +108,8 @@ pub struct Directory {
     accounts: BTreeMap<String, Arc<Account>>,
     roles: BTreeMap<String, Arc<Role>>,
     groups: BTreeMap<String, Arc<PrivilegeGroup>>,
+    /// What each role allows, by its name.
+    rights: BTreeMap<String, Arc<[Right]>>,
     /// Who logs in with an API key, by its hash, and when it expires.
     keys: HashMap<[u8; 32], (Arc<Account>, u64)>,
     operator_secret: Option<[u8; 32]>,
@@ -225,18 +228,12 @@ impl Directory {
             grants.map(|grant| Right::of(grant, &self.groups)).collect()
         };
         let roles = self.roles.iter();
-        let rights: BTreeMap<&str, _> = roles.map(|(n, r)| (n.as_str(), rights(r))).collect();
+        self.rights = roles.map(|(n, r)| (n.clone(), rights(r))).collect();
         let mut accounts = BTreeMap::new();
         let mut keys = HashMap::new();
         for (name, mut user) in users {
             user.name.clone_from(&name);
-            let roles: Vec<&str> = self.roles_of(&user).map(|role| &*role.name).collect();
-            let all = roles.iter().copied().chain([PUBLIC]);
-            let account = Arc::new(Account {
-                is_admin: name == ROOT || roles.contains(&ADMIN),
-                rights: all.filter_map(|role| rights.get(role).cloned()).collect(),
-                user,
-            });
+            let account = self.account_of(user);
             for key in &account.user.keys {
                 keys.insert(key.hash, (Arc::clone(&account), key.expires));
             }
@@ -244,6 +241,28 @@ impl Directory {
         }
         self.accounts = accounts;
         self.keys = keys;
+    }
+
+    /// The account of a user of the identity provider. A role that does not exist allows nothing.
+    pub(crate) fn external_account(&self, identity: &Identity) -> Arc<Account> {
+        let roles = identity.roles.iter().filter_map(|name| self.role(name));
+        self.account_of(User {
+            name: identity.user.clone(),
+            roles: roles.map(|role| (role.name.clone(), role.id)).collect(),
+            ..User::default()
+        })
+    }
+
+    fn account_of(&self, user: User) -> Arc<Account> {
+        let roles: Vec<&str> = self.roles_of(&user).map(|role| &*role.name).collect();
+        let all = roles.iter().copied().chain([PUBLIC]);
+        Arc::new(Account {
+            is_admin: user.name == ROOT || roles.contains(&ADMIN),
+            rights: all
+                .filter_map(|role| self.rights.get(role).cloned())
+                .collect(),
+            user,
+        })
     }
 }
 

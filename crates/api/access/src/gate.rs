@@ -16,8 +16,9 @@ use tokio::sync::Semaphore;
 
 use crate::{
     Access, Account, Options, Place, Privilege,
-    credentials::Credentials,
+    credentials::{Credentials, JWT_BYTES_MAX},
     model::{ApiKey, ROOT},
+    oidc::{Identity, Provider, TokenError},
     operator, password,
 };
 use refusals::RefusalLog;
@@ -33,6 +34,8 @@ pub enum Principal {
     Anybody,
     /// This user, with a password or with the API key that has this id.
     Account(Arc<Account>, Option<String>),
+    /// A user of the identity provider, with what its token says.
+    External(Arc<Account>, Arc<Identity>),
 }
 
 impl Principal {
@@ -47,7 +50,7 @@ impl Principal {
     pub fn account(&self) -> Option<&Arc<Account>> {
         match self {
             Self::Anybody => None,
-            Self::Account(account, _) => Some(account),
+            Self::Account(account, _) | Self::External(account, _) => Some(account),
         }
     }
 
@@ -55,8 +58,17 @@ impl Principal {
     #[must_use]
     pub fn api_key(&self) -> Option<&str> {
         match self {
-            Self::Anybody => None,
+            Self::Anybody | Self::External(..) => None,
             Self::Account(_, key) => key.as_deref(),
+        }
+    }
+
+    /// The name by which people know a user of the identity provider. `None` for all others.
+    #[must_use]
+    pub fn sso_name(&self) -> Option<&str> {
+        match self {
+            Self::Anybody | Self::Account(..) => None,
+            Self::External(_, identity) => Some(&identity.name),
         }
     }
 
@@ -93,6 +105,9 @@ pub enum Refused {
     /// The key does not exist, or has expired.
     #[error("auth check failure, please check api key is correct")]
     WrongKey,
+    /// A JWT is not accepted.
+    #[error("auth check failure, {0}")]
+    Token(TokenError),
     /// Many wrong passwords came from the same address.
     #[error(
         "too many wrong passwords came from this address: wait a minute, and check username and password"
@@ -114,6 +129,7 @@ struct Verified {
 /// Lets users in.
 pub struct Gate {
     access: Arc<Access>,
+    provider: Option<Provider>,
     requires_login: bool,
     requires_history_privilege: bool,
     clock: Arc<dyn Clock>,
@@ -136,6 +152,9 @@ pub enum OpenError {
     /// No thread can be started.
     #[error(transparent)]
     Threads(#[from] PoolError),
+    /// A file in the settings of the identity provider can't be used.
+    #[error("auth: oidc: {0}")]
+    Provider(String),
 }
 
 impl Gate {
@@ -143,7 +162,7 @@ impl Gate {
     /// dedicated thread, so that wrong ones never delay searches.
     ///
     /// # Errors
-    /// The store is unreachable, or no thread can be started.
+    /// The store is unreachable, no thread can be started, or a file can't be read.
     pub async fn open(
         store: Arc<dyn MetaStore>,
         options: &Options,
@@ -151,6 +170,8 @@ impl Gate {
     ) -> Result<Arc<Self>, OpenError> {
         Ok(Arc::new(Self {
             access: Access::open(store).await?,
+            provider: Provider::start(&options.oidc, Arc::clone(&clock))
+                .map_err(OpenError::Provider)?,
             requires_login: options.enabled,
             requires_history_privilege: options.require_history_privilege,
             clock,
@@ -180,6 +201,12 @@ impl Gate {
     #[must_use]
     pub fn access(&self) -> &Arc<Access> {
         &self.access
+    }
+
+    /// The identity provider, if the settings name one.
+    #[must_use]
+    pub fn provider(&self) -> Option<&Provider> {
+        self.provider.as_ref()
     }
 
     /// The clock by which API keys expire.
@@ -251,6 +278,9 @@ impl Gate {
             None => Err(Refused::NoCredentials),
             Some(None) => Err(Refused::WrongPassword),
             Some(Some(Credentials::Key(key))) => self.check_key(&key),
+            Some(Some(Credentials::Jwt(token))) => Box::pin(self.check_token(&token))
+                .await
+                .map_err(Refused::Token),
             Some(Some(Credentials::Password { user, password })) => {
                 let account = self.check_password(&user, password, address).await;
                 account.map(|account| Principal::Account(account, None))
@@ -266,10 +296,17 @@ impl Gate {
     /// The same caller with the privileges of this moment, for a call that lasts.
     ///
     /// # Errors
-    /// The user is gone, or the password or key with which it logged in.
+    /// The user is gone, or the password or key with which it logged in, or its token has expired.
     pub fn renew(&self, principal: &Principal) -> Result<Principal, Refused> {
-        let Principal::Account(before, key) = principal else {
-            return Ok(Principal::Anybody);
+        let (before, key) = match principal {
+            Principal::Anybody => return Ok(Principal::Anybody),
+            Principal::Account(before, key) => (before, key),
+            Principal::External(_, identity) => {
+                let provider = self.provider().ok_or(TokenError::NoProvider);
+                let checked = provider.and_then(|provider| provider.check_again(identity));
+                checked.map_err(Refused::Token)?;
+                return Ok(self.external(Arc::clone(identity)));
+            }
         };
         let directory = self.access.directory();
         let account = directory.account(&before.user.name);
@@ -294,7 +331,7 @@ impl Gate {
     pub fn claimed_user(&self, authorization: Option<&str>) -> String {
         let directory = self.access.directory();
         let account = match authorization.and_then(Credentials::parse) {
-            None => None,
+            None | Some(Credentials::Jwt(_)) => None,
             Some(Credentials::Password { user, .. }) => directory.account(&user),
             Some(Credentials::Key(key)) => {
                 let hash = blake3::hash(key.reveal().as_bytes());
@@ -319,6 +356,19 @@ impl Gate {
     pub fn operator_token(&self) -> Option<String> {
         let secret = self.access.directory().operator_secret()?;
         Some(operator::new_token(secret, self.clock.unix_ms()))
+    }
+
+    async fn check_token(&self, token: &Secret) -> Result<Principal, TokenError> {
+        let provider = self.provider().ok_or(TokenError::NoProvider)?;
+        if token.reveal().len() > JWT_BYTES_MAX {
+            return Err(TokenError::TooLong);
+        }
+        Ok(self.external(provider.verify(token).await?))
+    }
+
+    fn external(&self, identity: Arc<Identity>) -> Principal {
+        let account = self.access.directory().external_account(&identity);
+        Principal::External(account, identity)
     }
 
     fn check_key(&self, key: &Secret) -> Result<Principal, Refused> {

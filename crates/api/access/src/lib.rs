@@ -14,6 +14,7 @@
 //! | [`access`]      | the directory as it follows the store, and changes to it           |
 //! | [`password`]    | Argon2id                                                           |
 //! | [`credentials`] | what a client sends to say who it is                               |
+//! | [`oidc`]        | the tokens of an identity provider                                 |
 //! | [`gate`]        | verifies credentials, and slows down whoever sends many wrong ones |
 //! | [`operator`]    | tokens with which `holdfast ctl` reads the status of processes     |
 
@@ -24,6 +25,7 @@ pub mod directory;
 pub mod gate;
 pub mod model;
 pub mod names;
+pub mod oidc;
 pub mod operator;
 pub mod options;
 pub mod password;

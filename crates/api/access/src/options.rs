@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use holdfast_runtime::Secret;
 use serde::{Deserialize, Serialize};
 
-use crate::names::check_password;
+use crate::{names::check_password, oidc::OidcOptions};
 
 /// Settings of authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,8 @@ pub struct Options {
     /// Whether reads of the past and the change stream need the privilege `ReadHistory`. Without
     /// this, whoever may query a collection can read its deleted rows.
     pub require_history_privilege: bool,
+    /// Single sign-on with OpenID Connect.
+    pub oidc: OidcOptions,
 }
 
 impl Options {
@@ -34,13 +36,18 @@ impl Options {
     /// The key and what is wrong with its value.
     pub fn validate(&self) -> Result<(), String> {
         let Self {
-            enabled: _,
+            enabled,
             root_password,
             root_password_file,
             reset_root_password,
             open_metrics: _,
             require_history_privilege: _,
+            oidc,
         } = self;
+        oidc.validate().map_err(|e| format!("oidc: {e}"))?;
+        if !enabled && !oidc.issuer.is_empty() {
+            return Err("enabled: oidc.issuer needs it, or nobody would have to log in".to_owned());
+        }
         let has_file = !root_password_file.as_os_str().is_empty();
         if let Some(password) = root_password {
             if has_file {

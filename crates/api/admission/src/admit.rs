@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_access::{Gate, Principal, Privilege, Refused};
+use holdfast_access::{Gate, Principal, Privilege, Refused, oidc::TokenError};
 use holdfast_meta::CatalogSnapshot;
 use http::Extensions;
 use metrics::counter;
@@ -64,22 +64,25 @@ impl Entrance {
             .sign_in(authorization, peer.map(|peer| peer.ip()))
             .await;
         signed_in.map_err(|refused| {
-            // Recorded like a change of access, because somebody tried to get in.
-            let names = || Names {
-                subject: self.gate.claimed_user(authorization),
-                ..Names::default()
-            };
-            let pending = Pending::of(&self.audit, call, Class::Access, None, peer, names);
-            record_refusal(call, pending, UNAUTHENTICATED);
-            let code = match refused {
-                Refused::NoCredentials
-                | Refused::WrongPassword
-                | Refused::WrongKey
-                | Refused::TooManyAttempts => Code::Unauthenticated,
-                Refused::Stopping => Code::Unavailable,
-            };
-            Status::new(code, refused.to_string())
+            self.record_failed_login(call, authorization, extensions);
+            login_status(refused)
         })
+    }
+
+    /// Counts a refused login, and records it like a change of access: somebody tried to get in.
+    pub fn record_failed_login(
+        &self,
+        call: &'static str,
+        authorization: Option<&str>,
+        extensions: &Extensions,
+    ) {
+        let names = || Names {
+            subject: self.gate.claimed_user(authorization),
+            ..Names::default()
+        };
+        let peer = client_address(extensions);
+        let pending = Pending::of(&self.audit, call, Class::Access, None, peer, names);
+        record_refusal(call, pending, UNAUTHENTICATED);
     }
 
     /// Authenticates a call whose request was read.
@@ -127,6 +130,19 @@ impl Admission {
     pub(crate) fn snapshot(&self) -> Arc<CatalogSnapshot> {
         self.limiter.snapshot()
     }
+}
+
+/// Tells a client whether it needs other credentials, or may try again.
+pub(crate) fn login_status(refused: Refused) -> Status {
+    let code = match refused {
+        Refused::Stopping | Refused::Token(TokenError::Unavailable) => Code::Unavailable,
+        Refused::NoCredentials
+        | Refused::WrongPassword
+        | Refused::WrongKey
+        | Refused::Token(_)
+        | Refused::TooManyAttempts => Code::Unauthenticated,
+    };
+    Status::new(code, refused.to_string())
 }
 
 /// Counts and records a call that was refused because of who made it.

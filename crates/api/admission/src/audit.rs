@@ -46,6 +46,8 @@ pub struct Event {
     pub user: String,
     /// The id of the API key with which the user logged in.
     pub api_key: Option<String>,
+    /// The name by which people know a user of the identity provider.
+    pub sso_name: Option<String>,
     /// Where the call came from, if that is known.
     pub peer: Option<SocketAddr>,
     /// The database; empty if the call is about none.
@@ -162,6 +164,7 @@ impl Pending {
             class,
             user: user.map_or("", Principal::name).to_owned(),
             api_key: user.and_then(Principal::api_key).map(str::to_owned),
+            sso_name: user.and_then(Principal::sso_name).map(str::to_owned),
             peer,
             database,
             collection,

@@ -62,7 +62,7 @@ impl Caller {
     /// Its login is not valid any more.
     pub fn renew(&mut self, gate: &Gate) -> Result<(), Status> {
         let renewed = gate.renew(&self.principal);
-        self.principal = renewed.map_err(|why| Status::unauthenticated(why.to_string()))?;
+        self.principal = renewed.map_err(crate::admit::login_status)?;
         Ok(())
     }
 

@@ -27,13 +27,17 @@ pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<Value>, Refusal> {
     Ok(keys.collect())
 }
 
-/// Creates a key. This requires a password, so that a stolen key is useless once it expires.
+/// Creates a key. It takes a password, so that a stolen key or token is useless once it expires.
 pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<Value, Refusal> {
     let me = account(cx)?.user.name.clone();
     let user = new.user.as_ref().unwrap_or(&me);
     record(cx, user, None);
     if cx.caller.principal().api_key().is_some() {
         let why = "an API key can't make others: log in with a password";
+        return Err(Status::permission_denied(why).into());
+    }
+    if cx.caller.principal().sso_name().is_some() {
+        let why = "a token of the identity provider can't make API keys: log in with a password";
         return Err(Status::permission_denied(why).into());
     }
     if !cx.caller.is_admin() && *user != me {

@@ -2,6 +2,7 @@
 
 import { keysPage } from "./access/keys.js";
 import { rolesPage } from "./access/roles.js";
+import { beginSso, endSso, offersSso, resumeSso } from "./access/sso.js";
 import { usersPage } from "./access/users.js";
 import { activityPage } from "./cluster/activity.js";
 import { jobsPage } from "./cluster/jobs.js";
@@ -55,6 +56,7 @@ function toggleTheme() {
 }
 
 function logOut() {
+  endSso();
   setLogin(null);
   location.replace(location.pathname);
 }
@@ -110,7 +112,7 @@ function showConsole() {
     h(
       "footer",
       {},
-      h("strong", {}, session.user ?? "No login"),
+      h("strong", { title: session.user }, session.sso_name ?? session.user ?? "No login"),
       session.user !== null && button("Log out", logOut, "quiet"),
       h(
         "button",
@@ -130,10 +132,16 @@ function showAlone(...content) {
   fill(document.body, h("main", { class: "alone" }, card("", [h("h1", {}, logo(), "Holdfast"), content])));
 }
 
-function showLogin() {
+/** @param {unknown} [refusal] why the last attempt has failed */
+async function showLogin(refusal) {
+  endSso();
+  main.remove();
+  const hasSso = await offersSso();
   const user = input({ autocomplete: "username" });
   const secret = input({ type: "password", autocomplete: "current-password", required: true });
   const outcome = h("div");
+  const showError = (/** @type {unknown} */ error) => fill(outcome, notice(messageOf(error), "bad"));
+  if (refusal) showError(refusal);
   const logIn = async () => {
     setLogin(user.value ? `${user.value}:${secret.value}` : secret.value);
     try {
@@ -141,13 +149,13 @@ function showLogin() {
       showConsole();
     } catch (error) {
       setLogin(null);
-      fill(outcome, notice(messageOf(error), "bad"));
+      showError(error);
     }
   };
   const hint = "For an API key, leave the user empty.";
-  showAlone(
-    toolbar(logIn, labelled("User", user), labelled("Password or API key", secret, hint), outcome, submit("Log in")),
-  );
+  const fields = [labelled("User", user), labelled("Password or API key", secret, hint)];
+  const sso = hasSso && button("Log in with single sign-on", () => beginSso().catch(showError));
+  showAlone(toolbar(logIn, fields, outcome, submit("Log in"), sso));
   user.focus();
 }
 
@@ -164,7 +172,7 @@ async function start() {
 }
 
 connection.addEventListener("unauthenticated", () => {
-  // The password was changed, or the key has expired.
+  // The password was changed, or the key or token has expired.
   setLogin(null);
   if (main.isConnected) showLogin();
 });
@@ -198,4 +206,4 @@ addEventListener("keydown", (event) => {
 });
 
 document.documentElement.dataset.theme = localStorage.getItem(THEME) ?? "";
-start();
+resumeSso().then(start, showLogin);

@@ -12,6 +12,8 @@ type Page = (query: URLSearchParams) => Child;
 
 interface Session {
   user: string | null;
+  /** The name of a user of the identity provider. */
+  sso_name: string | null;
   is_admin: boolean;
   sees_status: boolean;
   sees_roles: boolean;

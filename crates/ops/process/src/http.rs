@@ -2,6 +2,7 @@
 
 mod console;
 mod guard;
+mod sso;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -15,7 +16,7 @@ use axum::{
     middleware,
     routing::get,
 };
-use holdfast_access::{Gate, Options};
+use holdfast_access::{Gate, Options, credentials::HEADER_BYTES_MAX};
 use holdfast_admin::{
     AdminService, Api,
     report::{Report, Reporter},
@@ -224,7 +225,9 @@ impl Endpoints {
             .route("/version", get(version))
             .route("/session", get(console::session))
             .with_state(self.clone());
-        let console = console::routes().with_state(self.clone());
+        let console = console::routes()
+            .merge(sso::routes())
+            .with_state(self.clone());
         let browsers = middleware::from_fn_with_state(self.clone(), console::browsers);
         let guarded = middleware::from_fn_with_state(self.guard, guard::admit);
         let reading = middleware::from_fn(read_after_refusal);
@@ -234,6 +237,7 @@ impl Endpoints {
         // headers.
         let server = Server::builder()
             .accept_http1(true)
+            .http2_max_header_list_size(HEADER_BYTES_MAX)
             // Without it, the connection of a dead HTTP/2 client would stay open forever.
             .http2_keepalive_interval(Some(Duration::from_secs(30)))
             .add_routes(app.into());

@@ -11,6 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use holdfast_access::credentials::HEADER_BYTES_MAX;
 use holdfast_admin::{AdminService, Api};
 use holdfast_changes::ChangeStream;
 use holdfast_proxy::Proxy;
@@ -49,6 +50,7 @@ pub async fn serve(
     let server = Server::builder()
         .tcp_nodelay(true)
         .accept_http1(true)
+        .http2_max_header_list_size(HEADER_BYTES_MAX)
         .max_frame_size(256 << 10)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)

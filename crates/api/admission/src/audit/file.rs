@@ -163,6 +163,7 @@ impl AuditFile {
             class,
             user,
             api_key,
+            sso_name,
             peer,
             database,
             collection,
@@ -175,13 +176,16 @@ impl AuditFile {
             "node": &*self.node,
             "call": call,
             "class": class.name(),
-            "user": shortened(user),
+            "user": user,
             "peer": peer.map(|peer| peer.to_string()),
             "database": shortened(database),
             "collection": shortened(collection),
             "subject": shortened(subject),
             "result": result,
         });
+        if let Some(name) = sso_name {
+            line["sso_name"] = name.as_str().into();
+        }
         if let Some(id) = api_key {
             line["api_key"] = id.as_str().into();
         }
@@ -230,6 +234,7 @@ mod tests {
             class,
             user: "alice".into(),
             api_key: None,
+            sso_name: None,
             peer: Some(([10, 0, 0, 1], 5000).into()),
             database: "default".into(),
             collection: collection.into(),

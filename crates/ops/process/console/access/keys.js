@@ -72,8 +72,8 @@ export function keysPage() {
   return [
     heading(
       "API keys",
-      "Logins for programs, with the privileges of their user.",
-      hasLogins && button("New API key", create, "primary"),
+      "Logins for programs, with the privileges of their user. Creating one takes a login with a password.",
+      hasLogins && session.sso_name === null && button("New API key", create, "primary"),
     ),
     card("", content),
   ];

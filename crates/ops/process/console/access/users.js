@@ -123,7 +123,7 @@ function userTable(users) {
 export function usersPage() {
   const read = async () => (await rest("users/list")).map((/** @type {string} */ name) => ({ name }));
   const { user } = session;
-  const own = user !== null && button("Change my password", () => changePassword(user));
+  const own = user !== null && session.sso_name === null && button("Change my password", () => changePassword(user));
   return [
     heading("Users", "Who may log in.", own, button("New user", create, "primary")),
     withoutLogins(),

@@ -18,6 +18,7 @@ export const connection = new EventTarget();
 /** @type {Session} */
 export const session = {
   user: null,
+  sso_name: null,
   is_admin: false,
   sees_status: false,
   sees_roles: false,
@@ -39,7 +40,7 @@ export const now = () => Date.now() + clockOffset;
 export const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
- * Keeps `user:password` or an API key until the tab is closed. Unlike a cookie, it is never sent for another page.
+ * Keeps `user:password` or a token until the tab is closed. Unlike a cookie, it is never sent for another page.
  * @param {string | null} secret
  */
 export function setLogin(secret) {
@@ -111,6 +112,12 @@ export async function http(route) {
   const { isJson, text } = await send(`../${route}`, "GET");
   return isJson ? parseJson(text) : text;
 }
+
+/**
+ * Takes a step of single sign-on.
+ * @type {(step: Row) => Promise<Json>}
+ */
+export const ssoStep = async (step) => JSON.parse((await send("sso", "POST", JSON.stringify(step))).text);
 
 /**
  * Calls a route of the REST API, and returns its `data`.

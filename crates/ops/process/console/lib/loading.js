@@ -14,7 +14,7 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
 export function failed(error, retry) {
   const kind = error instanceof Failure ? error.kind : "other";
   const again = button("Try again", retry);
-  const advice = `Ask an administrator to give ${session.user} a role that allows it.`;
+  const advice = `Ask an administrator to give ${session.sso_name ?? session.user} a role that allows it.`;
   const shown =
     kind === "denied"
       ? empty("lock", "You may not see this", [messageOf(error), h("br"), advice])

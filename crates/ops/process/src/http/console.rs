@@ -182,7 +182,7 @@ pub(super) async fn session(
 ) -> Result<Json<Value>, Refusal> {
     drop(public_api(&endpoints, peer, is_localhost(&uri, &headers))?);
     let user = match &visitor {
-        Visitor::User(Principal::Account(account, _)) => Some(&account.user.name),
+        Visitor::User(who) if who.account().is_some() => Some(who),
         _ => None,
     };
     let opened = endpoints.api.entrance.get();
@@ -200,7 +200,8 @@ pub(super) async fn session(
         }
     }
     Ok(Json(json!({
-        "user": user,
+        "user": user.map(Principal::name),
+        "sso_name": user.and_then(Principal::sso_name),
         "database": database,
         "recovers": recovers,
         "sees_roles": sees_roles,

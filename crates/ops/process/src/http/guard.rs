@@ -32,8 +32,7 @@ impl Visitor {
     /// Whether this visitor has the role `admin`, or needs none.
     pub(super) fn is_admin(&self) -> bool {
         match self {
-            Self::User(Principal::Account(account, _)) => account.is_admin(),
-            Self::User(Principal::Anybody) => true,
+            Self::User(user) => user.account().is_none_or(|account| account.is_admin()),
             Self::Stranger | Self::Operator => false,
         }
     }
@@ -92,7 +91,13 @@ impl Guard {
         }
         let user = entrance.sign_in("Login", Some(authorization), &request.extensions);
         let visitor = user.await.map(Visitor::User);
-        visitor.map_err(|refused| unauthorized(refused.message()))
+        visitor.map_err(|refused| match refused.code() {
+            tonic::Code::Unavailable => {
+                let why = format!("{}\n", refused.message());
+                (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+            }
+            _ => unauthorized(refused.message()),
+        })
     }
 }
 

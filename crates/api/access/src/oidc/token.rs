@@ -1,0 +1,214 @@
+//! Which tokens are valid, and who they stand for.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use jsonwebtoken::{
+    DecodingKey, Header, Validation,
+    dangerous::insecure_decode,
+    errors::ErrorKind,
+    jwk::{Jwk, KeyAlgorithm, PublicKeyUse},
+};
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use super::{OidcOptions, signatures};
+use crate::names::shorten;
+
+/// How far the provider's clock may be ahead. Expiry has no such allowance.
+const SKEW_MAX_MS: u64 = 60_000;
+/// Maximum number of verified tokens that are cached.
+const CACHED_MAX: usize = 10_000;
+/// The limit of OpenID Connect for the claim `sub`.
+const SUBJECT_BYTES_MAX: usize = 255;
+
+/// Why a token is refused. No message repeats a part of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// The settings name no provider.
+    #[error("the token is a JWT, but this server has no single sign-on: set auth.oidc.issuer")]
+    NoProvider,
+    /// It is longer than any that is read.
+    #[error("the token has more than 32 KiB: have the provider put fewer groups into it")]
+    TooLong,
+    /// It can't be parsed, or lacks a claim.
+    #[error("the token is not a signed JWT with the claims iss, sub, aud and exp")]
+    Malformed,
+    /// It is signed with a shared secret.
+    #[error("the token's algorithm is not accepted: use RSA, ES256, ES384 or EdDSA")]
+    Algorithm,
+    /// It is from another provider.
+    #[error("the token's issuer is not the one in auth.oidc.issuer")]
+    Issuer,
+    /// It was changed, or its key was withdrawn.
+    #[error("the token's signature matches no current key of the provider: get a new token")]
+    Signature,
+    /// It is for another service.
+    #[error("the token's audience is not in auth.oidc.audiences")]
+    Audience,
+    /// Its time is over.
+    #[error("the token has expired: get a new one")]
+    Expired,
+    /// Its time has not begun.
+    #[error("the token is not valid yet: compare the clocks of the server and the provider")]
+    Early,
+    /// The provider knows the user, but the settings give it no role.
+    #[error(
+        "the token has no group with a role: check auth.oidc.group_roles and auth.oidc.groups_claim"
+    )]
+    NoRole,
+    /// It may be valid.
+    #[error(
+        "the identity provider is unavailable, and the server's log says why: try again, or log in with a password"
+    )]
+    Unavailable,
+}
+
+/// What a verified token says.
+#[derive(Debug)]
+pub struct Identity {
+    /// `ISSUER#SUBJECT`, which can't be the name of a local user.
+    pub(crate) user: String,
+    /// A name for people. Users may be able to choose it, so it decides nothing.
+    pub name: String,
+    pub(crate) roles: BTreeSet<String>,
+    pub(super) nonce: Option<String>,
+    pub(super) expires_ms: u64,
+    not_before_ms: u64,
+    key: Arc<Jwk>,
+}
+
+impl Identity {
+    fn of(claims: &Value, key: &Arc<Jwk>, options: &OidcOptions) -> Result<Self, TokenError> {
+        let subject = claims["sub"].as_str();
+        let subject = subject.filter(|it| (1..=SUBJECT_BYTES_MAX).contains(&it.len()));
+        let subject = subject.ok_or(TokenError::Malformed)?;
+        let groups: Vec<&str> = match claim(claims, &options.groups_claim) {
+            Value::Array(groups) => groups.iter().filter_map(Value::as_str).collect(),
+            single => single.as_str().into_iter().collect(),
+        };
+        let roles = options.roles_of(subject, &groups);
+        if roles.is_empty() {
+            return Err(TokenError::NoRole);
+        }
+        let unix_ms = |seconds: &Value| match seconds.as_f64() {
+            Some(seconds) => Ok((seconds * 1e3) as u64),
+            None => Err(TokenError::Malformed),
+        };
+        let name = claim(claims, &options.name_claim).as_str();
+        Ok(Self {
+            user: format!("{}#{subject}", options.issuer),
+            name: shorten(name.unwrap_or(subject)).to_owned(),
+            roles,
+            nonce: claims["nonce"].as_str().map(str::to_owned),
+            expires_ms: unix_ms(&claims["exp"])?,
+            not_before_ms: claims.get("nbf").map_or(Ok(0), unix_ms)?,
+            key: Arc::clone(key),
+        })
+    }
+
+    pub(super) fn check_time(&self, now_ms: u64) -> Result<(), TokenError> {
+        if now_ms >= self.expires_ms {
+            Err(TokenError::Expired)
+        } else if now_ms.saturating_add(SKEW_MAX_MS) < self.not_before_ms {
+            Err(TokenError::Early)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// A claim by its name, which may be a URL with dots, or else by its path. Null if there is none.
+fn claim<'c>(claims: &'c Value, name: &str) -> &'c Value {
+    let nested = || name.split('.').fold(claims, |outer, key| &outer[key]);
+    claims.get(name).unwrap_or_else(nested)
+}
+
+/// The provider's keys at one time. The cache ends with them, so a withdrawn key leaves no token
+/// behind.
+pub(super) struct KeySet {
+    keys: Vec<(Arc<Jwk>, DecodingKey)>,
+    verified: Mutex<HashMap<blake3::Hash, Arc<Identity>>>,
+}
+
+impl KeySet {
+    /// Leaves out keys for encryption and those of unknown kinds, as RFC 7517 asks.
+    pub(super) fn new(published: Vec<Value>) -> Self {
+        signatures::install();
+        let usable = |key: Value| {
+            let jwk: Jwk = serde_json::from_value(key).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok()?;
+            let signs = matches!(
+                jwk.common.public_key_use,
+                None | Some(PublicKeyUse::Signature)
+            );
+            signs.then(|| (Arc::new(jwk), key))
+        };
+        Self {
+            keys: published.into_iter().filter_map(usable).collect(),
+            verified: Mutex::default(),
+        }
+    }
+
+    pub(super) fn has_key_of(&self, identity: &Identity) -> bool {
+        self.keys.iter().any(|(jwk, _)| *jwk == identity.key)
+    }
+
+    /// Checks everything but the time.
+    pub(super) fn verify(
+        &self,
+        token: &str,
+        options: &OidcOptions,
+    ) -> Result<Arc<Identity>, TokenError> {
+        let digest = blake3::hash(token.as_bytes());
+        if let Some(identity) = self.verified.lock().get(&digest) {
+            return Ok(Arc::clone(identity));
+        }
+        let identity = Arc::new(self.decode(token, options)?);
+        let mut verified = self.verified.lock();
+        if verified.len() >= CACHED_MAX {
+            verified.clear();
+        }
+        verified.insert(digest, Arc::clone(&identity));
+        Ok(identity)
+    }
+
+    fn decode(&self, token: &str, options: &OidcOptions) -> Result<Identity, TokenError> {
+        let Header { alg, kid, .. } = check_unverified(token, options)?;
+        let mut validation = Validation::new(alg);
+        validation.set_required_spec_claims(&["iss", "sub", "aud", "exp"]);
+        validation.set_issuer(&[&options.issuer]);
+        validation.set_audience(&options.accepted_audiences());
+        // The time comes from `Clock`, and is checked at each call.
+        validation.validate_exp = false;
+        let candidates = self.keys.iter().filter(|(jwk, key)| {
+            key.family() == alg.family()
+                && (kid.is_none() || kid == jwk.common.key_id)
+                && (jwk.common.key_algorithm).is_none_or(|it| it == KeyAlgorithm::from(alg))
+        });
+        for (jwk, key) in candidates {
+            let decoded = jsonwebtoken::decode::<Value>(token, key, &validation);
+            match decoded.map_err(jsonwebtoken::errors::Error::into_kind) {
+                Ok(decoded) => return Identity::of(&decoded.claims, jwk, options),
+                Err(ErrorKind::InvalidSignature) => {}
+                Err(ErrorKind::InvalidAudience) => return Err(TokenError::Audience),
+                Err(_) => return Err(TokenError::Malformed),
+            }
+        }
+        Err(TokenError::Signature)
+    }
+}
+
+/// Refuses what no key could make valid, so that the provider is not asked for one.
+pub(super) fn check_unverified(token: &str, options: &OidcOptions) -> Result<Header, TokenError> {
+    let token = insecure_decode::<Value>(token).map_err(|_| TokenError::Malformed)?;
+    if !signatures::is_supported(token.header.alg) {
+        return Err(TokenError::Algorithm);
+    }
+    if token.claims["iss"] != options.issuer {
+        return Err(TokenError::Issuer);
+    }
+    Ok(token.header)
+}
