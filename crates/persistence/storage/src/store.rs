@@ -14,6 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
+use holdfast_crypto::Keys;
 use object_store::{
     ObjectStore, ObjectStoreExt, PutMode, PutOptions, local::LocalFileSystem,
     path::Path as Location, prefix::PrefixStore,
@@ -122,6 +123,7 @@ pub struct Store {
     is_plain: bool,
     /// Where [`Self::scratch`] has its files.
     scratch_folder: PathBuf,
+    keys: Keys,
     space: Space,
     backups_lock: tokio::sync::Mutex<()>,
 }
@@ -179,6 +181,7 @@ impl Store {
             backing: Backing::Local { files, directories },
             is_plain: false,
             scratch_folder: root.to_owned(),
+            keys: Keys::default(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
         })
@@ -196,6 +199,7 @@ impl Store {
             objects,
             is_plain: false,
             scratch_folder,
+            keys: Keys::default(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {
@@ -212,6 +216,7 @@ impl Store {
             objects,
             is_plain: false,
             scratch_folder: std::env::temp_dir(),
+            keys: Keys::default(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {

@@ -62,7 +62,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("wal-turmoil", "types runtime meta wal disk journal wal-protocol log-node log-maintenance \
         log-store quorum-wal"),
     // `meta` for the pointers to manifests.
-    ("storage", "types proto runtime meta"),
+    ("storage", "types crypto proto runtime meta"),
     // The format of backups. Both the coordinator and `holdfast bootstrap` use it.
     ("backup", "types proto meta storage"),
     // The rows of files, for bulk imports. A separate crate for its decoders.

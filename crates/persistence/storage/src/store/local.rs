@@ -22,6 +22,12 @@ impl Store {
         &self.space
     }
 
+    /// The keys of this process.
+    #[must_use]
+    pub fn keys(&self) -> &holdfast_crypto::Keys {
+        &self.keys
+    }
+
     pub(crate) fn cache(&self) -> Option<&Cache> {
         match &self.backing {
             Backing::Local { .. } => None,

@@ -33,6 +33,7 @@ impl Store {
         };
         Some(Self {
             is_plain: false,
+            keys: self.keys.clone(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
             objects: Arc::clone(&self.objects),
