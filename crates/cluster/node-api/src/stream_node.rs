@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub use holdfast_proto::internal::node::{
-    ChannelCheck, ChannelHealth, FlushChannelRequest, FlushedChannel, FollowedEnd, FollowedRecords,
-    LaterTerm, PositionsReply, PositionsRequest, ReadReport,
+    ChannelCheck, ChannelHealth, CountShardRequest, FlushChannelRequest, FlushedChannel,
+    FollowedEnd, FollowedRecords, LaterTerm, PositionsReply, PositionsRequest, ReadReport,
+    ShardRows,
 };
 use holdfast_types::{CollectionId, Lsn, PartitionId, SegmentId, Timestamp};
 

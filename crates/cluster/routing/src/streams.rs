@@ -24,9 +24,9 @@ use holdfast_node_api::{
         PartialGroups, ReadPoint, ReadView, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{
-        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, FlushChannelRequest, Flushed,
-        FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
-        PositionsRequest, ReadReport, Shards,
+        ChannelCheck, ChannelHealth, ChannelPoint, CountShardRequest, ExportedShard,
+        FlushChannelRequest, Flushed, FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment,
+        LaterTerm, PositionsReply, PositionsRequest, ReadReport, ShardRows, Shards,
     },
     write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };
@@ -521,14 +521,17 @@ impl StreamNode for StreamRouter {
     ) -> Result<PositionsReply, Failure> {
         let channel = ChannelId(request.channel);
         let found = self.call_owner(channel, calls::ChannelPositions::IDEMPOTENCY, |node| {
-            // An earlier release refuses the call as `Unavailable`, which would be retried for long.
-            let given_up = |failure: Failure| match failure.code == Code::Unavailable {
-                true => Failure::new(Code::Unsupported, failure.message),
-                false => failure,
-            };
             async move { node.channel_positions(request).await.map_err(given_up) }.boxed()
         });
         found.await
+    }
+
+    async fn count_shard(&self, request: &CountShardRequest) -> Result<ShardRows, Failure> {
+        let channel = ChannelId(request.channel);
+        let counted = self.call_owner(channel, calls::CountShard::IDEMPOTENCY, |node| {
+            async move { node.count_shard(request).await.map_err(given_up) }.boxed()
+        });
+        counted.await
     }
 
     async fn flush_channel(
@@ -558,6 +561,14 @@ impl StreamNode for StreamRouter {
         let mut exported: Vec<_> = exported.await?.into_iter().flatten().collect();
         exported.sort_unstable_by_key(|shard| shard.shard);
         Ok(exported)
+    }
+}
+
+/// An earlier release refuses a new call as `Unavailable`, which would be retried for long.
+fn given_up(failure: Failure) -> Failure {
+    match failure.code == Code::Unavailable {
+        true => Failure::new(Code::Unsupported, failure.message),
+        false => failure,
     }
 }
 

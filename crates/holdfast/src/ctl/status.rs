@@ -171,7 +171,11 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
                 "" | DEFAULT_DATABASE => collection.name.clone(),
                 database => format!("{database}.{}", collection.name),
             },
-            collection.rows.map_or("?".to_owned(), |n| n.to_string()),
+            match collection.rows {
+                Some(rows) if collection.rows_are_estimated => format!("~{rows}"),
+                Some(rows) => rows.to_string(),
+                None => "?".to_owned(),
+            },
             collection.replicas.to_string(),
             Vec::from_iter(collection.nodes.iter().map(words)).join(", "),
             search_shares(&collection.nodes),

@@ -16,6 +16,7 @@
 //! | [`scrub`]        | verifies and repairs the stores of all sites                   |
 //! | [`upgrade`]      | shows the format level, and raises it                          |
 //! | [`report`]       | what one process reports about its own work                    |
+//! | `row_counts`     | the live rows of one collection, or of all                     |
 //! | [`requirements`] | whether one process can do its work                            |
 //! | `process_status` | collects the reports of all processes                          |
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
@@ -32,6 +33,7 @@ pub mod nodes;
 mod process_status;
 pub mod report;
 pub mod requirements;
+mod row_counts;
 mod schedules;
 pub mod scrub;
 mod service;

@@ -8,7 +8,8 @@ use holdfast_members::Member;
 
 use crate::{
     http::HttpClient,
-    report::{COUNT_TIMEOUT, Report, RowCount},
+    report::{Report, RowCount},
+    row_counts::COUNT_TIMEOUT,
 };
 
 /// The status of one process.

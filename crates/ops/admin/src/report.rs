@@ -1,30 +1,22 @@
 //! The report of a process about its work, for operators: served at `/status`, and read by
 //! `holdfast ctl`.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use futures::{StreamExt, stream};
 use holdfast_members::{Member, MemberRole, Members, placement};
 use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
-use holdfast_node_api::{Coordinator, QueryNode, coordinator::CollectionName};
+use holdfast_node_api::{Coordinator, QueryNode};
 use holdfast_query_node::QueryNodeService;
 use holdfast_restore::scrub::Findings;
 use holdfast_storage::{Store, second_bucket::Progress};
 use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
 use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use crate::status::{SecondBucketStatus, StorageStatus};
 
-/// Number of collections whose rows are counted at the same time.
-const COUNTS_MAX: usize = 16;
 /// Number of damaged objects that a report names.
 const DAMAGE_MAX: usize = 20;
-/// Counting stops when no count arrives for this long, as during an outage.
-const COUNT_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// Counting ends after this time in any case.
-pub(crate) const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The work of one process. Missing keys get defaults, because another version may not report them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -132,6 +124,9 @@ pub(crate) struct RowCount {
     pub(crate) name: String,
     /// `None` if they could not be counted.
     pub(crate) rows: Option<u64>,
+    /// Whether deleted, replaced and expired rows are left out.
+    #[serde(default)]
+    pub(crate) is_exact: bool,
 }
 
 /// Why a collection can't be served.
@@ -254,31 +249,6 @@ impl Reporter {
         flushed.chain(owned).collect()
     }
 
-    /// Creates the report, with the number of rows of every collection in the cluster.
-    pub async fn report_with_rows(self) -> Report {
-        let catalog = self.catalog.snapshot();
-        let mut counts = Vec::from_iter(catalog.collections().map(|meta| RowCount {
-            id: meta.id.0,
-            database: database(&catalog, meta),
-            name: meta.name.clone(),
-            rows: None,
-        }));
-        let mut counting = Vec::new();
-        for count in &mut counts {
-            counting.push(count_rows(&*self.coordinator, count));
-        }
-        let mut counting = stream::iter(counting).buffer_unordered(COUNTS_MAX);
-        let all =
-            async { while let Ok(Some(())) = timeout(COUNT_SILENCE_MAX, counting.next()).await {} };
-        // What was not counted in time stays `None`.
-        timeout(COUNT_TIMEOUT, all).await.unwrap_or_default();
-        drop(counting);
-        Report {
-            row_counts: Some(counts),
-            ..self.report().await
-        }
-    }
-
     /// Creates the report.
     pub async fn report(self) -> Report {
         let Self {
@@ -353,17 +323,8 @@ impl From<ChannelStatus> for ChannelReport {
     }
 }
 
-async fn count_rows(coordinator: &dyn Coordinator, count: &mut RowCount) {
-    let name = CollectionName {
-        database: count.database.clone(),
-        collection: count.name.clone(),
-    };
-    let statistics = coordinator.statistics(&name, None).await;
-    count.rows = statistics.ok().map(|statistics| statistics.rows);
-}
-
 /// The name of a collection's database.
-fn database(catalog: &CatalogSnapshot, collection: &CollectionMeta) -> String {
+pub(crate) fn database(catalog: &CatalogSnapshot, collection: &CollectionMeta) -> String {
     let found = catalog.database_by_id(collection.database);
     found.map_or_else(String::new, |database| database.name.clone())
 }

@@ -195,8 +195,11 @@ pub struct CollectionStatus {
     pub id: i64,
     /// Name of its database.
     pub database: String,
-    /// Number of rows, flushed or not, as `get_collection_stats` reports it.
+    /// Number of rows, flushed or not, without deleted, replaced and expired ones.
     pub rows: Option<u64>,
+    /// They could not be counted exactly, so some of those may be included.
+    #[serde(default)]
+    pub rows_are_estimated: bool,
     /// Number of replicas that were requested; 0 if no query-node serves it.
     pub replicas: u32,
     /// Its flushed rows by query-node.

@@ -11,6 +11,7 @@ use holdfast_proto::{
     admin::{self as pb, job::Outcome, method, trim::What},
     backup,
 };
+use holdfast_restore::scrub::used_locations;
 use holdfast_types::{
     Code, Failure,
     backup::{BackupJob, BackupJobRequest, BackupOutcome, Logins},
@@ -133,6 +134,19 @@ impl AdminService {
             report.notes.push(warning.to_owned());
         }
         backup::job_to_wire(job)
+    }
+
+    pub(crate) async fn backup_locations(&self) -> Result<pb::BackupLocations, Failure> {
+        let mut names = used_locations(&self.region.catalog, &*self.meta).await?;
+        let named = self.config.store.backup_places.keys();
+        names.extend(
+            named
+                .filter(|name| **name != self.config.second_bucket.location)
+                .cloned(),
+        );
+        names.remove("");
+        let locations = names.into_iter().collect();
+        Ok(pb::BackupLocations { locations })
     }
 
     pub(crate) async fn trim_history(&self, trim: pb::Trim) -> Result<pb::Trimmed, Failure> {

@@ -196,6 +196,7 @@ fn example() -> Cluster {
         database: database.to_owned(),
         name: name.to_owned(),
         rows,
+        is_exact: true,
     };
     Cluster {
         members: vec![

@@ -352,10 +352,10 @@ async fn status(
     Query(query): Query<StatusQuery>,
     Extension(visitor): Extension<Visitor>,
 ) -> Json<Report> {
-    let report = match endpoints.reporter.get() {
-        Some(reporter) if query.rows => reporter.clone().report_with_rows().await,
-        Some(reporter) => reporter.clone().report().await,
-        None => Report::default(),
+    let report = match (endpoints.api.service.get(), endpoints.reporter.get()) {
+        (Some(admin), _) if query.rows => admin.report_with_rows().await,
+        (_, Some(reporter)) => reporter.clone().report().await,
+        (_, None) => Report::default(),
     };
     Json(report.only(|database, name| visitor.sees_collection(database, name)))
 }

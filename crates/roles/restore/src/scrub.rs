@@ -47,7 +47,7 @@ use holdfast_storage::{
 use holdfast_types::{ChannelId, Failure, Lsn};
 use parking_lot::Mutex;
 
-pub use self::{findings::Findings, options::ScrubOptions};
+pub use self::{findings::Findings, options::ScrubOptions, sources::used_locations};
 pub(crate) use self::{objects::is_index, pass::Pass};
 
 /// The copies that the logs and the other sites have. One that can't be read counts as absent.

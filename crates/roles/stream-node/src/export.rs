@@ -4,6 +4,8 @@
 //! the shard lists, so garbage collection deletes them later. Segments that are flushed already are
 //! taken as they are; if rows of them were deleted or written since, they get another Deletes file.
 
+mod count;
+
 use std::sync::Arc;
 
 use holdfast_runtime::{MemoryKind, Reservation};
@@ -12,6 +14,7 @@ use holdfast_segment::{PastDeletes, SealedRows};
 use holdfast_storage::{Manifest, SegmentEntry, Uncommitted, delete_log, paths};
 use holdfast_types::{Code, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp};
 
+pub(crate) use self::count::LastCount;
 use crate::{
     flush::Flusher,
     shard::{Shard, Unflushed},

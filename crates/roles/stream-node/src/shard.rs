@@ -38,7 +38,7 @@ use holdfast_types::{
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 pub(crate) use self::segment::{DeletedKeys, MemorySegment, write_bytes};
-use crate::channel_state::ChangedShards;
+use crate::{channel_state::ChangedShards, export::LastCount};
 
 /// A segment that takes no more rows.
 #[derive(Clone, Debug)]
@@ -151,6 +151,7 @@ pub(crate) struct Shard {
     needed: AtomicU64,
     /// Held during a flush, so that there is one at a time.
     pub(crate) flushing: tokio::sync::Mutex<()>,
+    pub(crate) last_count: LastCount,
 }
 
 /// The read needs something that is no longer in memory.
@@ -182,6 +183,7 @@ impl Shard {
         Self {
             id,
             changed: changed.clone(),
+            last_count: LastCount::default(),
             state: RwLock::new(State {
                 covers,
                 last_lsn: covers,

@@ -80,7 +80,7 @@ impl Status {
         } = process;
         let (me, members) = (reporter.me.to_string(), reporter.members.now());
         if config.kind == Kind::Standalone {
-            let mut report = reporter.clone().report_with_rows().await;
+            let mut report = process.report_with_rows().await;
             let row_counts = Ok(report.row_counts.take().unwrap_or_default());
             let status = ProcessStatus {
                 report,
@@ -369,7 +369,9 @@ impl Cluster {
         };
         for count in self.row_counts.iter().flatten() {
             let collection = named(count.id, &count.database, &count.name);
-            of.entry(count.id).or_insert(collection).rows = count.rows;
+            let collection = of.entry(count.id).or_insert(collection);
+            collection.rows = count.rows;
+            collection.rows_are_estimated = count.rows.is_some() && !count.is_exact;
         }
         for (node, status) in self.answers() {
             for served in &status.report.collections {

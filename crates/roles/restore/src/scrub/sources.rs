@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::stream;
 use holdfast_backup::Location;
-use holdfast_meta::{Txn, TxnOutcome, Versioned, envelope, keys};
+use holdfast_meta::{Catalog, MetaStore, Txn, TxnOutcome, Versioned, envelope, keys};
 use holdfast_storage::ObjectInfo;
 use holdfast_types::{Code, Failure};
 use tokio::time::timeout;
@@ -98,22 +98,8 @@ impl Pass<'_> {
     async fn open_locations(&self) -> Vec<Location> {
         let (service, mut names) = (self.service, BTreeSet::new());
         names.extend(self.parts.iter().flat_map(|parts| parts.locations.clone()));
-        if let Ok((schedules, _)) = service.parts.catalog.schedules().await {
-            names.extend(
-                schedules
-                    .into_iter()
-                    .map(|it| it.schedule.template.backup.location),
-            );
-        }
-        if let Ok(stored) = service
-            .parts
-            .manifests
-            .meta()
-            .get(keys::BACKUP_LOCATIONS)
-            .await
-        {
-            names.extend(decode(stored.as_ref()));
-        }
+        let (catalog, meta) = (&service.parts.catalog, service.parts.manifests.meta());
+        names.extend(used_locations(catalog, &**meta).await.unwrap_or_default());
         names.extend(self.request.locations.iter().cloned());
         // The own store has no copies.
         names.remove("");
@@ -150,6 +136,22 @@ impl RestoreService {
             }
         }
     }
+}
+
+/// The locations of the schedules and of the latest backups.
+///
+/// # Errors
+/// The metadata store does not answer.
+pub async fn used_locations(
+    catalog: &Catalog,
+    meta: &dyn MetaStore,
+) -> Result<BTreeSet<String>, Failure> {
+    let (schedules, _) = catalog.schedules().await?;
+    let remembered = decode(meta.get(keys::BACKUP_LOCATIONS).await?.as_ref());
+    let scheduled = schedules
+        .into_iter()
+        .map(|it| it.schedule.template.backup.location);
+    Ok(scheduled.chain(remembered).collect())
 }
 
 fn remembering(locations: &[String]) -> Txn {

@@ -15,9 +15,9 @@ use holdfast_node_api::{
         PartialGroups, ReadPoint, RowSet, SortedRows, TermStatistics,
     },
     stream_node::{
-        ChannelCheck, ChannelHealth, ChannelPoint, ExportedShard, FlushChannelRequest, Flushed,
-        FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment, LaterTerm, PositionsReply,
-        PositionsRequest, ReadReport, Shards,
+        ChannelCheck, ChannelHealth, ChannelPoint, CountShardRequest, ExportedShard,
+        FlushChannelRequest, Flushed, FlushedChannel, FollowedEnd, FollowedRecords, FreshSegment,
+        LaterTerm, PositionsReply, PositionsRequest, ReadReport, ShardRows, Shards,
     },
     write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };
@@ -354,6 +354,17 @@ impl StreamNode for StreamNodeService {
         let stopped = |_| Failure::new(Code::OutcomeUnknown, "the server is shutting down");
         let lsn = appending.await.map_err(stopped)??.0;
         Ok(FollowedEnd { lsn })
+    }
+
+    async fn count_shard(&self, request: &CountShardRequest) -> Result<ShardRows, Failure> {
+        let meta = self
+            .meta(CollectionId(request.collection), |_| true)
+            .await?;
+        self.check_complete(&meta)?;
+        let owned = self.owned_channel(ChannelId(request.channel))?;
+        let shard = owned.channel.state.shard_of(&meta, request.shard)?;
+        let rows = owned.flusher.count(&meta, &shard, request).await?;
+        Ok(ShardRows { rows })
     }
 
     async fn export(&self, shards: Shards, at: Timestamp) -> Result<Vec<ExportedShard>, Failure> {

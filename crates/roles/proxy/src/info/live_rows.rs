@@ -1,0 +1,76 @@
+//! Counts rows without those that are deleted, replaced or expired.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::{read::Guarantee, stream_node::CountShardRequest};
+use holdfast_segment::QuerySpec;
+use holdfast_types::{Code, Failure, PartitionId};
+
+use crate::{Proxy, read::view::with_view, resolve};
+
+impl Proxy {
+    /// The live rows of a collection or a partition. The owners of the shards often know them. If not,
+    /// a loaded collection is queried, unless `may_query` forbids that; otherwise they read its files.
+    /// `None` if only a query could tell, as when rows expire.
+    ///
+    /// # Errors
+    /// A node or the object store fails.
+    pub async fn live_rows(
+        &self,
+        meta: &Arc<CollectionMeta>,
+        partition: Option<PartitionId>,
+        may_query: bool,
+    ) -> Result<Option<u64>, Failure> {
+        let can_query = may_query
+            && meta.load.as_ref().is_some_and(|load| {
+                load.partitions.is_empty() || partition.is_some_and(|id| load.serves(id))
+            });
+        let ttl_before = resolve::expired_before(self, meta);
+        if ttl_before.is_none() {
+            match self.ask_owners(meta, partition, !can_query).await {
+                Ok(None) => {}
+                Err(failure) if failure.code == Code::Unsupported => {}
+                counted => return counted,
+            }
+        }
+        if !can_query {
+            return Ok(None);
+        }
+        let partitions = partition.map(|id| Arc::<[PartitionId]>::from([id]));
+        let spec = |at| QuerySpec {
+            filter: None,
+            keys: None,
+            fields: Vec::new(),
+            limit: None,
+            after: None,
+            at,
+            ttl_before,
+        };
+        let rows = with_view!(self, meta, partitions, Guarantee::Strong, |view| view
+            .count(self, spec(view.ts), false))?;
+        Ok(Some(rows))
+    }
+
+    async fn ask_owners(
+        &self,
+        meta: &CollectionMeta,
+        partition: Option<PartitionId>,
+        reads_files: bool,
+    ) -> Result<Option<u64>, Failure> {
+        let mut counting = Vec::new();
+        for (shard, channel) in (0..).zip(meta.shards.iter()) {
+            let request = CountShardRequest {
+                channel: channel.0,
+                collection: meta.id.0,
+                shard,
+                partition: partition.map(|id| id.0),
+                reads_files,
+            };
+            counting.push(async move { self.streams.count_shard(&request).await });
+        }
+        let counted = try_join_all(counting).await?;
+        Ok(counted.iter().map(|it| it.rows).sum())
+    }
+}
