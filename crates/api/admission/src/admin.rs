@@ -6,27 +6,27 @@ use holdfast_types::Failure;
 use tonic::{Request, Status};
 
 use crate::{
-    Admission,
-    audit::{Class, Names, Pending},
+    Admission, Caller,
+    audit::{Class, Names},
 };
 
 impl Admission {
-    /// Admits a caller with the role `admin`. Returns the request, and the event for the audit log.
+    /// Signs a caller in, who must have the role `admin`. The audit log records a refusal.
     async fn admit_admin<T: Send + Sync>(
         &self,
         call: &'static str,
         class: Class,
-        request: Request<T>,
-    ) -> Result<(T, Option<Pending>), Status> {
+        request: &Request<T>,
+    ) -> Result<Caller, Status> {
         let caller = self.caller(call, request.metadata(), request.extensions());
         let caller = caller.await?;
-        let event = self.event(call, class, &caller, Names::default);
         if !caller.is_admin() {
+            let event = self.event(call, class, &caller, Names::default);
             let (user, role) = (caller.principal().name(), holdfast_access::model::ADMIN);
             let why = format!("{call}: {user} does not have the role {role}");
             return Err(self.deny(call, event, Status::permission_denied(why)));
         }
-        Ok((request.into_inner(), event))
+        Ok(caller)
     }
 
     /// Admits a call of another site, which needs the role `admin`, and returns its request. Sites
@@ -39,12 +39,8 @@ impl Admission {
         call: &'static str,
         request: Request<T>,
     ) -> Result<T, Status> {
-        let caller = self.caller(call, request.metadata(), request.extensions());
-        if caller.await?.is_admin() {
-            return Ok(request.into_inner());
-        }
-        let admitted = self.admit_admin(call, Class::Access, request);
-        Ok(admitted.await?.0)
+        self.admit_admin(call, Class::Access, &request).await?;
+        Ok(request.into_inner())
     }
 
     /// Like [`Self::admit_site`], for a stream. Also returns what tells whether it may go on.
@@ -56,11 +52,10 @@ impl Admission {
         call: &'static str,
         request: Request<T>,
     ) -> Result<(T, Box<dyn FnMut() -> bool + Send>), Status> {
-        let caller = self.caller(call, request.metadata(), request.extensions());
-        let (mut caller, gate) = (caller.await?, Arc::clone(&self.gate));
-        let request = self.admit_site(call, request).await?;
+        let mut caller = self.admit_admin(call, Class::Access, &request).await?;
+        let gate = Arc::clone(&self.gate);
         let is_admitted = move || caller.renew(&gate).is_ok() && caller.is_admin();
-        Ok((request, Box::new(is_admitted)))
+        Ok((request.into_inner(), Box::new(is_admitted)))
     }
 
     /// Like [`Self::admit_site`], for a change, which the audit log records with its result.
@@ -73,9 +68,9 @@ impl Admission {
         request: Request<T>,
         answer: impl FnOnce(T) -> F,
     ) -> Result<Result<R, Failure>, Status> {
-        let admitted = self.admit_admin(call, Class::Definition, request);
-        let (request, event) = admitted.await?;
-        let answer = answer(request).await;
+        let caller = self.admit_admin(call, Class::Definition, &request).await?;
+        let event = self.event(call, Class::Definition, &caller, Names::default);
+        let answer = answer(request.into_inner()).await;
         if let Some(event) = event {
             event.done(
                 answer

@@ -59,12 +59,12 @@ pub(crate) struct Context<'a> {
 }
 
 impl Api {
-    /// Admits a call, answers it and records it.
+    /// Admits a call, answers it and records it. Also returns who has made it.
     async fn answer(
         self,
         call: &'static Call,
         request: Request<Encoded>,
-    ) -> Result<Bytes, Refusal> {
+    ) -> Result<(Bytes, Caller), Refusal> {
         let running = Box::pin(async move { self.run(call, request).await });
         if !call.declared.is_detached {
             return running.await;
@@ -73,7 +73,11 @@ impl Api {
         ended.map_err(|error| Failure::internal(error.to_string()))?
     }
 
-    async fn run(&self, call: &'static Call, request: Request<Encoded>) -> Result<Bytes, Refusal> {
+    async fn run(
+        &self,
+        call: &'static Call,
+        request: Request<Encoded>,
+    ) -> Result<(Bytes, Caller), Refusal> {
         let entrance = started(&self.entrance)?;
         let (headers, extensions, request) = request.into_parts();
         let token = headers.get("authorization").and_then(|it| it.to_str().ok());
@@ -90,7 +94,7 @@ impl Api {
             let stream = ChangeStream::new(started(&self.service)?.region.clone());
             let read = CHANGES_READ.request(encode(&request?))?;
             let batch = stream.read(Request::from_parts(headers, extensions, read));
-            return Ok(CHANGES_READ.answer(batch.await?.get_ref()));
+            return Ok((CHANGES_READ.answer(batch.await?.get_ref()), caller));
         }
         let call = request.as_ref().map_or(call, |it| call.kind_of(it));
         let event = entrance.event(call.name(), call.class(), &caller, || {
@@ -119,7 +123,7 @@ impl Api {
                 if let Some(event) = cx.event {
                     event.done(answer.as_ref().map_or_else(|no| no.code, |_| cx.success));
                 }
-                answer
+                Ok((answer?, cx.caller))
             }
         }
     }

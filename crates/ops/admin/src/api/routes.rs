@@ -84,16 +84,9 @@ impl Api {
         body: Bytes,
     ) -> Result<Response, Refusal> {
         let headers = MetadataMap::from_headers(parts.headers);
-        let request = tonic::Request::from_parts(
-            headers.clone(),
-            parts.extensions.clone(),
-            Encoded::Json(body),
-        );
-        let mut answer = self.clone().answer(call, request).await?;
+        let request = tonic::Request::from_parts(headers, parts.extensions, Encoded::Json(body));
+        let (mut answer, caller) = self.clone().answer(call, request).await?;
         if call.task().is_some() {
-            let caller = started(&self.entrance)?
-                .caller(call.name(), &headers, &parts.extensions)
-                .await?;
             answer = match started(&self.service)?
                 .task_outcome(caller.principal(), decode(answer)?)
                 .await?
@@ -208,7 +201,7 @@ impl UnaryService<Bytes> for Unary {
                 }
             };
             let answer = api.answer(call, request).await;
-            let answer = answer.and_then(|bytes| reflect(call.method.output(), bytes));
+            let answer = answer.and_then(|(bytes, _)| reflect(call.method.output(), bytes));
             Ok(Outgoing::new(answer.map_err(|no| no.status)?).into())
         })
     }
