@@ -257,6 +257,10 @@ pub fn to_domain(pairs: &[KeyValuePair]) -> Vec<(String, String)> {
         .collect()
 }
 
+/// The property in the `base` of an upsert that only changes stored rows: it inserts none, and
+/// generated keys stay as they are.
+pub const UPDATE_ONLY: &str = "holdfast.update_only";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use axum::response::{IntoResponse, Response};
 use holdfast_proto::{
     json::rows::RowForm,
+    kv::UPDATE_ONLY,
     milvus::{
+        common::MsgBase,
         milvus,
         schema::{CollectionSchema, FieldPartialUpdateOp, IDs, field_partial_update_op::OpType},
     },
@@ -39,6 +41,9 @@ pub(crate) struct Rows {
     /// Upserts only: fields that are left out keep their values.
     #[serde(default)]
     partial_update: bool,
+    /// Upserts only: a partial update that refuses keys without a row, and keeps generated keys.
+    #[serde(default)]
+    update_only: bool,
     /// Upserts only: how the elements of lists are changed.
     #[serde(default)]
     field_ops: Vec<FieldOp>,
@@ -65,6 +70,9 @@ pub(crate) async fn insert(call: Call, rows: Rows) -> Result<Written, Refusal> {
         return Err(Refusal::invalid(
             "partialUpdate and fieldOps are for upserts",
         ));
+    }
+    if rows.update_only {
+        return Err(Refusal::invalid("updateOnly is for upserts"));
     }
     let written = write(&call, rows, RowForm::Whole, |rows, columns| {
         milvus::InsertRequest {
@@ -95,13 +103,17 @@ pub(crate) async fn upsert(call: Call, rows: Rows) -> Result<Written, Refusal> {
         .iter()
         .map(field_op)
         .collect::<Result<_, _>>()?;
-    let partial = rows.partial_update;
+    let partial = rows.partial_update || rows.update_only;
     let form = match partial {
         true => RowForm::Partial,
         false => RowForm::Whole,
     };
     let written = write(&call, rows, form, move |rows, columns| {
         milvus::UpsertRequest {
+            base: rows.update_only.then(|| MsgBase {
+                properties: [(UPDATE_ONLY.to_owned(), "true".to_owned())].into(),
+                ..MsgBase::default()
+            }),
             db_name: rows.db_name,
             collection_name: rows.collection_name,
             partition_name: rows.partition_name,

@@ -62,6 +62,8 @@ pub(crate) struct PartialUpsert {
     /// Whether the request names a partition. If so, rows from other partitions move there;
     /// otherwise each row stays where it is.
     pub(crate) names_partition: bool,
+    /// Whether a key without a row is refused.
+    pub(crate) only_updates: bool,
 }
 
 impl PartialUpsert {
@@ -82,6 +84,7 @@ impl PartialUpsert {
                 array_ops: self.array_ops.clone(),
                 router: self.router.clone(),
                 names_partition: self.names_partition,
+                only_updates: self.only_updates,
             }))
         };
         rows_of.into_values().map(of_rows).collect()
@@ -333,6 +336,14 @@ fn changes(
     cancel: &Cancel,
 ) -> Result<(Vec<WritePart>, usize), Failure> {
     let stored_keys = keys_in(&before.rows, &meta.schema)?;
+    if partial.only_updates {
+        let stored: HashSet<Pk> = stored_keys.iter().collect();
+        if let Some(key) = partial.keys.iter().find(|key| !stored.contains(key)) {
+            return Err(Failure::invalid(format!(
+                "no row has the key {key}, so it can't be updated"
+            )));
+        }
+    }
     let what = Changes {
         given: &partial.given,
         keys: &partial.keys,

@@ -9,6 +9,7 @@ use holdfast_index::Cancel;
 use holdfast_meta::CollectionMeta;
 use holdfast_meta::limits::Limit;
 use holdfast_node_api::write::WritePart;
+use holdfast_proto::kv::UPDATE_ONLY;
 use holdfast_proto::milvus::{
     milvus,
     schema::{FieldData, FieldPartialUpdateOp, field_partial_update_op::OpType},
@@ -56,8 +57,12 @@ pub(crate) async fn upsert(
     writer.admit(verdict.await)?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let array_ops = array_ops(&meta, &request.field_ops, &request.fields_data)?;
-    let is_partial = request.partial_update || !array_ops.is_empty();
-    let auto_id = meta.schema.primary().auto_id;
+    let only_updates = request
+        .base
+        .as_ref()
+        .is_some_and(|it| it.properties.contains_key(UPDATE_ONLY));
+    let is_partial = request.partial_update || only_updates || !array_ops.is_empty();
+    let auto_id = meta.schema.primary().auto_id && !only_updates;
     if auto_id && channels(&meta) > 1 {
         return Err(unsupported(
             "an upsert with keys made by the server, into a collection whose shards are on several channels",
@@ -89,6 +94,7 @@ pub(crate) async fn upsert(
             array_ops,
             router,
             names_partition,
+            only_updates,
         };
         return partial::upsert(proxy, &meta, &writer, partial).await;
     }
