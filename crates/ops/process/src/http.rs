@@ -1,5 +1,6 @@
 //! The HTTP endpoints: health, readiness, metrics, status, version, API keys, commands, the console.
 
+mod activity;
 mod console;
 mod guard;
 mod sso;
@@ -91,6 +92,7 @@ pub struct Endpoints {
     /// The routes of the public port, if this process has one.
     pub(crate) public_api: Arc<OnceLock<Router>>,
     guard: Guard,
+    activity: activity::Samples,
 }
 
 impl Endpoints {
@@ -128,6 +130,7 @@ impl Endpoints {
             warnings: Arc::default(),
             reporter: Arc::default(),
             public_api: Arc::default(),
+            activity: activity::Samples::default(),
             guard: Guard::new(auth, api.clone()),
             api,
         })
@@ -198,6 +201,9 @@ impl Endpoints {
     async fn run_upkeep(self, shutdown: Shutdown) {
         while !shutdown.triggered_within(METRICS_UPKEEP).await {
             self.metrics.run_upkeep();
+            if let Some(process) = self.api.service.get() {
+                self.activity.add(process);
+            }
         }
     }
 
@@ -222,6 +228,7 @@ impl Endpoints {
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))
             .route("/status", get(status))
+            .route("/activity", get(activity::list))
             .route("/version", get(version))
             .route("/session", get(console::session))
             .with_state(self.clone());

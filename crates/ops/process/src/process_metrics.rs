@@ -139,12 +139,18 @@ pub fn create_counters(config: &Config) {
     }
 }
 
+/// The memory that this process has in RAM.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    Some(number(&status, "VmRSS:")? * 1024)
+}
+
 /// Updates the metrics of the process itself. Most have the names that Prometheus's client
 /// libraries use.
 pub(crate) fn update() {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if let Some(kib) = number(&status, "VmRSS:") {
-        gauge!("process_resident_memory_bytes").set((kib * 1024) as f64);
+    if let Some(bytes) = resident_bytes() {
+        gauge!("process_resident_memory_bytes").set(bytes as f64);
     }
     if let Some(threads) = number(&status, "Threads:") {
         gauge!("process_threads").set(threads as f64);

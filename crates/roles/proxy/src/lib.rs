@@ -30,8 +30,10 @@
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
 //! | [`metrics`] | metrics                                                                        |
 //! | [`collection_metrics`] | metrics by collection, with a limit on their number                 |
+//! | [`activity`] | counts of requests, for the plots of the console                              |
 //! | [`slow`]    | the latest requests that took long                                             |
 
+mod activity;
 mod answer;
 mod call;
 mod collection_metrics;
@@ -60,6 +62,7 @@ mod snapshots;
 mod timestamps;
 mod write;
 
+pub use activity::Activity;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
 pub use imports::ListWorkers;

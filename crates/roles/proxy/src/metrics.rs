@@ -12,29 +12,36 @@ use holdfast_types::Failure;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use parking_lot::RwLock;
 
+use crate::activity::Counts;
+
 /// Outcome of a call that the primary has answered. That site counts how it ended.
 pub(crate) const FORWARDED: &str = "forwarded";
 
 /// The series of each call. Finding them by their labels costs far more than recording a value.
 #[derive(Default)]
-pub(crate) struct Calls(RwLock<BTreeMap<&'static str, Arc<Series>>>);
+pub(crate) struct Calls {
+    series: RwLock<BTreeMap<&'static str, Arc<Series>>>,
+    pub(crate) activity: Arc<Counts>,
+}
 
 struct Series {
     in_flight: Gauge,
     seconds: Histogram,
     succeeded: OnceLock<Counter>,
+    activity: Arc<Counts>,
 }
 
 impl Calls {
     pub(crate) fn start(&self, rpc: &'static str, clock: &dyn Clock) -> Call {
-        let known = self.0.read().get(rpc).cloned();
+        let known = self.series.read().get(rpc).cloned();
         let series = known.unwrap_or_else(|| {
             let series = Arc::new(Series {
                 in_flight: gauge!("holdfast_proxy_requests_in_flight", "rpc" => rpc),
                 seconds: histogram!("holdfast_proxy_request_seconds", "rpc" => rpc),
                 succeeded: OnceLock::new(),
+                activity: Arc::clone(&self.activity),
             });
-            self.0.write().insert(rpc, Arc::clone(&series));
+            self.series.write().insert(rpc, Arc::clone(&series));
             series
         });
         series.in_flight.increment(1.0);
@@ -67,6 +74,7 @@ impl Call {
         self.outcome = outcome;
         let took = clock.monotonic().saturating_sub(self.started);
         self.series.seconds.record(took.as_secs_f64());
+        self.series.activity.add(self.rpc, took);
         if let Some(failure) = failure {
             tracing::debug!(rpc = self.rpc, code = failure.code.name(), %failure, "a call failed");
         }
@@ -80,7 +88,11 @@ impl Drop for Call {
         let find = || counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => outcome);
         match outcome {
             "ok" => self.series.succeeded.get_or_init(find).increment(1),
-            _ => find().increment(1),
+            FORWARDED => find().increment(1),
+            _ => {
+                find().increment(1);
+                self.series.activity.add_failure();
+            }
         }
     }
 }
