@@ -6,6 +6,7 @@
 //! | `routes`   | gRPC, JSON routes, and routes of the HTTP port    |
 //! | `json`     | messages as JSON                                  |
 //! | `openapi`  | describes the JSON routes                         |
+//! | `schemas`  | the types of answers that are JSON documents      |
 //! | `handlers` | the function that answers each call               |
 
 pub(crate) mod calls;
@@ -13,6 +14,7 @@ pub(crate) mod handlers;
 pub(crate) mod json;
 mod openapi;
 mod routes;
+mod schemas;
 
 use std::sync::{Arc, OnceLock};
 

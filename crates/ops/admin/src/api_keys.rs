@@ -6,7 +6,8 @@ use holdfast_access::Account;
 use holdfast_proto::admin::{Empty, NewApiKey};
 use holdfast_types::Failure;
 use humantime_serde::re::humantime::parse_duration;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use tonic::Status;
 
 use crate::api::{Context, Refusal};
@@ -14,21 +15,40 @@ use crate::api::{Context, Refusal};
 /// Longest time until a key expires.
 const EXPIRES_IN_MAX: Duration = Duration::from_secs(3_660 * 24 * 3_600);
 
+/// An API key, without its secret.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct ApiKey {
+    id: String,
+    user: String,
+    description: String,
+    /// In Unix milliseconds.
+    expires: u64,
+}
+
+/// A new API key.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct CreatedApiKey {
+    #[serde(flatten)]
+ about: ApiKey,
+    /// The secret, which is shown only once.
+    key: String,
+}
+
 /// The keys of the user, and for an admin those of all users.
-pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<Value>, Refusal> {
+pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<ApiKey>, Refusal> {
     let (me, directory) = (account(cx)?, cx.entrance.gate.access().directory());
     let users = directory.accounts().map(|account| &account.user);
     let users = users.filter(|user| me.is_admin() || user.name == me.user.name);
     let keys = users.flat_map(|user| {
         user.keys.iter().map(|key| {
-            json!({"id": key.id, "user": user.name, "description": key.description, "expires": key.expires})
+            ApiKey { id: key.id.clone(), user: user.name.clone(), description: key.description.clone(), expires: key.expires }
         })
     });
     Ok(keys.collect())
 }
 
 /// Creates a key. It takes a password, so that a stolen key or token is useless once it expires.
-pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<Value, Refusal> {
+pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<CreatedApiKey, Refusal> {
     let me = account(cx)?.user.name.clone();
     let user = new.user.as_ref().unwrap_or(&me);
     record(cx, user, None);
@@ -54,15 +74,16 @@ pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<Value
     let made = gate.access().create_key(user, description, expires, now);
     let made = made.await?;
     record(cx, user, Some(made.id.clone()));
-    let key = made.key.reveal();
+    let key = made.key.reveal().to_owned();
+ let about = ApiKey { id: made.id, user: user.clone(), description: description.clone(), expires };
     Ok(
-        json!({"id": made.id, "user": user, "description": description, "expires": expires, "key": key}),
+        CreatedApiKey { about, key },
     )
 }
 
 pub(crate) async fn drop(cx: &mut Context<'_>, id: String) -> Result<Empty, Refusal> {
-    let key = list(cx)?.into_iter().find(|key| key["id"] == id);
-    let owner = key.as_ref().and_then(|key| key["user"].as_str());
+    let key = list(cx)?.into_iter().find(|key| key.id == id);
+    let owner = key.as_ref().map(|key| key.user.as_str());
     let owner = owner.ok_or_else(|| Status::not_found("there is no API key with this id"))?;
     record(cx, owner, Some(id.clone()));
     cx.entrance.gate.access().drop_key(owner, &id).await?;

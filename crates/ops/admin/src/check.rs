@@ -10,6 +10,7 @@ mod tests;
 use std::{fmt, str::FromStr, time::Duration};
 
 use anyhow::Context;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::http::HttpClient;
@@ -18,7 +19,7 @@ use crate::http::HttpClient;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a deployment survives. Each tier includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Tier {
     /// A crash, or a loss of power.
@@ -97,7 +98,7 @@ impl FromStr for Tier {
 }
 
 /// The result of a check.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Check {
     /// The highest tier that lacks nothing, like those before it.
     pub tier: Tier,
@@ -111,7 +112,7 @@ pub struct Check {
 }
 
 /// Something that a tier lacks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// The lowest tier that needs it.
     pub tier: Tier,

@@ -12,7 +12,8 @@ use holdfast_meta::{MetaStore, Txn};
 use holdfast_proto::admin::DrainNode;
 use holdfast_stream_node::balance_channels;
 use holdfast_types::ChannelId;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::{ClusterClient, process_status, report::role_name};
 
@@ -21,18 +22,47 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The command stops waiting for a channel to move after this time.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The state of a drain.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Drained {
+    node: String,
+    drained: bool,
+    #[serde(flatten)]
+ left: Option<RemainingWork>,
+}
+
+/// A channel that has moved.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct MovedChannel {
+    channel: u32,
+    owner: String,
+}
+
+/// The channels that get a new owner.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Rebalanced {
+    moves: Vec<ChannelMove>,
+}
+
+/// A channel and its next owner.
+#[derive(Debug, Serialize, JsonSchema)]
+ struct ChannelMove {
+    channel: u32,
+    to: String,
+}
+
 /// Gives a node no new work, so that others take over its channels and segments. With `wait`, returns
 /// once they have.
 ///
 /// # Errors
 /// No other node could take over, or etcd or the node does not answer.
-pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Value> {
+pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Drained> {
     let (store, node) = (&client.store, how.node.as_str());
     let overrides = OperatorOverrides::read(&**store).await?;
     if how.cancel {
         ensure!(overrides.drained.contains(node), "{node} is not drained");
         write(store, Txn::new().delete(overrides::drain_key(node))).await?;
-        return Ok(json!({ "node": node, "drained": false }));
+        return Ok(Drained { node: node.to_owned(), drained: false, left: None });
     }
     check_drainable(&Members::read(&**store).await?, &overrides, node)?;
     let key = overrides::drain_key(node);
@@ -42,13 +72,14 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Va
         tokio::time::sleep(POLL_EVERY).await;
         left = RemainingWork::of(client, node).await?;
     }
-    Ok(json!({ "node": node, "drained": true, "owns": left.channels, "segments": left.segments }))
+    Ok(Drained { node: node.to_owned(), drained: true, left: Some(left) })
 }
 
 /// Work that other nodes have not yet taken over from a node.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 struct RemainingWork {
     /// The channels that it still owns.
+    #[serde(rename = "owns")]
     channels: Vec<u32>,
     /// Number of segments that it still serves, or that others are opening.
     segments: usize,
@@ -127,7 +158,7 @@ pub async fn move_channel(
     client: &ClusterClient,
     channel: u32,
     node: &str,
-) -> anyhow::Result<Value> {
+) -> anyhow::Result<MovedChannel> {
     let store = &client.store;
     let members = Members::read(&**store).await?;
     let overrides = OperatorOverrides::read(&**store).await?;
@@ -160,7 +191,7 @@ pub async fn move_channel(
         {
             tokio::time::sleep(POLL_EVERY).await;
         }
-        anyhow::Ok(json!({ "channel": channel, "owner": node }))
+        anyhow::Ok(MovedChannel { channel, owner: node.to_owned() })
     };
     match tokio::time::timeout(MOVE_TIMEOUT, moved).await {
         Ok(moved) => moved,
@@ -180,7 +211,7 @@ async fn write(store: &Arc<dyn MetaStore>, changes: Txn) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// etcd does not answer.
-pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Value> {
+pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Rebalanced> {
     let store = &client.store;
     let owners = Owners::read(&**store).await?;
     let channels: Vec<ChannelId> = owners.keys().copied().collect();
@@ -198,8 +229,8 @@ pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Value> {
     }
     write(store, txn).await?;
     let moves = placed.iter().filter(|(id, p)| owners[id].node != p.node);
-    let moves = moves.map(|(id, p)| json!({ "channel": id.0, "to": &*p.node }));
-    Ok(json!({ "moves": Vec::from_iter(moves) }))
+    let moves = moves.map(|(id, p)| ChannelMove { channel: id.0, to: p.node.to_string() });
+    Ok(Rebalanced { moves: moves.collect() })
 }
 
 #[cfg(test)]

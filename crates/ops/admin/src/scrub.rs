@@ -6,6 +6,7 @@ use holdfast_node_api::coordinator::{ScrubFinding, ScrubRequest};
 use holdfast_proto::admin::{ScrubStoreRequest, cluster_client::ClusterClient};
 use holdfast_runtime::Backoff;
 use holdfast_types::Failure;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
 /// The result of a scrub. `holdfast store scrub --json` prints it, so keys are never renamed.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Scrubbed {
     /// Objects that were checked.
@@ -31,7 +32,8 @@ pub struct Scrubbed {
 }
 
 /// An object that was damaged or missing.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ScrubFinding")]
 pub struct Finding {
     /// Its site, unless that is the one that was asked.
     pub site: Option<String>,

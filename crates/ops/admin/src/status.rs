@@ -7,12 +7,13 @@ pub(crate) mod read;
 use std::net::SocketAddr;
 
 use holdfast_storage::space::Usage;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wal::DamagedLog;
 
 /// The status of a server or a cluster.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Status {
     /// The processes, then the log-nodes, then drained nodes that are not running.
@@ -54,7 +55,7 @@ pub struct Status {
 }
 
 /// How far the second bucket is behind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SecondBucketStatus {
     /// For how long a bootstrap from it would have missed something that was acknowledged.
@@ -66,7 +67,7 @@ pub struct SecondBucketStatus {
 }
 
 /// What the bytes in the store are used for. See [`Usage`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StorageStatus {
     /// The present files of collections, without dead rows.
@@ -115,7 +116,7 @@ impl From<Usage> for StorageStatus {
 }
 
 /// A process or a log-node.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     /// Its name.
     pub node: String,
@@ -135,7 +136,7 @@ pub struct NodeStatus {
 }
 
 /// The details of a process other than a log-node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ProcessDetails {
     /// Whether it is handing over its work.
     pub leaving: bool,
@@ -156,7 +157,7 @@ pub struct ProcessDetails {
 }
 
 /// A channel, as the stream-nodes report it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChannelStatus {
     /// Its number.
     pub channel: u32,
@@ -176,7 +177,7 @@ pub struct ChannelStatus {
 }
 
 /// A stream-node that follows the log of a channel.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Standby {
     /// Its name.
     pub node: String,
@@ -187,7 +188,7 @@ pub struct Standby {
 }
 
 /// A collection, and the query-nodes that serve it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CollectionStatus {
     /// Its name.
     pub name: String,
@@ -207,7 +208,7 @@ pub struct CollectionStatus {
 }
 
 /// The part of a collection that one query-node serves.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServedPart {
     /// Name of the node.
     pub node: String,
@@ -225,7 +226,7 @@ pub struct ServedPart {
 }
 
 /// Why a collection can't be served.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CollectionProblem {
     /// Name of the collection.
     pub name: String,
@@ -238,7 +239,7 @@ pub struct CollectionProblem {
 }
 
 /// The copies of a log.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LogStatus {
     /// Its number.
     pub log: u32,

@@ -138,7 +138,7 @@ impl AdminService {
 
     pub(crate) async fn backup_locations(&self) -> Result<pb::BackupLocations, Failure> {
         let mut names = used_locations(&self.region.catalog, &*self.meta).await?;
-        let named = self.config.store.backup_places.keys();
+        let named = self.config.store.backup_locations.keys();
         names.extend(
             named
                 .filter(|name| **name != self.config.second_bucket.location)

@@ -21,13 +21,15 @@ use holdfast_wal_protocol::{
     CopyHolder, StorageId,
     meta::{LogView, NodeRegistration, NodeState, SegmentDescriptor},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ClusterClient;
 
-pub use drain::drain;
-pub use forget::forget;
-pub use give_up::{Loss, LostDisk, give_up};
+pub use drain::{DrainedLogNode, drain};
+pub use forget::{ForgottenLogNode, forget};
+pub use give_up::{GivenUpDisk, Loss, LostDisk, give_up};
+pub use summary::{LogSegments, WalSummary};
 pub use verify::{CopyProblem, Verification, verify};
 
 /// The state of all log-nodes and logs.
@@ -42,7 +44,7 @@ pub struct Survey {
 }
 
 /// A log whose metadata can't be read.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DamagedLog {
     /// Its number.
     pub log: u32,

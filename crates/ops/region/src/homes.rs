@@ -16,6 +16,7 @@ use holdfast_meta::{
 use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
 use holdfast_sites::failure_of;
 use holdfast_types::{Code, Failure, Timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -28,7 +29,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
 /// What a site asks of the primary of the first group.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewGroup {
     /// As the home has it. Keys of a group come only from its home, so that must be the present one.

@@ -63,6 +63,7 @@ mod witness;
 pub use fence::Fence;
 pub use follow::Primaries;
 pub use followed::Followed;
+pub use homes::NewGroup;
 pub use protection::Protection;
 pub use region::Region;
 pub use salvage::{Applied, Salvage, SalvageList, SalvagedCollection};

@@ -3,6 +3,7 @@
 use holdfast_meta::topology::{Failover, Group, Pairing, Phase, Topology};
 use holdfast_sites::Synchronous;
 use holdfast_types::Failure;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,9 +12,10 @@ use crate::{
 };
 
 /// How a group is protected against the loss of its primary.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Protection {
-    /// The setting of this site.
+    /// The setting of this site: `off`, `fall_back` or `wait`.
+    #[schemars(with = "String")]
     pub synchronous: Synchronous,
     /// Whether a standby site has everything that was acknowledged.
     pub is_synchronous: bool,

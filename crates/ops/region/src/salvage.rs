@@ -43,6 +43,7 @@ use holdfast_proto::{
 use holdfast_storage::{envelope, salvage::Salvages};
 use holdfast_types::{Code, Failure, Timestamp};
 use prost::Message;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -62,7 +63,7 @@ const READ_MAX: Duration = Duration::from_secs(60);
 const APPLY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The salvages of all sites.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SalvageList {
     /// The newest first.
     pub salvages: Vec<Salvage>,
@@ -71,7 +72,7 @@ pub struct SalvageList {
 }
 
 /// What one site had of one term, and its successor lacks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Salvage {
     /// Its name in commands.
     pub id: String,
@@ -91,7 +92,7 @@ pub struct Salvage {
 }
 
 /// The salvaged writes to one collection.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SalvagedCollection {
     /// Its database.
     pub database: String,
@@ -106,7 +107,7 @@ pub struct SalvagedCollection {
 }
 
 /// What was written again to one collection.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Applied {
     /// The salvage.
     pub id: String,

@@ -7,6 +7,7 @@ use holdfast_meta::topology::{Group, Phase, Site, Topology};
 use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
 use holdfast_sites::failure_of;
 use holdfast_types::{Failure, Timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -18,7 +19,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const POINTS_MAX: Duration = Duration::from_secs(1);
 
 /// What a site says about itself.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SiteStatus {
     /// Its name.
@@ -36,7 +37,7 @@ pub struct SiteStatus {
 }
 
 /// What a site is for a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// It takes the writes.
@@ -60,7 +61,7 @@ impl Role {
 }
 
 /// A group at one site.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GroupStatus {
     /// Its name.
     pub group: String,

@@ -10,6 +10,7 @@ use holdfast_meta::topology::{Fork, Group, Phase, SiteId, Topology};
 use holdfast_node_api::stream_node::ChannelPoint;
 use holdfast_proto::admin::HandOverRequest;
 use holdfast_types::{ChannelId, Code, Failure, Timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -26,7 +27,7 @@ use crate::{
 };
 
 /// The result of a switchover or a failover.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RoleChange {
     /// The group.
     pub group: String,

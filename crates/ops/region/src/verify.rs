@@ -27,6 +27,7 @@ use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
 use holdfast_proxy::Sites;
 use holdfast_sites::failure_of;
 use holdfast_types::{Code, Failure, Timestamp};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -47,7 +48,7 @@ const NAMED_MAX: usize = 20;
 const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 /// What a site is asked.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "question", content = "about")]
 enum VerifyRequest {
     /// A timestamp after every acknowledged write.
@@ -60,7 +61,7 @@ enum VerifyRequest {
     Rows(RowsQuestion),
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 struct RowsQuestion {
     collection: i64,
     at: u64,
@@ -70,7 +71,7 @@ struct RowsQuestion {
     listed: BTreeSet<u16>,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 struct Definitions {
     /// By a name such as `user alice`.
     hashes: BTreeMap<String, u64>,
@@ -78,7 +79,7 @@ struct Definitions {
     collections: BTreeMap<i64, String>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Rows {
     /// With the timestamp of the partitions and fields that were read.
@@ -182,6 +183,17 @@ impl Region {
     pub async fn verify_read(&self, question: Value) -> Result<Value, Failure> {
         let question = serde_json::from_value(question).map_err(|e| not_understood(&e))?;
         answers::answer(self, question).await
+    }
+
+    /// Describes the questions of [`Self::verify_read`].
+    pub fn verify_question_schema(types: &mut SchemaGenerator) -> Schema {
+        types.subschema_for::<VerifyRequest>()
+    }
+
+    /// Describes its answers.
+    pub fn verify_answer_schema(types: &mut SchemaGenerator) -> Schema {
+        let answers = [types.subschema_for::<u64>(), types.subschema_for::<Definitions>(), types.subschema_for::<Rows>()];
+        json_schema!({ "anyOf": answers })
     }
 }
 

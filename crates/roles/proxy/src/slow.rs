@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use holdfast_admission::audit::Names;
@@ -18,7 +19,7 @@ const KEPT_MAX: usize = 100;
 const NAME_CHARS_MAX: usize = 255;
 
 /// A request that took long. It has no values from the request except names.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SlowRequest {
     call: &'static str,
     user: String,

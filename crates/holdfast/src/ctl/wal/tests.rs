@@ -18,7 +18,7 @@ use super::*;
 fn status_shows_disks_that_are_of_no_use() {
     #[track_caller]
     fn check(survey: &Survey, expect: &[&str]) {
-        let text = status(&survey.summary()).unwrap();
+        let text = status(&serde_json::json!(survey.summary())).unwrap();
         for part in expect {
             assert!(text.contains(part), "{part:?} is not in\n{text}");
         }
@@ -39,7 +39,7 @@ fn a_log_that_cannot_be_read_does_not_hide_the_others() {
         problem: "as the test wants it".to_owned(),
     };
     survey.damaged.insert(ChannelId(7), bad);
-    let json = survey.summary();
+    let json = serde_json::json!(survey.summary());
     let text = status(&json).unwrap();
     assert!(text.contains("all 3 there"), "{text}");
     assert!(text.contains("log 7 cannot be read"), "{text}");

@@ -1,15 +1,20 @@
 //! Describes the JSON routes, with the comments in `proto/admin`.
 
 use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
+use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use super::{calls::CALLS, json, routes::PREFIX};
+use super::{calls::CALLS, json, routes::PREFIX, schemas};
 
 pub(super) fn document() -> Value {
     let content = |schema: Value| json!({"application/json": {"schema": schema}});
     let text = json!({"type": "string"});
     let failure = json!({"type": "object", "properties": {"code": text, "message": text}});
-    let mut paths = Map::new();
+    let settings = SchemaSettings::draft2020_12().with(|settings| {
+        settings.definitions_path = "/components/schemas".into();
+        settings.meta_schema = None;
+    });
+    let (mut types, mut paths) = (settings.into_generator(), Map::new());
     for call in CALLS.iter().filter(|it| !it.declared.route.is_empty()) {
         let declared = &call.declared;
         let place = call.task().map_or(call.method.path(), |it| it.path());
@@ -18,13 +23,15 @@ pub(super) fn document() -> Value {
             "" => "admin",
             privilege => privilege,
         };
+        let request = schemas::request(&call.path, &mut types).map_or_else(|| schema(&call.body()), Value::from);
+        let answer = schemas::answer(&call.path, &mut types).map_or_else(|| schema(&call.reply()), Value::from);
         let operation = json!({
             "operationId": declared.route.replace(['/', '-'], "_"),
             "summary": comment(&call.method.parent_file(), place),
             "x-grpc": call.path, "x-privilege": privilege, "x-audit": declared.name,
-            "requestBody": {"content": content(schema(&call.body()))},
+            "requestBody": {"content": content(request)},
             "responses": {
-                "200": {"description": "The answer.", "content": content(schema(&call.reply()))},
+                "200": {"description": "The answer.", "content": content(answer)},
                 "default": {"description": "A failure.", "content": content(failure.clone())},
             },
         });
@@ -37,7 +44,10 @@ pub(super) fn document() -> Value {
         "openapi": "3.1.0",
         "info": {"title": "Holdfast administration", "version": "2"},
         "paths": paths,
-        "components": {"securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}},
+        "components": {
+            "schemas": types.take_definitions(true),
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+        },
         "security": [{}, {"token": []}],
     })
 }
@@ -50,7 +60,9 @@ fn schema(message: &MessageDescriptor) -> Value {
     for field in message.fields() {
         let key = json::key(&field);
         let mut value = match field.kind() {
-            _ if field.name() == "json" || properties.contains_key(&key) => json!({}),
+            _ if field.name() == "json" => json!({"type": ["object", "null"]}),
+            // A primary key, which has a field for each of its types.
+            _ if properties.contains_key(&key) => json!({"type": ["integer", "string"]}),
             _ if json::is_timestamp(&field) => {
                 let date = json!({"type": "string", "format": "date-time", "readOnly": true});
                 properties.insert(key.clone() + json::UTC, date);

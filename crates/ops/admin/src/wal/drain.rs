@@ -11,18 +11,35 @@ use holdfast_wal_protocol::{
     meta::{NodeRegistration, NodeState, node_key},
     place::{CopyRule, place},
 };
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{ClusterClient, Survey, read_complete_survey};
 
 /// Interval between checks of whether the node is still needed.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
+/// The state of the drain of a log-node.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct DrainedLogNode {
+    node: String,
+    draining: bool,
+    /// The node can be stopped once this is empty.
+    needed_by: Vec<SegmentNumber>,
+}
+
+/// A segment of a log.
+#[derive(Debug, Serialize, JsonSchema)]
+ struct SegmentNumber {
+    log: u32,
+    segment: u64,
+}
+
 /// Gives a log-node no new segments. Returns log and number of the segments that still need it.
 ///
 /// # Errors
 /// There is no such node, no other can take its copies, or etcd does not answer.
-pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Value> {
+pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<DrainedLogNode> {
     let (store, name) = (&client.store, how.node.as_str());
     let key = node_key(name);
     let storage = loop {
@@ -66,8 +83,8 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Va
         needed = needed_by(store, storage).await?;
     }
     let needed = needed.iter();
-    let needed = needed.map(|(log, segment)| json!({ "log": log, "segment": segment }));
-    Ok(json!({ "node": name, "draining": !how.cancel, "needed_by": Vec::from_iter(needed) }))
+    let needed = needed.map(|&(log, segment)| SegmentNumber { log, segment });
+    Ok(DrainedLogNode { node: name.to_owned(), draining: !how.cancel, needed_by: needed.collect() })
 }
 
 /// Refuses to drain a node unless the other log-nodes that answer can hold as many copies of each

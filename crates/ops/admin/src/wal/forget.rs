@@ -4,14 +4,23 @@ use anyhow::{Context, bail, ensure};
 use holdfast_meta::{Txn, TxnOutcome};
 use holdfast_quorum_wal::survey::ask_node;
 use holdfast_wal_protocol::meta::{NodeRegistration, NodeState, node_key, retired_key};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{ClusterClient, drain::needed_by};
+
+/// A log-node that was removed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ForgottenLogNode {
+    node: String,
+    forgotten: bool,
+}
 
 /// Deletes the registration of a log-node.
 ///
 /// # Errors
 /// It still answers, a segment needs its copy, or etcd does not answer.
-pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<serde_json::Value> {
+pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<ForgottenLogNode> {
     let store = &client.store;
     let key = node_key(name);
     loop {
@@ -46,7 +55,7 @@ pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<serde_
                 NodeRegistration { state, ..node }.encode(&retired),
             );
         if let TxnOutcome::Done { .. } = store.txn(txn).await.context("etcd")? {
-            return Ok(serde_json::json!({ "node": name, "forgotten": true }));
+            return Ok(ForgottenLogNode { node: name.to_owned(), forgotten: true });
         }
     }
 }

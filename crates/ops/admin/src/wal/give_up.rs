@@ -7,7 +7,8 @@ use anyhow::{bail, ensure};
 use holdfast_quorum_wal::Registry;
 use holdfast_types::{ChannelId, LogSegment, Lsn};
 use holdfast_wal_protocol::{StorageId, meta::SegmentDescriptor};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{ClusterClient, Survey, read_complete_survey};
 
@@ -41,11 +42,30 @@ pub enum Loss {
     },
 }
 
+/// A disk that was given up.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GivenUpDisk {
+    node: String,
+    /// The id of the disk.
+    storage: String,
+    losses: Vec<LostRecords>,
+    /// The losses, for people.
+    description: String,
+}
+
+/// The records of a log that may be lost: all after one, unless a node that is away has them, or a range.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+enum LostRecords {
+    Tail { log: u32, after: u64, away: Vec<String> },
+    Range { log: u32, first: u64, last: u64 },
+}
+
 /// Gives a disk up. This cannot be undone.
 ///
 /// # Errors
 /// It is not confirmed, the disk is not lost, or etcd does not answer.
-pub async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> anyhow::Result<Value> {
+pub async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> anyhow::Result<GivenUpDisk> {
     let lost = read_complete_survey(client).await?.lost_disk(disk)?;
     let (text, storage) = (lost.describe(), lost.storage);
     ensure!(
@@ -57,12 +77,12 @@ pub async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> any
     registry.give_up(&lost.node, storage, reason).await?;
     let losses = lost.losses.iter().map(|(log, loss)| match loss {
         Loss::Tail { last, waiting_for } => {
-            json!({ "log": log.0, "after": last.0, "away": waiting_for })
+            LostRecords::Tail { log: log.0, after: last.0, away: waiting_for.clone() }
         }
-        Loss::Range { first, last } => json!({ "log": log.0, "first": first.0, "last": last.0 }),
+        Loss::Range { first, last } => LostRecords::Range { log: log.0, first: first.0, last: last.0 },
     });
     let (storage, losses) = (storage.to_string(), Vec::from_iter(losses));
-    Ok(json!({ "node": &*lost.node, "storage": storage, "losses": losses, "description": text }))
+    Ok(GivenUpDisk { node: lost.node.to_string(), storage, losses, description: text })
 }
 
 impl LostDisk {

@@ -8,12 +8,13 @@ use holdfast_quorum_wal::{
 };
 use holdfast_types::ChannelId;
 use holdfast_wal_protocol::{messages::ProcessId, meta::SegmentState};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{ClusterClient, read_complete_survey};
 
 /// The result of [`verify`].
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub struct Verification {
     /// Number of entries that were read, in all copies.
     pub entries: u64,
@@ -22,7 +23,7 @@ pub struct Verification {
 }
 
 /// What is wrong with a copy of a log segment.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub struct CopyProblem {
     /// Number of the log.
     pub log: u32,

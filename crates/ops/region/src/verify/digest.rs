@@ -9,6 +9,7 @@ use arrow_array::{Array, RecordBatch, cast::AsArray, downcast_primitive_array};
 use arrow_buffer::ToByteSlice;
 use arrow_schema::DataType as Arrow;
 use holdfast_types::{Failure, PartitionId, Pk, PkList};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -16,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(super) const BUCKETS: u64 = 4_096;
 
 /// What a site says about the rows of a collection.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub(super) struct Digest {
     pub(super) rows: u64,
     /// The sum of the hashes in each bucket that has rows.

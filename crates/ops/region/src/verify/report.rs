@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What was compared, and what differs.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Verified {
     /// The site that was asked, and those that it was compared with.
     pub sites: Vec<String>,
@@ -24,7 +25,7 @@ pub struct Verified {
 }
 
 /// One difference. Its two parts form a sentence.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     /// Such as `user alice`, or `row 7 of default.books`.
     pub what: String,

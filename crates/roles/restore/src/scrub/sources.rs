@@ -99,7 +99,7 @@ impl Pass<'_> {
         let (service, mut names) = (self.service, BTreeSet::new());
         names.extend(self.parts.iter().flat_map(|parts| parts.locations.clone()));
         let (catalog, meta) = (&service.parts.catalog, service.parts.manifests.meta());
-        names.extend(used_locations(catalog, &**meta).await.unwrap_or_default());
+        names.extend(used_locations(catalog, meta).await.unwrap_or_default());
         names.extend(self.request.locations.iter().cloned());
         // The own store has no copies.
         names.remove("");
