@@ -11,7 +11,6 @@ mod lines;
 mod structs;
 
 use std::{
-    fs::File,
     io::{self, BufWriter, Write},
     sync::Arc,
 };
@@ -66,6 +65,8 @@ pub struct Writer {
     sink: Sink,
 }
 
+type File = Box<dyn Write + Send>;
+
 enum Sink {
     Parquet(Box<ArrowWriter<File>>, SchemaRef),
     JsonLines(BufWriter<File>),
@@ -77,7 +78,12 @@ impl Writer {
     ///
     /// # Errors
     /// Those of the file.
-    pub fn new(file: File, format: Format, fields: Vec<FieldSchema>) -> io::Result<Self> {
+    pub fn new(
+        file: impl Write + Send + 'static,
+        format: Format,
+        fields: Vec<FieldSchema>,
+    ) -> io::Result<Self> {
+        let file: File = Box::new(file);
         let sink = match format {
             Format::JsonLines => Sink::JsonLines(BufWriter::new(file)),
             Format::Parquet => {
@@ -113,6 +119,17 @@ impl Writer {
                 let batch = batch.map_err(io::Error::other)?;
                 writer.write(&batch).map_err(cause)
             }
+        }
+    }
+
+    /// Passes the rows so far on to the file, which ends a row group.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn flush(&mut self) -> io::Result<()> {
+        match &mut self.sink {
+            Sink::JsonLines(out) => out.flush(),
+            Sink::Parquet(writer, _) => writer.flush().map_err(cause),
         }
     }
 

@@ -29,7 +29,7 @@ pub(crate) struct ApiKey {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct CreatedApiKey {
     #[serde(flatten)]
- about: ApiKey,
+    about: ApiKey,
     /// The secret, which is shown only once.
     key: String,
 }
@@ -40,8 +40,11 @@ pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<ApiKey>, Refusal> {
     let users = directory.accounts().map(|account| &account.user);
     let users = users.filter(|user| me.is_admin() || user.name == me.user.name);
     let keys = users.flat_map(|user| {
-        user.keys.iter().map(|key| {
-            ApiKey { id: key.id.clone(), user: user.name.clone(), description: key.description.clone(), expires: key.expires }
+        user.keys.iter().map(|key| ApiKey {
+            id: key.id.clone(),
+            user: user.name.clone(),
+            description: key.description.clone(),
+            expires: key.expires,
         })
     });
     Ok(keys.collect())
@@ -75,10 +78,13 @@ pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<Creat
     let made = made.await?;
     record(cx, user, Some(made.id.clone()));
     let key = made.key.reveal().to_owned();
- let about = ApiKey { id: made.id, user: user.clone(), description: description.clone(), expires };
-    Ok(
-        CreatedApiKey { about, key },
-    )
+    let about = ApiKey {
+        id: made.id,
+        user: user.clone(),
+        description: description.clone(),
+        expires,
+    };
+    Ok(CreatedApiKey { about, key })
 }
 
 pub(crate) async fn drop(cx: &mut Context<'_>, id: String) -> Result<Empty, Refusal> {

@@ -19,7 +19,9 @@ use crate::http::HttpClient;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a deployment survives. Each tier includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Tier {
     /// A crash, or a loss of power.

@@ -3,16 +3,16 @@
 //! | module   | responsibility                                       |
 //! |----------|------------------------------------------------------|
 //! | `pages`  | reads the rows in order of their keys, page by page  |
+//! | `download` | the same file as the answer of a request           |
 //! | `target` | the file, which gets its name when it is complete    |
 
+pub(crate) mod download;
 mod pages;
 mod target;
 
 use std::path::PathBuf;
 
-use anyhow::ensure;
 pub use holdfast_row_files::Format;
-use holdfast_row_files::Writer;
 use holdfast_types::Timestamp;
 use tonic::{
     service::{Interceptor, interceptor::InterceptedService},
@@ -83,7 +83,7 @@ pub async fn run<I: Interceptor>(
     let (target, file) = Target::create(export)?;
     let failed = |error| target.explain(&error);
     let mut pages = Pages::open(server, export).await?;
-    let mut writer = Writer::new(file, target.format, pages.fields.clone()).map_err(failed)?;
+    let mut writer = pages.writer(file, target.format).map_err(failed)?;
     let (rows, mut rows_done) = (pages.rows, 0);
     show(Progress { rows, rows_done });
     while let Some(page) = pages.next().await? {
@@ -91,10 +91,7 @@ pub async fn run<I: Interceptor>(
         rows_done += page.rows as u64;
         show(Progress { rows, rows_done });
     }
-    ensure!(
-        rows_done == rows || (pages.may_expire && rows_done < rows),
-        "the collection had {rows} rows, and {rows_done} were read: its partitions or its time to live changed meanwhile, so export it again"
-    );
+    pages.check_complete(rows_done)?;
     writer.finish().map_err(failed)?;
     let bytes = target.publish().map_err(failed)?;
     Ok(Exported {

@@ -28,7 +28,7 @@ pub struct Drained {
     node: String,
     drained: bool,
     #[serde(flatten)]
- left: Option<RemainingWork>,
+    left: Option<RemainingWork>,
 }
 
 /// A channel that has moved.
@@ -46,7 +46,7 @@ pub struct Rebalanced {
 
 /// A channel and its next owner.
 #[derive(Debug, Serialize, JsonSchema)]
- struct ChannelMove {
+struct ChannelMove {
     channel: u32,
     to: String,
 }
@@ -62,7 +62,11 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Dr
     if how.cancel {
         ensure!(overrides.drained.contains(node), "{node} is not drained");
         write(store, Txn::new().delete(overrides::drain_key(node))).await?;
-        return Ok(Drained { node: node.to_owned(), drained: false, left: None });
+        return Ok(Drained {
+            node: node.to_owned(),
+            drained: false,
+            left: None,
+        });
     }
     check_drainable(&Members::read(&**store).await?, &overrides, node)?;
     let key = overrides::drain_key(node);
@@ -72,7 +76,11 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Dr
         tokio::time::sleep(POLL_EVERY).await;
         left = RemainingWork::of(client, node).await?;
     }
-    Ok(Drained { node: node.to_owned(), drained: true, left: Some(left) })
+    Ok(Drained {
+        node: node.to_owned(),
+        drained: true,
+        left: Some(left),
+    })
 }
 
 /// Work that other nodes have not yet taken over from a node.
@@ -191,7 +199,10 @@ pub async fn move_channel(
         {
             tokio::time::sleep(POLL_EVERY).await;
         }
-        anyhow::Ok(MovedChannel { channel, owner: node.to_owned() })
+        anyhow::Ok(MovedChannel {
+            channel,
+            owner: node.to_owned(),
+        })
     };
     match tokio::time::timeout(MOVE_TIMEOUT, moved).await {
         Ok(moved) => moved,
@@ -229,8 +240,13 @@ pub async fn rebalance(client: &ClusterClient) -> anyhow::Result<Rebalanced> {
     }
     write(store, txn).await?;
     let moves = placed.iter().filter(|(id, p)| owners[id].node != p.node);
-    let moves = moves.map(|(id, p)| ChannelMove { channel: id.0, to: p.node.to_string() });
-    Ok(Rebalanced { moves: moves.collect() })
+    let moves = moves.map(|(id, p)| ChannelMove {
+        channel: id.0,
+        to: p.node.to_string(),
+    });
+    Ok(Rebalanced {
+        moves: moves.collect(),
+    })
 }
 
 #[cfg(test)]

@@ -192,7 +192,11 @@ impl Region {
 
     /// Describes its answers.
     pub fn verify_answer_schema(types: &mut SchemaGenerator) -> Schema {
-        let answers = [types.subschema_for::<u64>(), types.subschema_for::<Definitions>(), types.subschema_for::<Rows>()];
+        let answers = [
+            types.subschema_for::<u64>(),
+            types.subschema_for::<Definitions>(),
+            types.subschema_for::<Rows>(),
+        ];
         json_schema!({ "anyOf": answers })
     }
 }

@@ -5,6 +5,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use super::{calls::CALLS, json, routes::PREFIX, schemas};
+use crate::export::download::{ExportRequest, JSON_LINES, PARQUET};
 
 pub(super) fn document() -> Value {
     let content = |schema: Value| json!({"application/json": {"schema": schema}});
@@ -23,8 +24,10 @@ pub(super) fn document() -> Value {
             "" => "admin",
             privilege => privilege,
         };
-        let request = schemas::request(&call.path, &mut types).map_or_else(|| schema(&call.body()), Value::from);
-        let answer = schemas::answer(&call.path, &mut types).map_or_else(|| schema(&call.reply()), Value::from);
+        let request = schemas::request(&call.path, &mut types)
+            .map_or_else(|| schema(&call.body()), Value::from);
+        let answer = schemas::answer(&call.path, &mut types)
+            .map_or_else(|| schema(&call.reply()), Value::from);
         let operation = json!({
             "operationId": declared.route.replace(['/', '-'], "_"),
             "summary": comment(&call.method.parent_file(), place),
@@ -40,6 +43,18 @@ pub(super) fn document() -> Value {
             json!({"post": operation}),
         );
     }
+    let file = json!({"schema": {"type": "string", "format": "binary"}});
+    let export = json!({
+        "operationId": "export",
+        "summary": "The rows of a loaded collection at one moment, as a file.",
+        "x-privilege": "Query", "x-audit": "Query",
+        "requestBody": {"content": content(types.subschema_for::<ExportRequest>().into())},
+        "responses": {
+            "200": {"description": "The file. A failure breaks it off.", "content": {PARQUET: file, JSON_LINES: file}},
+            "default": {"description": "A failure.", "content": content(failure.clone())},
+        },
+    });
+    paths.insert(format!("{PREFIX}export"), json!({"post": export}));
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Holdfast administration", "version": "2"},

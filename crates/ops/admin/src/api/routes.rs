@@ -32,6 +32,7 @@ use super::{
     json::Shown,
     openapi, started,
 };
+use crate::export::download;
 
 pub(super) const PREFIX: &str = "/v2/admin/";
 /// A request is read before its sender is known.
@@ -47,6 +48,7 @@ impl Api {
                 &format!("{PREFIX}openapi.json"),
                 get(async || Json(&*OPENAPI)),
             )
+            .route(&format!("{PREFIX}export"), post(export))
             .route(method::REGIONS_RUN.path, grpc_route(None));
         for call in CALLS.iter() {
             if call.kind.is_none() && call.path != method::CHANGES_READ.path {
@@ -110,18 +112,31 @@ impl Api {
 fn json_route(call: &'static Call) -> MethodRouter<Api> {
     post(
         move |State(api): State<Api>, parts: Parts, body: Bytes| async move {
-            // A browser lets any page send a POST, but not with credentials that the page has chosen.
-            let has = |name| parts.headers.contains_key(name);
-            let answer = match has(header::ORIGIN) && !has(header::AUTHORIZATION) {
-                true => Err(Status::permission_denied(
-                    "web pages may not use this API without credentials",
-                )
-                .into()),
-                false => api.answer_json(call, parts, body).await,
-            };
-            answer.unwrap_or_else(|no| failure(http_status(&no), no.code, message(&no)))
+            check_origin(&parts)?;
+            api.answer_json(call, parts, body).await
         },
     )
+}
+
+async fn export(State(api): State<Api>, parts: Parts, body: Bytes) -> Result<Response, Refusal> {
+    check_origin(&parts)?;
+    Box::pin(download::answer(started(&api.service)?, parts, &body)).await
+}
+
+/// A browser lets any page send a POST, but not with credentials that the page has chosen.
+fn check_origin(parts: &Parts) -> Result<(), Refusal> {
+    let has = |name| parts.headers.contains_key(name);
+    if has(header::ORIGIN) && !has(header::AUTHORIZATION) {
+        let why = "web pages may not use this API without credentials";
+        return Err(Status::permission_denied(why).into());
+    }
+    Ok(())
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        failure(http_status(&self), self.code, message(&self))
+    }
 }
 
 /// Here the URL may have the request, and a failure is plain text.

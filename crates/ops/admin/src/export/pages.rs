@@ -1,6 +1,11 @@
 //! Reads a collection at one timestamp in key order, like a client's query iterator.
 
-use std::{collections::HashMap, error::Error, time::Duration};
+use std::{
+    collections::HashMap,
+    error::Error,
+    io::{self, Write},
+    time::Duration,
+};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use holdfast_proto::{
@@ -17,18 +22,20 @@ use holdfast_proto::{
     },
     schema::{field_to_domain, struct_to_domain},
 };
+use holdfast_row_files::{Format, Writer};
 use holdfast_types::{CollectionSchema, FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{
+    body::Body,
+    codegen::{Service, http},
     service::{Interceptor, interceptor::InterceptedService},
-    transport::Channel,
 };
 
 use super::Export;
 
 /// Target page size. The row count is derived from the previous page.
-const PAGE_BYTES: u64 = 8 << 20;
+pub(super) const PAGE_BYTES: u64 = 8 << 20;
 /// A larger page is not read, but requested again with fewer rows.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 /// How long a server may be silent, or unable to answer for a page.
@@ -46,7 +53,7 @@ pub(super) struct Page {
 }
 
 /// The rows of an export.
-pub(super) struct Pages<I> {
+pub(super) struct Pages<S, I> {
     /// The fields that are read.
     pub(super) fields: Vec<FieldSchema>,
     /// Those that functions fill.
@@ -56,7 +63,7 @@ pub(super) struct Pages<I> {
     pub(super) rows: u64,
     /// Whether rows may expire before they are read. Those of a past moment never do.
     pub(super) may_expire: bool,
-    client: MilvusServiceClient<InterceptedService<Channel, I>>,
+    client: MilvusServiceClient<InterceptedService<S, I>>,
     /// What all pages ask for.
     request: QueryRequest,
     key: String,
@@ -68,10 +75,14 @@ pub(super) struct Pages<I> {
     read_until: u64,
 }
 
-impl<I: Interceptor> Pages<I> {
+impl<S, I: Interceptor> Pages<S, I>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>>,
+    S::Error: Error + Send + Sync + 'static,
+{
     /// Chooses the timestamp, and counts the rows.
     pub(super) async fn open(
-        server: InterceptedService<Channel, I>,
+        server: InterceptedService<S, I>,
         export: &Export,
     ) -> anyhow::Result<Self> {
         let mut client = MilvusServiceClient::new(server).max_decoding_message_size(PAGE_BYTES_MAX);
@@ -171,6 +182,25 @@ impl<I: Interceptor> Pages<I> {
             after: None,
             limit: (PAGE_BYTES / row_bytes_max.max(1)).clamp(1, MAX_TOP_K),
         })
+    }
+
+    /// Begins a file for the pages.
+    pub(super) fn writer(
+        &self,
+        file: impl Write + Send + 'static,
+        format: Format,
+    ) -> io::Result<Writer> {
+        Writer::new(file, format, self.fields.clone())
+    }
+
+    /// Fails unless the pages had all rows.
+    pub(super) fn check_complete(&self, rows_done: u64) -> anyhow::Result<()> {
+        let rows = self.rows;
+        ensure!(
+            rows_done == rows || (self.may_expire && rows_done < rows),
+            "the collection had {rows} rows, and {rows_done} were read: its partitions or its time to live changed meanwhile, so export it again"
+        );
+        Ok(())
     }
 
     /// The next rows, or `None` after the last.

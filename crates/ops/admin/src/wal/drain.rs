@@ -30,7 +30,7 @@ pub struct DrainedLogNode {
 
 /// A segment of a log.
 #[derive(Debug, Serialize, JsonSchema)]
- struct SegmentNumber {
+struct SegmentNumber {
     log: u32,
     segment: u64,
 }
@@ -84,7 +84,11 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Dr
     }
     let needed = needed.iter();
     let needed = needed.map(|&(log, segment)| SegmentNumber { log, segment });
-    Ok(DrainedLogNode { node: name.to_owned(), draining: !how.cancel, needed_by: needed.collect() })
+    Ok(DrainedLogNode {
+        node: name.to_owned(),
+        draining: !how.cancel,
+        needed_by: needed.collect(),
+    })
 }
 
 /// Refuses to drain a node unless the other log-nodes that answer can hold as many copies of each

@@ -55,7 +55,10 @@ pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<Forgot
                 NodeRegistration { state, ..node }.encode(&retired),
             );
         if let TxnOutcome::Done { .. } = store.txn(txn).await.context("etcd")? {
-            return Ok(ForgottenLogNode { node: name.to_owned(), forgotten: true });
+            return Ok(ForgottenLogNode {
+                node: name.to_owned(),
+                forgotten: true,
+            });
         }
     }
 }

@@ -57,15 +57,27 @@ pub struct GivenUpDisk {
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 enum LostRecords {
-    Tail { log: u32, after: u64, away: Vec<String> },
-    Range { log: u32, first: u64, last: u64 },
+    Tail {
+        log: u32,
+        after: u64,
+        away: Vec<String>,
+    },
+    Range {
+        log: u32,
+        first: u64,
+        last: u64,
+    },
 }
 
 /// Gives a disk up. This cannot be undone.
 ///
 /// # Errors
 /// It is not confirmed, the disk is not lost, or etcd does not answer.
-pub async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> anyhow::Result<GivenUpDisk> {
+pub async fn give_up(
+    client: &ClusterClient,
+    disk: &str,
+    confirmed: bool,
+) -> anyhow::Result<GivenUpDisk> {
     let lost = read_complete_survey(client).await?.lost_disk(disk)?;
     let (text, storage) = (lost.describe(), lost.storage);
     ensure!(
@@ -76,13 +88,24 @@ pub async fn give_up(client: &ClusterClient, disk: &str, confirmed: bool) -> any
     let reason = "holdfast ctl wal give-up";
     registry.give_up(&lost.node, storage, reason).await?;
     let losses = lost.losses.iter().map(|(log, loss)| match loss {
-        Loss::Tail { last, waiting_for } => {
-            LostRecords::Tail { log: log.0, after: last.0, away: waiting_for.clone() }
-        }
-        Loss::Range { first, last } => LostRecords::Range { log: log.0, first: first.0, last: last.0 },
+        Loss::Tail { last, waiting_for } => LostRecords::Tail {
+            log: log.0,
+            after: last.0,
+            away: waiting_for.clone(),
+        },
+        Loss::Range { first, last } => LostRecords::Range {
+            log: log.0,
+            first: first.0,
+            last: last.0,
+        },
     });
     let (storage, losses) = (storage.to_string(), Vec::from_iter(losses));
-    Ok(GivenUpDisk { node: lost.node.to_string(), storage, losses, description: text })
+    Ok(GivenUpDisk {
+        node: lost.node.to_string(),
+        storage,
+        losses,
+        description: text,
+    })
 }
 
 impl LostDisk {

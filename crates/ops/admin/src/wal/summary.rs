@@ -18,7 +18,7 @@ pub struct WalSummary {
 
 /// A log-node. The sizes are absent if it does not answer.
 #[derive(Debug, Serialize, JsonSchema)]
- struct LogNodeSummary {
+struct LogNodeSummary {
     node: String,
     zone: String,
     address: String,
@@ -32,7 +32,7 @@ pub struct WalSummary {
 
 /// The log of a channel.
 #[derive(Debug, Serialize, JsonSchema)]
- struct LogSummary {
+struct LogSummary {
     log: u32,
     epoch: u64,
     writer: String,
@@ -57,7 +57,7 @@ pub struct LogSegments {
 
 /// A segment, with the positions of its records.
 #[derive(Debug, Serialize, JsonSchema)]
- struct SegmentSummary {
+struct SegmentSummary {
     segment: u64,
     epoch: u64,
     first: u64,
@@ -68,7 +68,7 @@ pub struct LogSegments {
 
 /// The copy of a segment on a log-node.
 #[derive(Debug, Serialize, JsonSchema)]
- struct SegmentCopy {
+struct SegmentCopy {
     node: String,
     zone: String,
     storage: String,
@@ -82,9 +82,14 @@ impl Survey {
         let nodes = self.nodes.nodes.iter().map(|node| {
             let (state, free) = self.state(node);
             LogNodeSummary {
-                node: node.node.to_string(), zone: node.zone.0.to_string(), address: node.address.to_string(), state,
-                free_bytes: free.map(|f| f.0), disk_bytes: free.map(|f| f.1),
-                generation: node.generation, storage: node.storage.to_string(),
+                node: node.node.to_string(),
+                zone: node.zone.0.to_string(),
+                address: node.address.to_string(),
+                state,
+                free_bytes: free.map(|f| f.0),
+                disk_bytes: free.map(|f| f.1),
+                generation: node.generation,
+                storage: node.storage.to_string(),
             }
         });
         let logs = self.logs.iter().map(|(log, view)| {
@@ -94,16 +99,26 @@ impl Survey {
                 Phase::Recovering => "recovering",
             });
             let stored = segments().filter(|d| matches!(d.state, SegmentState::Tiered { .. }));
-            let copies = segments().filter(|d| !d.is_settled()).map(|d| d.copies.holders.len());
+            let copies = segments()
+                .filter(|d| !d.is_settled())
+                .map(|d| d.copies.holders.len());
             LogSummary {
-                log: log.0, epoch: head.map_or(0, |head| head.epoch.0),
-                writer: head.map_or("-".to_owned(), |head| head.owner.to_string()), phase,
-                segments: view.segments.len(), stored: stored.count(),
-                first: segments().next().map_or(0, |d| d.first.0), copies: copies.min().unwrap_or(0),
+                log: log.0,
+                epoch: head.map_or(0, |head| head.epoch.0),
+                writer: head.map_or("-".to_owned(), |head| head.owner.to_string()),
+                phase,
+                segments: view.segments.len(),
+                stored: stored.count(),
+                first: segments().next().map_or(0, |d| d.first.0),
+                copies: copies.min().unwrap_or(0),
                 under_replicated: self.under_replicated(*log, view),
             }
         });
-        WalSummary { nodes: Vec::from_iter(nodes), logs: Vec::from_iter(logs), damaged: self.damaged_logs() }
+        WalSummary {
+            nodes: Vec::from_iter(nodes),
+            logs: Vec::from_iter(logs),
+            damaged: self.damaged_logs(),
+        }
     }
 
     /// The segments of a log, and their copies.
@@ -123,17 +138,24 @@ impl Survey {
                 SegmentState::Sealed { end } => ("ended", Some(end.0)),
                 SegmentState::Tiered { end, .. } => ("in object storage", Some(end.0)),
             };
-            let copies = descriptor.copies.holders.iter().map(|holder| {
-                SegmentCopy {
-                    node: holder.node.to_string(), zone: holder.zone.0.to_string(), storage: holder.storage.to_string(),
-                    last: self.last_entry(log, *segment, holder).map(|l| l.0),
-                }
+            let copies = descriptor.copies.holders.iter().map(|holder| SegmentCopy {
+                node: holder.node.to_string(),
+                zone: holder.zone.0.to_string(),
+                storage: holder.storage.to_string(),
+                last: self.last_entry(log, *segment, holder).map(|l| l.0),
             });
             SegmentSummary {
-                segment: segment.0, epoch: descriptor.epoch.0, first: descriptor.first.0,
-                end, state, copies: Vec::from_iter(copies),
+                segment: segment.0,
+                epoch: descriptor.epoch.0,
+                first: descriptor.first.0,
+                end,
+                state,
+                copies: Vec::from_iter(copies),
             }
         });
-        Ok(LogSegments { log: log.0, segments: Vec::from_iter(segments) })
+        Ok(LogSegments {
+            log: log.0,
+            segments: Vec::from_iter(segments),
+        })
     }
 }
