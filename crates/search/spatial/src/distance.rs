@@ -1,35 +1,97 @@
-//! Distances in metres, as Milvus measures them. X is the longitude and Y the latitude.
+//! Distances in metres on a sphere. X is the longitude and Y the latitude.
 //!
-//! Between two points it is the distance on a sphere. To any other geometry it is the distance in
-//! the plane of degrees, times the mean length of a degree at the latitude of the point.
+//! An edge is straight in longitude and latitude, as it is for the relations and in GeoJSON. So it stays
+//! within the bounds of its ends, and a geometry that a point intersects is at no distance from it.
 
-use geo::{Distance, Euclidean, Point};
+use geo::{Coord, Intersects, Line, LineString};
 use holdfast_geometry::{Bounds, Geometry, Kind};
 
-use crate::{SpatialError, shape::Shape};
+use crate::{
+    SpatialError,
+    shape::{Shape, rings},
+};
 
 const EARTH_RADIUS_METRES: f64 = 6_371_000.0;
-const METRES_PER_DEGREE_OF_LATITUDE: f64 = 111_320.0;
 /// Windows are so much wider than the distance, because both are rounded.
 const MARGIN_DEGREES: f64 = 1e-5;
+/// A piece of an edge that is this near to its chord is not divided: 0.3 mm, in radii.
+const BULGE_MIN: f64 = 5e-11;
+/// More than rounding adds to a distance, in radii.
+const ROUNDING: f64 = 1e-14;
+/// How often the edges of a row may be divided. A circle around a pole, exactly at the distance, takes half.
+const DIVISIONS_MAX: usize = 1 << 20;
 
-/// Infinite for a geometry without a point.
-pub(crate) fn metres(row: &Geometry, point: [f64; 2]) -> Result<f64, SpatialError> {
+/// Whether any point of a geometry is at most so far from this one.
+pub(crate) fn is_within(
+    row: &Geometry,
+    point: [f64; 2],
+    metres: f64,
+) -> Result<bool, SpatialError> {
+    let is_near = |other: [f64; 2]| haversine(other, point) <= metres;
     if row.root().kind() == Kind::Point {
-        let other = row.root().points().next();
-        return Ok(other.map_or(f64::INFINITY, |other| haversine(other, point)));
+        return Ok(row.root().points().any(is_near));
     }
-    let (shape, from) = (Shape::overlapping(row)?, Point::new(point[0], point[1]));
-    let points = shape.points.iter().map(|p| Point::from(*p));
-    let degrees = points
-        .map(|other| Euclidean.distance(&from, &other))
-        .chain(shape.lines.iter().map(|l| Euclidean.distance(&from, l)))
-        .chain(shape.areas.iter().map(|a| Euclidean.distance(&from, a)))
-        .fold(f64::INFINITY, f64::min);
-    Ok(degrees * metres_per_degree(point[1]))
+    let shape = Shape::overlapping(row)?;
+    let is_covered = |turn: f64| {
+        shape
+            .areas
+            .intersects(&Coord::from([point[0] + turn, point[1]]))
+    };
+    if shape.points.iter().any(|other| is_near([other.x, other.y]))
+        || [0.0, -360.0, 360.0].into_iter().any(is_covered)
+    {
+        return Ok(true);
+    }
+    let lines = shape.lines.iter().chain(rings(&shape.areas));
+    reaches(lines.flat_map(LineString::lines), point, metres)
 }
 
-/// Rectangles that have everything within this distance, by either way to measure it.
+/// Whether any edge comes so near to a point. In space an edge stays close to the chord between its
+/// ends, and each half stays four times closer, so it is halved until the chords decide.
+fn reaches(
+    mut edges: impl Iterator<Item = Line>,
+    point: [f64; 2],
+    metres: f64,
+) -> Result<bool, SpatialError> {
+    let angle = (metres / EARTH_RADIUS_METRES).min(std::f64::consts::PI);
+    let (centre, reach) = (in_space(point.into()), 2.0 * (angle / 2.0).sin() + ROUNDING);
+    let (mut halves, mut divisions) = (Vec::<Line>::new(), 0);
+    while let Some(piece) = halves.pop().or_else(|| edges.next()) {
+        let bulge = (piece.dx().abs() + piece.dy().abs()).to_radians().powi(2) / 8.0;
+        let distance = to_chord(centre, in_space(piece.start), in_space(piece.end));
+        if distance - bulge > reach {
+            continue;
+        }
+        if distance + bulge <= reach || bulge < BULGE_MIN {
+            return Ok(true);
+        }
+        divisions += 1;
+        if divisions > DIVISIONS_MAX || halves.len() > f64::MANTISSA_DIGITS as usize {
+            return Err(SpatialError::TooComplex);
+        }
+        let middle = (piece.start + piece.end) / 2.0;
+        halves.extend([Line::new(piece.start, middle), Line::new(middle, piece.end)]);
+    }
+    Ok(false)
+}
+
+/// A point on the sphere with the radius 1.
+fn in_space(point: Coord) -> [f64; 3] {
+    let (sin_x, cos_x) = point.x.to_radians().sin_cos();
+    let (sin_y, cos_y) = point.y.to_radians().sin_cos();
+    [cos_y * cos_x, cos_y * sin_x, sin_y]
+}
+
+/// The distance from a point to the straight line between two others.
+fn to_chord(point: [f64; 3], start: [f64; 3], end: [f64; 3]) -> f64 {
+    let dot = |a: [f64; 3], b: [f64; 3]| a[0] * b[0] + a[1] * b[1] + a[2] * b[2];
+    let [point, chord] = [point, end].map(|to| [0, 1, 2].map(|axis| to[axis] - start[axis]));
+    let along = (dot(point, chord) / dot(chord, chord).max(f64::MIN_POSITIVE)).clamp(0.0, 1.0);
+    let gap = [0, 1, 2].map(|axis| point[axis] - along * chord[axis]);
+    dot(gap, gap).sqrt()
+}
+
+/// Rectangles that have everything within this distance.
 pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Vec<Bounds>> {
     if longitude.abs() > 180.0 || latitude.abs() > 90.0 {
         return None;
@@ -38,7 +100,6 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
         min: [x - width, latitude - height].map(|least| least - MARGIN_DEGREES),
         max: [x + width, latitude + height].map(|most| most + MARGIN_DEGREES),
     };
-    let in_plane = metres / metres_per_degree(latitude);
     let angle = metres / EARTH_RADIUS_METRES;
     let height = angle.to_degrees();
     let width = match latitude.abs() + height < 89.0 {
@@ -48,8 +109,8 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
         // Near a pole it reaches every longitude.
         false => 180.0,
     };
-    let mut windows = vec![around(longitude, in_plane, in_plane)];
-    windows.extend([0.0, -360.0, 360.0].map(|turn| around(longitude + turn, width, height)));
+    let mut windows =
+        Vec::from([0.0, -360.0, 360.0].map(|turn| around(longitude + turn, width, height)));
     // A point beyond the usual range stands for one within it, which may be near.
     for (axis, end) in [(0, 180.0_f64), (1, 90.0)] {
         let everything = Bounds {
@@ -61,11 +122,6 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
         windows.extend([below, above]);
     }
     Some(windows)
-}
-
-fn metres_per_degree(latitude: f64) -> f64 {
-    let shrinking = latitude.to_radians().cos();
-    METRES_PER_DEGREE_OF_LATITUDE * f64::midpoint(1.0, shrinking * shrinking).sqrt()
 }
 
 fn haversine(a: [f64; 2], b: [f64; 2]) -> f64 {

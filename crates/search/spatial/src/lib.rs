@@ -4,9 +4,10 @@
 //! |------------|------------------------------------------------------------------|
 //! | `matcher`  | one condition, for one row after another                         |
 //! | `shape`    | a geometry as points, lines and areas that do not overlap        |
+//! | `outline`  | the quick answer for a row that is away from the edges of areas  |
 //! | `relate`   | how two shapes lie to each other                                 |
 //! | `lines`    | the same for lines alone, without rounding                       |
-//! | `distance` | distances in metres, as Milvus measures them                     |
+//! | `distance` | distances in metres on the globe                                 |
 //! | `validity` | the rules of the OGC's simple features                           |
 //! | `memory`   | how much memory a comparison takes                               |
 //! | `work`     | refuses what would take `geo` quadratic time or memory           |
@@ -15,6 +16,7 @@ mod distance;
 mod lines;
 mod matcher;
 mod memory;
+mod outline;
 mod relate;
 mod shape;
 #[cfg(test)]

@@ -86,13 +86,17 @@ impl<'c> Matcher<'c> {
                 (Some(of_row), Some(of_given)) if may_relate(*relation, of_row, of_given) => {
                     let given = self.shape.get_or_init(|| Shape::new(given));
                     let given = given.as_ref().map_err(|error| *error)?;
-                    Ok(Contact::of(&Shape::new(row)?, given)?.is(*relation))
+                    Ok(match given.surrounds(of_row) {
+                        Some(true) => matches!(relation, Relation::Within | Relation::Intersects),
+                        Some(false) => false,
+                        None => Contact::of(&Shape::new(row)?, given)?.is(*relation),
+                    })
                 }
                 (None, None) => Ok(*relation == Relation::Equals),
                 _ => Ok(false),
             },
             SpatialCondition::DWithin { point, metres } => match point.root().points().next() {
-                Some(point) => Ok(distance::metres(row, point)? <= *metres),
+                Some(point) => distance::is_within(row, point, *metres),
                 None => Ok(false),
             },
             SpatialCondition::IsValid => validity::is_valid(row),

@@ -16,7 +16,9 @@ use geo::{
 use holdfast_geometry::{Bounds, Geometry, Kind, Part};
 
 use crate::{
-    SpatialError, lines, validity,
+    SpatialError, lines,
+    outline::Outline,
+    validity,
     work::{self, Segments},
 };
 
@@ -31,6 +33,7 @@ pub(crate) struct Shape {
     pub(crate) areas: MultiPolygon,
     bounds: Option<Bounds>,
     layers: OnceCell<Result<Vec<Layer>, SpatialError>>,
+    outline: OnceCell<Outline>,
 }
 
 impl Shape {
@@ -53,6 +56,7 @@ impl Shape {
             areas: MultiPolygon::new(Vec::new()),
             bounds: geometry.bounds(),
             layers: OnceCell::new(),
+            outline: OnceCell::new(),
         };
         shape.add(geometry.root());
         if shape.dimensions() > Dimensions::ZeroDimensional {
@@ -77,6 +81,17 @@ impl Shape {
     pub(crate) fn vertices(&self) -> usize {
         let all = self.lines.iter().chain(rings(&self.areas));
         all.map(|line| line.0.len()).sum()
+    }
+
+    /// Whether a rectangle is in the interior or outside, if that is quick to see.
+    pub(crate) fn surrounds(&self, row: Bounds) -> Option<bool> {
+        if !self.points.is_empty() || !self.lines.0.is_empty() {
+            return None;
+        }
+        check_coordinates(Some(row)).ok()?;
+        self.outline
+            .get_or_init(|| Outline::of(&self.areas))
+            .surrounds(row)
     }
 
     /// Where a point is. `geo` has this too, but takes a point at which two members touch for outside.

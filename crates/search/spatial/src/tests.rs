@@ -5,7 +5,7 @@ use std::f64::consts::TAU;
 
 use holdfast_geometry::{Geometry, Relation, SpatialCondition};
 
-use crate::{Matcher, SpatialError, distance};
+use crate::{Matcher, SpatialError};
 
 const SQUARE: &str = "POLYGON ((0 0, 4 0, 4 4, 0 4, 0 0))";
 
@@ -144,13 +144,18 @@ fn distances_are_metres_and_cross_the_date_line_and_the_poles() {
         ("POINT (180 89.5)", [0.0, 89.5], 111_195.0),
         ("POINT (361 0)", [0.0, 0.0], 111_195.0),
         ("POINT (2 60)", [0.0, 60.0], 111_191.0),
-        ("LINESTRING (1 -9, 1 9)", [0.0, 0.0], 111_320.0),
-        ("MULTIPOINT (0 61)", [0.0, 60.0], 88_006.0),
+        ("LINESTRING (1 -9, 1 9)", [0.0, 0.0], 111_195.0),
+        ("MULTIPOINT (0 61)", [0.0, 60.0], 111_195.0),
+        ("LINESTRING (-179.5 -9, -179.5 7)", [179.5, 0.0], 111_195.0),
+        ("LINESTRING (-170 89, 170 89)", [0.0, 90.0], 111_195.0),
+        (
+            "POLYGON ((-50 61, 70 61, 0 80, -50 61))",
+            [0.0, 60.0],
+            111_195.0,
+        ),
     ] {
         let row = geometry(row);
-        let found = distance::metres(&row, point).unwrap();
-        assert!((found - metres).abs() < 1.0, "{row}: {found}");
-        for (metres, expected) in [(found, true), (found - 1.0, false)] {
+        for (metres, expected) in [(metres + 1.0, true), (metres - 1.0, false)] {
             let point = geometry(&format!("POINT ({} {})", point[0], point[1]));
             let near = SpatialCondition::DWithin { point, metres };
             assert_eq!(Matcher::new(&near).holds(&row), Ok(expected), "{row}");
