@@ -66,23 +66,15 @@ pub(crate) fn finish(
     })
 }
 
-/// What a column of the answer has.
-#[derive(Clone, Copy, Debug)]
-enum Source {
-    /// The values of this one of the fields that rows are grouped by.
-    Key(usize),
-    /// The values of this aggregate.
-    Aggregate(usize),
-}
-
 /// The groups and aggregates that a query asks for.
 #[derive(Debug)]
 pub struct Aggregation {
     spec: Arc<AggregateSpec>,
-    /// The name and the type of each column of the answer, and its values.
-    columns: Vec<(FieldSchema, Source)>,
-    /// How groups are sorted: by the fields of `order_by_fields`, then by all fields. Each is an index
-    /// into their key.
+    /// The name and the type of each value of a group: first its fields, then its aggregates.
+    values: Vec<FieldSchema>,
+    /// Which of the values the answer has.
+    columns: Vec<usize>,
+    /// By which of them groups are sorted: those of `order_by_fields`, then all fields.
     order: Vec<(usize, Direction)>,
     times: TimeFormat,
 }
@@ -108,24 +100,28 @@ impl Aggregation {
         if !keys.is_empty() && params.boolean("iterator")? == Some(true) {
             return Err(params.invalid("iterator", "iterators don't go with group_by_fields"));
         }
-        let order = order(&keys, params)?;
-        let (mut columns, mut aggregates) = (Vec::<(FieldSchema, Source)>::new(), Vec::new());
-        for name in output_fields.iter().map(|name| name.trim()) {
-            if columns.iter().any(|(column, _)| column.name == name) {
-                continue;
+        let mut values: Vec<FieldSchema> = keys.iter().copied().cloned().collect();
+        let mut aggregates = Vec::new();
+        let mut place_of = |name: &str| -> Result<usize, String> {
+            if let Some(at) = values.iter().position(|value| value.name == name) {
+                return Ok(at);
             }
-            if let Some(at) = keys.iter().position(|key| key.name == name) {
-                columns.push((keys[at].clone(), Source::Key(at)));
-                continue;
-            }
-            let (aggregate, data_type) = aggregate(schema, name, &keys)
-                .map_err(|problem| Failure::invalid(format!("output_fields: {problem}")))?;
-            let column = FieldSchema::plain(FieldId(0), name, data_type);
-            columns.push((column, Source::Aggregate(aggregates.len())));
+            let (aggregate, data_type) = aggregate(schema, name, &keys)?;
             aggregates.push(aggregate);
+            values.push(FieldSchema::plain(FieldId(0), name, data_type));
+            Ok(values.len() - 1)
+        };
+        let order = order(&keys, params, &mut place_of)?;
+        let mut columns = Vec::new();
+        for name in output_fields {
+            let at = place_of(name.trim())
+                .map_err(|problem| Failure::invalid(format!("output_fields: {problem}")))?;
+            if !columns.contains(&at) {
+                columns.push(at);
+            }
         }
         if columns.is_empty() {
-            columns.extend((0..keys.len()).map(|at| (keys[at].clone(), Source::Key(at))));
+            columns.extend(0..keys.len());
         }
         let counts_rows = output_fields.iter().any(|name| is_count(name));
         if counts_rows && keys.is_empty() && params.text("limit").is_some() {
@@ -139,6 +135,7 @@ impl Aggregation {
                 group_by,
                 aggregates,
             }),
+            values,
             columns,
             order,
             times: times.clone(),
@@ -183,33 +180,40 @@ impl Aggregation {
         }
         let mut merged = Groups::new(Arc::clone(&self.spec));
         merged.add_groups(found)?;
-        let merged = merged.into_groups().into_iter().map(|group| Group {
-            key: group.key.iter().map(groups::cell).collect(),
-            accumulators: group.accumulators,
-        });
-        let mut merged: Vec<Group> = merged.collect();
+        let merged = merged
+            .into_groups()
+            .into_iter()
+            .map(|group| self.values_of(&group));
+        let mut merged: Vec<Group> = merged.collect::<Result<_, _>>()?;
         merged.sort_unstable_by(|a, b| {
             Direction::compare_rows(
                 self.order.iter().map(|(_, direction)| *direction),
-                self.order.iter().map(|(at, _)| &a.key[*at]),
-                self.order.iter().map(|(at, _)| &b.key[*at]),
+                self.order.iter().map(|(at, _)| &a[*at]),
+                self.order.iter().map(|(at, _)| &b[*at]),
             )
         });
         Ok(merged)
     }
 
+    fn values_of(&self, group: &PartialGroup) -> Result<Group, Failure> {
+        let mut values = Vec::with_capacity(self.values.len());
+        values.extend(group.key.iter().map(groups::cell));
+        for (accumulator, aggregate) in group.accumulators.iter().zip(&self.spec.aggregates) {
+            let field = &self.values[values.len()];
+            values.push(finish(
+                accumulator,
+                aggregate.function,
+                (&field.name, &field.data_type),
+            )?);
+        }
+        Ok(values)
+    }
+
     fn columns_of(&self, groups: &[Group]) -> Result<Vec<FieldData>, Failure> {
         let mut columns = Vec::with_capacity(self.columns.len());
-        for (field, source) in &self.columns {
-            let value = |group: &Group| match *source {
-                Source::Key(at) => Ok(group.key[at].clone()),
-                Source::Aggregate(at) => finish(
-                    &group.accumulators[at],
-                    self.spec.aggregates[at].function,
-                    (&field.name, &field.data_type),
-                ),
-            };
-            let values: Vec<Cell> = groups.iter().map(value).collect::<Result<_, _>>()?;
+        for &at in &self.columns {
+            let field = &self.values[at];
+            let values: Vec<Cell> = groups.iter().map(|group| group[at].clone()).collect();
             let column = cells::to_column(&values, &field.data_type)?;
             columns.push(field_data::from_column_as(&column, field, &self.times)?);
         }
@@ -217,11 +221,8 @@ impl Aggregation {
     }
 }
 
-/// A row of the answer.
-struct Group {
-    key: Vec<Cell>,
-    accumulators: Box<[Accumulator]>,
-}
+/// The values of a group.
+type Group = Vec<Cell>;
 
 /// What is before the parentheses of `sum(price)`, and what is in them.
 fn call(name: &str) -> Option<(&str, &str)> {
@@ -310,10 +311,9 @@ fn group_fields<'s>(
             return Err(params.invalid(GROUP_BY, format_args!("field {name} not exist")));
         };
         let is_groupable = match field.data_type.category() {
-            Category::Integer | Category::Timestamp => true,
+            Category::Bool | Category::Integer | Category::Timestamp => true,
             Category::Text => field.data_type == DataType::VarChar,
-            Category::Bool
-            | Category::Floating
+            Category::Floating
             | Category::Json
             | Category::Geometry
             | Category::Array
@@ -323,7 +323,7 @@ fn group_fields<'s>(
             return Err(params.invalid(
                 GROUP_BY,
                 format_args!(
-                    "group by field {name} has unsupported data type {}: group by integers, VarChar or Timestamptz",
+                    "group by field {name} has unsupported data type {}: group by booleans, integers, VarChar or Timestamptz",
                     type_name(&field.data_type)
                 ),
             ));
@@ -335,22 +335,22 @@ fn group_fields<'s>(
     Ok(fields)
 }
 
-fn order(keys: &[&FieldSchema], params: &Params) -> Result<Vec<(usize, Direction)>, Failure> {
+/// `place_of` finds a field or an aggregate among the values of a group.
+fn order(
+    keys: &[&FieldSchema],
+    params: &Params,
+    mut place_of: impl FnMut(&str) -> Result<usize, String>,
+) -> Result<Vec<(usize, Direction)>, Failure> {
     let mut order = Vec::new();
     for (name, direction) in items_of_query(params)? {
-        let Some(at) = keys.iter().position(|key| key.name == name) else {
-            let problem = match call(name) {
-                Some(_) => format!(
-                    "ORDER BY on aggregate expression '{}' is not yet supported: sort the groups in the client",
-                    name.to_lowercase()
-                ),
-                None => format!(
-                    "ORDER BY field '{name}' is not valid: when using GROUP BY or aggregates, ORDER BY can only reference GROUP BY columns. Valid targets are: {}",
-                    listed(keys)
-                ),
-            };
-            return Err(params.invalid(ORDER_BY, problem));
-        };
+        let at = place_of(name).map_err(|problem| match call(name) {
+            Some(_) => problem,
+            None => format!(
+                "ORDER BY field '{name}' is not valid: when using GROUP BY or aggregates, ORDER BY can only reference GROUP BY columns or aggregates. Valid targets are: {}",
+                listed(keys)
+            ),
+        });
+        let at = at.map_err(|problem| params.invalid(ORDER_BY, problem))?;
         order.push((at, direction));
     }
     order.extend((0..keys.len()).map(|at| (at, Direction::ASCENDING)));

@@ -12,8 +12,9 @@ use crate::{
     read::{memory::ReadMemory, query::QueryPlan, view::View},
 };
 
-/// Groups are in memory as the nodes sent them, merged, and as columns.
-const GROUP_COPIES: u64 = 3;
+/// Merged groups take the place of those that the nodes sent. Only their values are copied, into
+/// columns and into the answer.
+const VALUE_COPIES: u64 = 2;
 
 /// The columns of the answer.
 pub(super) async fn run(
@@ -26,8 +27,9 @@ pub(super) async fn run(
     let found = view.aggregate(proxy, rows, aggregation.spec(), plan.ignore_growing);
     let found = found.await?;
     let bytes: u64 = found.iter().map(PartialGroup::bytes).sum();
+    let values: u64 = found.iter().map(PartialGroup::answer_bytes).sum();
     let mut memory = ReadMemory::new(&proxy.budget);
-    memory.reserve(GROUP_COPIES * bytes, Groups::REMEDY)?;
+    memory.reserve(bytes + VALUE_COPIES * values, Groups::REMEDY)?;
     let (aggregation, offset, limit) = (Arc::clone(aggregation), plan.offset, plan.limit);
     let merge = move || aggregation.answer(found, offset, limit);
     proxy.pool.run_sized(bytes, merge).await?

@@ -16,7 +16,7 @@ const AUTOMATON_BYTES_MAX: usize = 2 << 20;
 const STATES_BYTES_MAX: usize = 512 << 10;
 /// Memory of the shortest expression.
 const BASE_BYTES: usize = 128 << 10;
-/// Memory for a byte of an expression that has no counts and no classes of Unicode.
+/// Memory for a byte of an expression with its counts and its classes of Unicode written out.
 const BYTE_BYTES: usize = 4 << 10;
 
 /// A regular expression. It matches a text if it matches any part of it. Cheap to clone.
@@ -83,11 +83,11 @@ impl Regex {
 
     /// About the most memory that an expression takes, found without compiling it.
     pub(crate) fn bytes_max(pattern: &str) -> usize {
-        let all = 3 * AUTOMATON_BYTES_MAX;
-        match ["{", "\\p", "\\P"].iter().any(|it| pattern.contains(it)) {
-            true => all,
-            false => all.min(BASE_BYTES + BYTE_BYTES * pattern.len()),
-        }
+        let length = match ["{", "\\p", "\\P"].iter().any(|it| pattern.contains(it)) {
+            true => Self::cost(pattern),
+            false => pattern.len(),
+        };
+        (BASE_BYTES + BYTE_BYTES.saturating_mul(length)).min(3 * AUTOMATON_BYTES_MAX)
     }
 
     /// The expression as it was written.

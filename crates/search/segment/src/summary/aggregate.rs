@@ -143,6 +143,13 @@ impl PartialGroup {
         let accumulators: u64 = self.accumulators.iter().map(Accumulator::bytes).sum();
         2 * size_of::<Self>() as u64 + key + accumulators
     }
+
+    /// The memory that its row of the answer takes: a value for each field and each aggregate.
+    #[must_use]
+    pub fn answer_bytes(&self) -> u64 {
+        let results = self.accumulators.iter().map(|one| one.extreme.bytes());
+        self.key.iter().map(GroupValue::bytes).chain(results).sum()
+    }
 }
 
 /// The groups of some rows, with their aggregates.
