@@ -113,7 +113,7 @@ pub(super) fn resolve(
         VectorType::Binary if index_type == AUTOINDEX && metric == Metric::MhJaccard => {
             IndexKind::MinHashLsh(match of_minhash {
                 true => bands_of_function(field),
-                false => minhash_params(field, params)?,
+                false => minhash_params(field, params, ONE_BAND)?,
             })
         }
         _ if (index_type == MINHASH_LSH) != (metric == Metric::MhJaccard) => {
@@ -122,7 +122,11 @@ pub(super) fn resolve(
             ));
         }
         VectorType::Binary if index_type == MINHASH_LSH => {
-            IndexKind::MinHashLsh(minhash_params(field, params)?)
+            let defaults = match of_minhash && !params.contains_key("mh_lsh_band") {
+                true => bands_of_function(field),
+                false => ONE_BAND,
+            };
+            IndexKind::MinHashLsh(minhash_params(field, params, defaults)?)
         }
         VectorType::Binary => {
             integer(params, "nlist", 1, 65_536)?;
@@ -227,7 +231,13 @@ fn metric_of_signatures(params: &ParamMap) -> Result<Metric, Failure> {
     }
 }
 
-/// What `AUTOINDEX` builds for the output of a MinHash function.
+/// The defaults of Milvus, for signatures whose layout only the client knows.
+const ONE_BAND: MinHashParams = MinHashParams {
+    element_bits: 8,
+    bands: 1,
+};
+
+/// What is built for the output of a MinHash function, unless the client chooses the bands.
 fn bands_of_function(field: &FieldSchema) -> MinHashParams {
     /// Two texts with the similarity s share a band with the probability s to this power.
     const BAND_VALUES: u32 = 4;
@@ -238,7 +248,11 @@ fn bands_of_function(field: &FieldSchema) -> MinHashParams {
     }
 }
 
-fn minhash_params(field: &FieldSchema, params: &ParamMap) -> Result<MinHashParams, Failure> {
+fn minhash_params(
+    field: &FieldSchema,
+    params: &ParamMap,
+    defaults: MinHashParams,
+) -> Result<MinHashParams, Failure> {
     for key in [
         "with_raw_data",
         "mh_lsh_code_in_mem",
@@ -253,8 +267,8 @@ fn minhash_params(field: &FieldSchema, params: &ParamMap) -> Result<MinHashParam
         Ok::<_, Failure>(given.map_or(default, |n| u32::try_from(n).expect("in 1..=i32::MAX")))
     };
     let minhash = MinHashParams {
-        element_bits: number("mh_element_bit_width", 8)?,
-        bands: number("mh_lsh_band", 1)?,
+        element_bits: number("mh_element_bit_width", defaults.element_bits)?,
+        bands: number("mh_lsh_band", defaults.bands)?,
     };
     minhash
         .band_bytes(field.dim.unwrap_or(0) as usize)
