@@ -26,7 +26,7 @@ static RTREE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 pub fn forms(input: &[u8]) {
     let bytes = edits::file(&COLLECTION.to_wkb(), input, |_| ());
     let read = [
-        Geometry::from_wkt(&String::from_utf8_lossy(input)),
+        Geometry::from_text(&String::from_utf8_lossy(input)),
         Geometry::from_wkb(&bytes),
     ];
     for geometry in read.into_iter().flatten() {

@@ -27,6 +27,15 @@ pub enum GeometryError {
     /// The bytes are not WKB.
     #[error("malformed WKB: {0}")]
     Malformed(&'static str),
+    /// The text begins like GeoJSON, and is not a geometry of it.
+    #[error("syntax error: it is not a GeoJSON geometry: {0}")]
+    GeoJson(String),
+    /// It names a coordinate system, which a field can't keep.
+    #[error(
+        "its coordinate system is {0}, and distances need longitude and latitude: convert it to \
+         EPSG:4326 (to_crs(4326) in GeoPandas), or write plain WKT to keep the numbers as they are"
+    )]
+    Crs(String),
     /// The text is longer than [`MAX_TEXT_BYTES`].
     #[error("the text has {0} bytes, and a geometry may have {MAX_TEXT_BYTES}; simplify it")]
     TooLong(usize),

@@ -1,13 +1,20 @@
 //! Well-known binary, with the ISO's types for Z and M. An empty point has NaN for all its numbers.
 //!
-//! Either byte order is read, and little-endian is written.
+//! Either byte order is read, and so is PostGIS's extended form. Little-endian is written.
 
-use crate::geometry::{Geometry, GeometryError, Kind, Layout, MAX_DEPTH, Node, Size};
+use crate::{
+    check_crs,
+    geometry::{Geometry, GeometryError, Kind, Layout, MAX_DEPTH, Node, Size},
+};
 
 const BIG_ENDIAN: u8 = 0;
 const LITTLE_ENDIAN: u8 = 1;
 /// A type is the number of the kind, plus this times the number of the layout.
 const LAYOUT_STEP: u32 = 1000;
+/// The flags in a type of the extended form.
+const HAS_Z: u32 = 1 << 31;
+const HAS_M: u32 = 1 << 30;
+const HAS_SRID: u32 = 1 << 29;
 
 impl Geometry {
     /// Reads WKB. No count in it is trusted: memory grows only with the bytes that are there.
@@ -84,6 +91,11 @@ impl Reader<'_> {
             _ => return Err(GeometryError::Malformed("unknown byte order")),
         };
         let code = u32::from_le_bytes(self.take()?);
+        if code & HAS_SRID != 0 {
+            check_crs(&u32::from_le_bytes(self.take()?).to_string())?;
+        }
+        let flagged = u32::from(code & HAS_Z != 0) + 2 * u32::from(code & HAS_M != 0);
+        let code = (code & !(HAS_Z | HAS_M | HAS_SRID)) + LAYOUT_STEP * flagged;
         let mut kinds = Kind::ALL.into_iter();
         let kind = kinds.find(|kind| *kind as u32 == code % LAYOUT_STEP);
         let layout = Layout::ALL.get((code / LAYOUT_STEP) as usize);

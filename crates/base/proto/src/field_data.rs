@@ -29,7 +29,10 @@ use holdfast_types::{
     limits::MAX_MESSAGE_BYTES,
 };
 
-use crate::milvus::schema::{FieldData, field_data::Field};
+use crate::milvus::{
+    common::MsgBase,
+    schema::{FieldData, field_data::Field},
+};
 pub use encoded::{EncodedColumn, nested, struct_field};
 pub use output::{as_texts, from_column, from_column_as};
 use presence::Presence;
@@ -39,6 +42,25 @@ pub use structs::{struct_data, struct_to_columns};
 /// request but take memory in the column. Without a limit, a small request could allocate any
 /// amount of memory.
 const MAX_COLUMN_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
+
+/// The property that [`restored_rows`] sets.
+const RESTORED_ROWS: &str = "holdfast.restored_rows";
+
+/// The `base` of an insert whose rows come from a collection or its export. As in a bulk import, they
+/// may have dynamic keys with the names of fields that were added after them.
+#[must_use]
+pub fn restored_rows() -> MsgBase {
+    MsgBase {
+        properties: [(RESTORED_ROWS.to_owned(), "true".to_owned())].into(),
+        ..MsgBase::default()
+    }
+}
+
+/// Whether an insert has the `base` of [`restored_rows`].
+#[must_use]
+pub fn has_restored_rows(base: Option<&MsgBase>) -> bool {
+    base.is_some_and(|base| base.properties.contains_key(RESTORED_ROWS))
+}
 
 /// The column of `field` for `rows` rows, in the layout that [`holdfast_types::columns`] describes.
 /// Rows without a value get the field's default, or null. Float vectors are moved, not copied.

@@ -8,6 +8,7 @@
 //! | `column`   | the values of one field                 |
 //! | `structs`  | the values of an array of structs       |
 //! | [`rows`]   | rows as columns                         |
+//! | [`mod@write`] | values in answers and files          |
 
 mod column;
 pub mod read;
@@ -15,6 +16,7 @@ pub mod rows;
 pub mod scalar;
 mod structs;
 pub mod vector;
+pub mod write;
 
 /// The end of an error message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,9 +5,11 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use crate::timestamptz::{TimeError, parse_instant};
+
 const LOGICAL_BITS: u32 = 18;
-/// Length of a time in RFC 3339 with nanoseconds and an offset.
-const RFC_3339_LENGTH_MAX: usize = 35;
+/// Maximum length of a time. It can be part of a collection's name, which is logged.
+const TEXT_BYTES_MAX: usize = 40;
 
 /// `physical unix milliseconds << 18 | logical counter`, the form that Milvus clients expect.
 ///
@@ -47,58 +49,50 @@ impl Timestamp {
         Self(Self::from_unix_ms(ms).0 | ((1 << LOGICAL_BITS) - 1))
     }
 
-    /// The end of the millisecond that a text in RFC 3339 names, with any offset from UTC.
-    #[must_use]
-    pub fn from_rfc3339(text: &str) -> Option<Self> {
-        if text.len() > RFC_3339_LENGTH_MAX || !text.is_ascii() {
-            return None;
+    /// The end of the millisecond that a text names, in any form of [`crate::Zone::parse`] that has
+    /// an offset.
+    ///
+    /// # Errors
+    /// [`TimeError`].
+    pub fn from_text(text: &str) -> Result<Self, TimeError> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(TimeError::Form);
         }
-        let text = text.to_ascii_uppercase().replacen(' ', "T", 1);
-        let (local, offset_ms) = match text.strip_suffix('Z') {
-            Some(local) => (local, 0),
-            None => {
-                let (local, offset) = text.split_at(text.len().checked_sub("+00:00".len())?);
-                (local, offset_ms(offset)?)
-            }
-        };
-        if local.contains(['+', 'Z']) {
-            return None;
-        }
-        let time = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
-        let ms = u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
-        ms.checked_add_signed(-offset_ms).map(Self::end_of_unix_ms)
+        let micros = u64::try_from(parse_instant(text)?).map_err(|_| TimeError::BeforeEpoch)?;
+        Ok(Self::end_of_unix_ms(micros / 1_000))
     }
 
-    /// A time as people give it: as for [`Self::from_rfc3339`], or like `10 minutes ago`.
-    #[must_use]
-    pub fn parse(text: &str, now_ms: u64) -> Option<Self> {
-        let Some(age) = text.trim().strip_suffix("ago") else {
-            return Self::from_rfc3339(text.trim());
+    /// A time as people give it: as for [`Self::from_text`], `now`, or like `10 minutes ago`.
+    ///
+    /// # Errors
+    /// [`TimeError`].
+    pub fn parse(text: &str, now_ms: u64) -> Result<Self, TimeError> {
+        let lower = text.trim().to_ascii_lowercase();
+        let age = match lower.strip_suffix("ago") {
+            None if lower == "now" => Duration::ZERO,
+            None => return Self::from_text(text.trim()),
+            // `10M` is months for some programs, and minutes for most people.
+            Some(_)
+                if text
+                    .split(|c: char| !c.is_alphabetic())
+                    .any(|unit| unit == "M") =>
+            {
+                return Err(TimeError::Age);
+            }
+            Some(age) => {
+                let unit = age.strip_prefix("an ").or_else(|| age.strip_prefix("a "));
+                let age = unit.map_or_else(|| age.to_owned(), |unit| format!("1 {unit}"));
+                humantime::parse_duration(age.trim()).map_err(|_| TimeError::Age)?
+            }
         };
-        let age = humantime::parse_duration(age.trim()).ok()?;
-        let ms = now_ms.checked_sub(u64::try_from(age.as_millis()).ok()?)?;
-        Some(Self::end_of_unix_ms(ms))
+        let ms = now_ms.checked_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        ms.map(Self::end_of_unix_ms).ok_or(TimeError::BeforeEpoch)
     }
 
     /// The next later timestamp.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
-    }
-}
-
-/// How far `+02:00` or the like is ahead of UTC.
-fn offset_ms(text: &str) -> Option<i64> {
-    let [sign, h1, h2, b':', m1, m2] = *text.as_bytes() else {
-        return None;
-    };
-    let digit = |byte: u8| char::from(byte).to_digit(10).map(i64::from);
-    let (hours, minutes) = (digit(h1)? * 10 + digit(h2)?, digit(m1)? * 10 + digit(m2)?);
-    let ms = (hours < 24 && minutes < 60).then_some((hours * 60 + minutes) * 60_000)?;
-    match sign {
-        b'+' => Some(ms),
-        b'-' => Some(-ms),
-        _ => None,
     }
 }
 
@@ -145,6 +139,11 @@ mod tests {
             ("2027-01-01T05:30:00.123+05:30", NOW_MS),
             ("2026-12-31T16:00:00-08:00", NOW_MS - 123),
             ("10 minutes ago", NOW_MS - 600_000),
+            ("10 Minutes ago", NOW_MS - 600_000),
+            ("an hour ago", NOW_MS - 3_600_000),
+            ("now", NOW_MS),
+            ("2027-01-01 01:00:00 +0100", NOW_MS - 123),
+            ("@1798761600", NOW_MS - 123),
             ("1h 5s ago", NOW_MS - 3_605_000),
         ] {
             let read = Timestamp::parse(text, NOW_MS).unwrap();
@@ -154,6 +153,7 @@ mod tests {
             "",
             "ago",
             "yesterday",
+            "10M ago",
             "10 minutes",
             "100 years ago",
             "2027-01-01",
@@ -164,7 +164,7 @@ mod tests {
             "2027-01-01T00:00:0\u{e9}00:00",
             "1970-01-01T00:00:00+01:00",
         ] {
-            assert_eq!(Timestamp::parse(text, NOW_MS), None, "{text}");
+            assert!(Timestamp::parse(text, NOW_MS).is_err(), "{text}");
         }
     }
 

@@ -32,9 +32,27 @@ const LAST_CYCLE_SECONDS: i64 = 17 * CYCLE_SECONDS;
 pub enum TimeError {
     /// It has another form, or names a day or an hour that there is not.
     #[error(
-        "Does not match any known format: write a date and a time like 2025-05-01T23:59:59+08:00, or leave out the offset for the time zone of the collection"
+        "Does not match any known format: write a date that exists, with the year first, like 2025-05-01T23:59:59+08:00"
     )]
     Form,
+    /// It is a number, whose unit is unknown.
+    #[error(
+        "Does not match any known format: a number may count days, seconds or milliseconds. Write it like 2025-05-01T23:59:59Z (with date_format=\"iso\" in to_json of pandas and datasets), or put @ before seconds since 1970"
+    )]
+    Number,
+    /// It has no offset, and there is no collection whose zone would apply.
+    #[error(
+        "it has no time zone: end it with a time of day and Z for UTC, or an offset like +01:00"
+    )]
+    NoZone,
+    /// It ends with `ago`, but what comes before is not a clear duration.
+    #[error(
+        "write a number and the whole name of its unit, like '10 minutes ago' or '2 months ago'"
+    )]
+    Age,
+    /// It is earlier than any [`crate::Timestamp`].
+    #[error("it is before 1970")]
+    BeforeEpoch,
     /// No place on earth has its offset.
     #[error("UTC offset hour {0} is out of the valid range [-12, 14]")]
     Offset(i64),
@@ -55,6 +73,12 @@ impl TimeError {
 #[must_use]
 pub fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(64)]
+}
+
+/// Reads a time that must have an offset, as microseconds since the Unix epoch.
+pub(crate) fn parse_instant(text: &str) -> Result<i64, TimeError> {
+    let written = text::read(text)?;
+    Ok((written.seconds - written.offset.ok_or(TimeError::NoZone)?) * MICROS + written.micros)
 }
 
 /// A time zone of the IANA database, which is part of the binary.
@@ -109,11 +133,13 @@ impl Zone {
 
     /// The time in RFC 3339, as clocks in this zone show it: `2025-05-01T23:59:59.25+08:00`.
     ///
-    /// The form has no place for the seconds that some offsets had before 1972. They are cut off.
+    /// The form has no place for the seconds that some offsets had before 1972, so the text names
+    /// the same instant with the next offset that can be read back. Rounding up keeps midnight in its day.
     #[must_use]
     pub fn format(&self, micros: i64) -> String {
         let seconds = micros.div_euclid(MICROS);
-        let offset = self.offset(seconds);
+        let offset = (self.offset(seconds) + 59).div_euclid(60) * 60;
+        let offset = offset.clamp(*text::OFFSETS.start(), *text::OFFSETS.end());
         text::write(
             Civil::of(seconds + offset),
             micros.rem_euclid(MICROS),

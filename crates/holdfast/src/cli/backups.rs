@@ -431,10 +431,10 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
 }
 
 /// A moment. A relative time is measured by the clock of this machine.
-pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    Timestamp::parse(text, SystemClock::new().unix_ms()).ok_or(
-        "it takes a time such as 2027-01-05T10:31:07.250Z or 2027-01-05T11:31:07+01:00, or one like '10 minutes ago'",
-    )
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
+    Timestamp::parse(text, SystemClock::new().unix_ms()).map_err(|error| {
+        format!("{error}. It takes a time such as 2027-01-05T10:31:07.250Z or '10 minutes ago'")
+    })
 }
 
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {

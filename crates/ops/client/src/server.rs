@@ -85,8 +85,10 @@ calls! {
     "ListAliases": ListAliasesRequest -> ListAliasesResponse;
     "ListDatabases": ListDatabasesRequest -> ListDatabasesResponse;
     "LoadCollection": LoadCollectionRequest;
+    "LoadPartitions": LoadPartitionsRequest;
     "Query": QueryRequest -> QueryResults;
     "ReleaseCollection": ReleaseCollectionRequest;
+    "ReleasePartitions": ReleasePartitionsRequest;
     "RestoreSnapshot": RestoreSnapshotRequest -> RestoreSnapshotResponse;
     "Search": SearchRequest -> SearchResults;
     "ShowCollections": ShowCollectionsRequest -> ShowCollectionsResponse;

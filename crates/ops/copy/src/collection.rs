@@ -14,6 +14,7 @@ use crate::{
     compare,
     databases::Options,
     definitions::{self, Definition},
+    loading::{self, Released},
     pages::{Pages, Rows},
     report::{CollectionReport, Comparison},
     rows::Key,
@@ -45,10 +46,10 @@ pub(crate) async fn copy(
     show: &mut dyn FnMut(&str),
 ) -> anyhow::Result<()> {
     let definition = Definition::read(source, &options.skipped_fields, &mut report.notes).await?;
-    let was_released = definitions::is_released(source).await?;
+    let was_released = Released::of(source, &definition).await?;
     ensure!(
-        options.load || !was_released,
-        "it is not loaded in the source, and rows are read by queries: load it, or give --load"
+        options.load || was_released == Released::Nothing,
+        "it is not loaded in the source, or only in part, and rows are read by queries: load it, or give --load"
     );
     let described = &definition.described;
     let id = format!(
@@ -74,8 +75,8 @@ pub(crate) async fn copy(
 
     // A new copy ends loaded if the source is. A finished one stays as it is.
     let ends_released = match checkpoint {
-        Some(_) => was_released,
-        None => definitions::is_released(target).await?,
+        Some(_) => was_released.clone(),
+        None => Released::of(target, &definition).await?,
     };
     let mut steps = Steps {
         source,
@@ -89,8 +90,8 @@ pub(crate) async fn copy(
     if copied.as_ref().is_err_and(|e| e.is::<Unreachable>()) {
         return copied;
     }
-    for (side, releases) in [(source, was_released), (target, ends_released)] {
-        if releases && let Err(error) = definitions::release(side).await {
+    for (side, released) in [(source, was_released), (target, ends_released)] {
+        if let Err(error) = released.restore(side).await {
             steps.report.notes.push(format!("it stays loaded: {error}"));
         }
     }
@@ -110,7 +111,7 @@ impl<'a> Steps<'a> {
     async fn run(&mut self, checkpoint: Option<Checkpoint>, updates: bool) -> anyhow::Result<()> {
         let (definition, target) = (self.definition, self.target);
         (self.show)("loading the source");
-        let loaded = definitions::load(self.source).await;
+        let loaded = loading::load(self.source, definition).await;
         loaded.context("cannot load it in the source")?;
         let is_unfinished = checkpoint.is_some();
         if updates {
@@ -123,7 +124,7 @@ impl<'a> Steps<'a> {
             self.copy_rows(checkpoint).await?;
         }
         (self.show)("loading the copy");
-        let loaded = definitions::load(target).await;
+        let loaded = loading::load(target, definition).await;
         loaded.context("cannot load the copy to verify it")?;
         if updates {
             let updated = self.compare(true).await?;

@@ -6,18 +6,17 @@ use anyhow::{Context, bail, ensure};
 use holdfast_proto::{
     kv,
     milvus::{
-        common::{KeyValuePair, LoadState},
+        common::KeyValuePair,
         milvus::{DescribeCollectionResponse, IndexDescription},
         schema::{CollectionSchema, DataType, FieldSchema, FunctionSchema, FunctionType},
     },
 };
 use prost::Message;
-use tokio::time::sleep;
 
 use crate::{
     report::Notes,
     rows::DYNAMIC,
-    server::{Collection, PAUSE, Refused, request},
+    server::{Collection, Refused, request},
 };
 
 /// Property that lets rows bring their keys although the server generates them.
@@ -454,7 +453,7 @@ pub(crate) async fn describe(of: Collection<'_>) -> anyhow::Result<DescribeColle
     of.server.call(describe).await
 }
 
-async fn partitions(of: Collection<'_>) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn partitions(of: Collection<'_>) -> anyhow::Result<Vec<String>> {
     let shown = of.server.call_if_known(request!(ShowPartitionsRequest, of));
     Ok(shown.await?.unwrap_or_default().partition_names)
 }
@@ -474,33 +473,4 @@ pub(crate) async fn set_property(of: Collection<'_>, key: &str, value: &str) -> 
 pub(crate) async fn remove_property(of: Collection<'_>, key: &str) -> anyhow::Result<()> {
     let alter = request!(AlterCollectionRequest, of, delete_keys: vec![key.to_owned()]);
     of.server.call(alter).await.map(drop)
-}
-
-/// A server that knows no loading has everything loaded.
-async fn load_state(of: Collection<'_>) -> anyhow::Result<LoadState> {
-    let answer = of.server.call_if_known(request!(GetLoadStateRequest, of));
-    Ok(answer.await?.map_or(LoadState::Loaded, |a| a.state()))
-}
-
-pub(crate) async fn is_released(of: Collection<'_>) -> anyhow::Result<bool> {
-    Ok(load_state(of).await? == LoadState::NotLoad)
-}
-
-/// Loads a collection unless it is loaded, and waits for that.
-pub(crate) async fn load(of: Collection<'_>) -> anyhow::Result<()> {
-    if is_released(of).await? {
-        of.server.call(request!(LoadCollectionRequest, of)).await?;
-    }
-    loop {
-        match load_state(of).await? {
-            LoadState::Loaded => return Ok(()),
-            LoadState::Loading => sleep(PAUSE).await,
-            LoadState::NotLoad | LoadState::NotExist => bail!("the server has given up the load"),
-        }
-    }
-}
-
-pub(crate) async fn release(of: Collection<'_>) -> anyhow::Result<()> {
-    let release = request!(ReleaseCollectionRequest, of);
-    of.server.call(release).await.map(drop)
 }

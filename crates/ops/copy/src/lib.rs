@@ -10,6 +10,7 @@
 //! | `collection`  | the steps for one collection, and resuming them             |
 //! | `definitions` | schema, properties, partitions, indexes, aliases, loading   |
 //! | `compare`     | compares the rows of both sides, and updates the target     |
+//! | `loading`     | loads both sides, and puts their load state back |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
 //! | `report`      | what was copied, and what was not                           |
@@ -18,6 +19,7 @@ mod collection;
 mod compare;
 mod databases;
 mod definitions;
+mod loading;
 mod pages;
 mod report;
 mod rows;

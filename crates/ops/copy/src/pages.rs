@@ -5,7 +5,7 @@
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_proto::{
-    kv,
+    field_data, kv,
     milvus::{common::ConsistencyLevel, milvus::QueryRequest},
 };
 use prost::Message;
@@ -107,6 +107,7 @@ impl Rows<'_> {
     pub(crate) async fn insert(&self, page: &Page) -> anyhow::Result<anyhow::Result<()>> {
         let insert = request!(InsertRequest, self.of,
             partition_name: self.partition.to_owned(),
+            base: Some(field_data::restored_rows()),
             fields_data: page.columns.clone(),
             num_rows: u32::try_from(page.rows)?,
         );

@@ -145,7 +145,7 @@ impl Schedule {
         let (year, month, day) = (time.get(..4)?, time.get(4..6)?, time.get(6..8)?);
         let (hour, minute, second) = (time.get(9..11)?, time.get(11..13)?, time.get(13..15)?);
         let text = format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z");
-        let started_ms = Timestamp::from_rfc3339(&text)?.unix_ms();
+        let started_ms = Timestamp::from_text(&text).ok()?.unix_ms();
         (self.backup_at(started_ms).name == backup).then_some(started_ms)
     }
 

@@ -38,9 +38,9 @@ pub(crate) async fn collection(
             "travel_timestamp: the name of the collection has a time already",
         ));
     }
-    let at = Timestamp::from_rfc3339(time).ok_or_else(|| {
+    let at = Timestamp::from_text(time).map_err(|error| {
         Failure::invalid(format!(
-            "collection_name: the time after {name}@ is not in RFC 3339, like 2027-01-05T10:31:07.250Z"
+            "collection_name: the time after {name}@ is not in RFC 3339: {error}"
         ))
     })?;
     let now = Timestamp::end_of_unix_ms(proxy.clock.unix_ms());

@@ -1,8 +1,10 @@
 //! Values in answers as JSON, in the form that Milvus gives them.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+pub(super) use holdfast_proto::json::write::put;
 use holdfast_proto::{
     field_data::payload,
+    json::write::put_sparse,
     milvus::schema::{
         FieldData, IDs, ScalarField, field_data::Field, i_ds::IdField,
         scalar_field::Data as Scalars, vector_field::Data as Vectors,
@@ -129,11 +131,6 @@ impl Cells {
     }
 }
 
-/// Writes a value as JSON.
-pub(super) fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
-    serde_json::to_writer(out, value).expect("numbers, text and lists of them are always JSON");
-}
-
 /// Writes a large integer as the client wants it.
 pub(super) fn put_int64(out: &mut Vec<u8>, number: i64, int64: Int64) {
     match int64 {
@@ -198,7 +195,10 @@ fn write_vector(out: &mut Vec<u8>, vectors: &Vectors, dim: usize, at: usize) -> 
             put(out, values.data.get(at * dim..(at + 1) * dim)?);
             return Some(());
         }
-        Vectors::SparseFloatVector(rows) => return write_sparse(out, rows.contents.get(at)?),
+        Vectors::SparseFloatVector(rows) => {
+            put_sparse(out, rows.contents.get(at)?);
+            return Some(());
+        }
         Vectors::BinaryVector(all) => (all, dim / 8),
         Vectors::Float16Vector(all) | Vectors::Bfloat16Vector(all) => (all, dim * 2),
         Vectors::Int8Vector(all) => (all, dim),
@@ -208,21 +208,6 @@ fn write_vector(out: &mut Vec<u8>, vectors: &Vectors, dim: usize, at: usize) -> 
         out,
         &BASE64_STANDARD.encode(all.get(at * width..(at + 1) * width)?),
     );
-    Some(())
-}
-
-/// Writes a sparse vector as `{"7":0.5}`.
-fn write_sparse(out: &mut Vec<u8>, vector: &[u8]) -> Option<()> {
-    out.push(b'{');
-    for (i, [a, b, c, d, value @ ..]) in vector.as_chunks::<8>().0.iter().enumerate() {
-        if i > 0 {
-            out.push(b',');
-        }
-        let index = u32::from_le_bytes([*a, *b, *c, *d]);
-        out.extend(format!("\"{index}\":").bytes());
-        put(out, &f32::from_le_bytes(*value));
-    }
-    out.push(b'}');
     Some(())
 }
 

@@ -11,7 +11,7 @@ use arrow_array::{
 };
 use arrow_buffer::OffsetBuffer;
 use arrow_schema::DataType as Arrow;
-use holdfast_geometry::wkt_to_wkb;
+use holdfast_geometry::Geometry;
 use holdfast_types::{
     DataType, Failure, FieldSchema, Value, Zone,
     columns::arrow_type,
@@ -178,17 +178,20 @@ impl<'a> Reader<'a> {
         Ok(Arc::new(column.finish()))
     }
 
-    /// Reads WKT into a column of WKB.
+    /// Reads texts into a column of WKB.
     fn geometries(&self) -> Result<ArrayRef, Failure> {
         let field = self.field();
         let values = self.payload(wkts)?;
         let layout = self.presence.layout(values.len())?;
         check_size(field, self.presence.rows, size_of::<i32>())?;
         let read = |row: usize, text: &str| {
-            wkt_to_wkb(text).map_err(|error| {
-                let problem = format!("invalid Geometry data, transform to wkb failed: {error}");
-                bad_row(field, row, problem)
-            })
+            Geometry::from_text(text)
+                .map(|read| read.to_wkb())
+                .map_err(|error| {
+                    let problem =
+                        format!("invalid Geometry data, transform to wkb failed: {error}");
+                    bad_row(field, row, problem)
+                })
         };
         let fill = field.default.as_ref().and_then(Value::as_str);
         let fill = fill.map(|text| read(0, text)).transpose()?;

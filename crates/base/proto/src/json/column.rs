@@ -217,6 +217,11 @@ impl Values {
 /// Adds one value. Returns the memory that it takes, or the end of an error message.
 fn add_scalar(data_type: &DataType, values: &mut Scalars, value: &str) -> Result<usize, String> {
     match values {
+        // GeoJSON.
+        Scalars::GeometryWktData(values) if value.starts_with('{') => {
+            values.data.push(value.to_owned());
+            return Ok(ENTRY_BYTES + value.len());
+        }
         Scalars::BoolData(values) => values.data.push(scalar::boolean(value)?),
         Scalars::IntData(values) => values.data.push(scalar::int32(value)?),
         Scalars::LongData(values) => values.data.push(scalar::integer(value)?),

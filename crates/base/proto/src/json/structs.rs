@@ -1,4 +1,5 @@
-//! An array of structs in rows that are written as JSON: a list of objects in each row.
+//! An array of structs in rows that are written as JSON: a list of objects in each row, or an object
+//! of lists, which is how Hugging Face datasets stores a `Sequence` of objects.
 
 use holdfast_types::limits::MAX_ARRAY_CAPACITY;
 
@@ -70,19 +71,30 @@ impl<'s> StructColumn<'s> {
     fn add(&mut self, value: &str) -> Result<usize, String> {
         let columns = self.elements.iter().map(|field| Column::new(field, true));
         let mut columns = columns.collect::<Result<Vec<_>, _>>()?;
-        let (mut count, mut bytes) = (0, LIST_BYTES * columns.len());
-        read::each_item::<Problem>(value, |at, element| {
-            if at == MAX_ARRAY_CAPACITY as usize {
-                return Err(Problem(format!(
-                    "the length of array exceeds max capacity, which is at most {MAX_ARRAY_CAPACITY}"
-                )));
-            }
-            let added = add_element(&self.elements, &mut columns, at, element);
-            bytes += added.map_err(|problem| format!("element {at}: {problem}"))?;
-            count += 1;
+        let mut bytes = LIST_BYTES * columns.len();
+        let mut push = |field: usize, at: usize, value: &str| -> Result<(), String> {
+            bytes += columns[field].push(at, value)?;
             Ok(())
-        })
-        .map_err(|Problem(text)| text)?;
+        };
+        let count = if value.starts_with('{') {
+            let mut count = None;
+            each_field(&self.elements, value, |field, list| {
+                let own = each_element(list, |at, value| push(field, at, value))?;
+                match *count.get_or_insert(own) {
+                    others if others == own => Ok(()),
+                    others => Err(format!(
+                        "it has {own} elements, and other fields have {others}"
+                    )),
+                }
+            })?;
+            count.unwrap_or(0)
+        } else {
+            each_element(value, |at, element| {
+                each_field(&self.elements, element, |field, value| {
+                    push(field, at, value)
+                })
+            })?
+        };
         for (column, lists) in columns.into_iter().zip(&mut self.lists) {
             lists.extend(column.finish(count)?.field);
         }
@@ -96,26 +108,43 @@ impl<'s> StructColumn<'s> {
     }
 }
 
-/// Adds an object, which must have exactly the `fields`, to their columns. Returns the memory that it
-/// takes.
-fn add_element(
-    fields: &[FieldSchema],
-    columns: &mut [Column<'_>],
-    at: usize,
-    element: &str,
+/// Calls `each` with the elements of a list and their positions. Returns how many there are.
+fn each_element(
+    list: &str,
+    mut each: impl FnMut(usize, &str) -> Result<(), String>,
 ) -> Result<usize, String> {
-    let (mut bytes, mut is_given) = (0, vec![false; fields.len()]);
-    read::each_member::<Problem>(element, |key, value| {
+    let mut count = 0;
+    read::each_item::<Problem>(list, |at, element| {
+        if at == MAX_ARRAY_CAPACITY as usize {
+            return Err(Problem(format!(
+                "the length of array exceeds max capacity, which is at most {MAX_ARRAY_CAPACITY}"
+            )));
+        }
+        count += 1;
+        each(at, element).map_err(|problem| Problem(format!("element {at}: {problem}")))
+    })
+    .map_err(|Problem(text)| text)?;
+    Ok(count)
+}
+
+/// Calls `each` with the members of an object, which must be exactly the `fields`, and their positions
+/// among those.
+fn each_field(
+    fields: &[FieldSchema],
+    object: &str,
+    mut each: impl FnMut(usize, &str) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut is_given = vec![false; fields.len()];
+    read::each_member::<Problem>(object, |key, value| {
         let found = fields.iter().position(|field| field.name == key);
         let found = found.ok_or_else(|| format!("the struct has no field {key}"))?;
-        let added = columns[found].push(at, value);
-        bytes += added.map_err(|problem| format!("{key}: {problem}"))?;
+        each(found, value).map_err(|problem| format!("{key}: {problem}"))?;
         is_given[found] = true;
         Ok(())
     })
     .map_err(|Problem(text)| text)?;
     match is_given.iter().position(|is_given| !is_given) {
-        None => Ok(bytes),
+        None => Ok(()),
         Some(missing) => Err(format!("field {} is missing", fields[missing].name)),
     }
 }

@@ -47,16 +47,16 @@ impl Thresholds {
 }
 
 impl Interval {
-    /// Reads `P[nY][nM][nD][T[nH][nM][nS]]` with whole numbers. `None` for other text, and for more than
+    /// Reads `P[nY][nM][nW][nD][T[nH][nM][nS]]` with whole numbers. `None` for other text, and for more than
     /// 20,000 years.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.strip_prefix('P')?;
         let (date, time) = text.split_once('T').unwrap_or((text, ""));
-        let [years, months, days] = numbers(date, ['Y', 'M', 'D'])?;
+        let [years, months, weeks, days] = numbers(date, ['Y', 'M', 'W', 'D'])?;
         let [hours, minutes, seconds] = numbers(time, ['H', 'M', 'S'])?;
         let months = 12 * years + months;
-        let seconds = DAY_SECONDS * days + 3_600 * hours + 60 * minutes + seconds;
+        let seconds = DAY_SECONDS * (7 * weeks + days) + 3_600 * hours + 60 * minutes + seconds;
         (months <= 12 * YEARS_MAX && seconds <= 366 * DAY_SECONDS * YEARS_MAX)
             .then_some(Self { months, seconds })
     }
@@ -91,8 +91,8 @@ impl Neg for Interval {
 }
 
 /// The numbers before these letters, which may be missing but not out of order.
-fn numbers(mut text: &str, units: [char; 3]) -> Option<[i64; 3]> {
-    let mut numbers = [0; 3];
+fn numbers<const N: usize>(mut text: &str, units: [char; N]) -> Option<[i64; N]> {
+    let mut numbers = [0; N];
     for (number, unit) in numbers.iter_mut().zip(units) {
         if let Some((digits, rest)) = text.split_once(unit) {
             // Twelve digits are more seconds than the longest interval has.

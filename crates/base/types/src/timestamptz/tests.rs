@@ -7,7 +7,7 @@ fn check(zone: &str, written: &str, shown: &str) {
     let zone = Zone::named(zone).unwrap();
     let micros = zone.parse(written).unwrap();
     assert_eq!(zone.format(micros), shown);
-    assert_eq!(Zone::UTC.parse(&Zone::UTC.format(micros)), Ok(micros));
+    assert_eq!(Zone::UTC.parse(shown), Ok(micros));
 }
 
 #[test]
@@ -23,11 +23,24 @@ fn every_form_is_read() {
             "1969-12-31T23:59:59.9999999Z",
             "1970-01-01T07:59:59.999999+08:00",
         ),
-        ("0001-01-01 00:00:00", "0001-01-01T00:00:00+08:05"),
+        ("0001-01-01 00:00:00", "0001-01-01T00:00:17+08:06"),
+        ("1880-01-01 00:00:00+08:05:43", "1880-01-01T00:00:17+08:06"),
+        ("2025-05-01", "2025-05-01T00:00:00+08:00"),
+        (" 2025/05/01 10:30 ", "2025-05-01T10:30:00+08:00"),
+        ("2025-05-01t10:00z", "2025-05-01T18:00:00+08:00"),
+        ("2025-05-01T10:00:00.000+0000", "2025-05-01T18:00:00+08:00"),
+        ("2025-05-01 10:00:00 -0130", "2025-05-01T19:30:00+08:00"),
+        ("2025-05-01 10:00:00 UTC", "2025-05-01T18:00:00+08:00"),
+        ("@86400.5", "1970-01-02T08:00:00.5+08:00"),
         ("9999-12-31T23:59:59Z", "10000-01-01T07:59:59+08:00"),
     ] {
         check("Asia/Shanghai", written, shown);
     }
+    check(
+        "Asia/Manila",
+        "1800-01-01T12:00Z",
+        "1800-01-01T00:00:00-12:00",
+    );
     check(
         "America/New_York",
         "9999-07-01 12:00:00",
@@ -79,22 +92,27 @@ fn times_that_do_not_occur_or_occur_twice_are_read_as_in_milvus() {
 fn other_texts_are_refused() {
     for text in [
         "",
-        "2025-01-01",
-        "2025-01-01T00:00",
+        "01/02/2025",
+        "2025-01-01-05",
+        "2025-01-01T00",
+        "2025-01-01T00:00.5",
+        "@",
+        "@1746093600000",
         "2025-1-01T00:00:00Z",
         "2025-02-29T00:00:00Z",
         "2025-01-01T24:00:00Z",
         "2025-01-01T23:59:60Z",
         "2025-01-01T00:00:00.Z",
-        "2025-01-01T00:00:00+08",
-        "2025-01-01T00:00:00+0800",
+        "2025-01-01T00:00:00+8",
+        "2025-01-01T00:00:00 CST",
         "2025-01-01T00:00:00+08:60",
-        "2025-01-01T00:00:00Z ",
+        "2025-01-01T00:00:00 UTC+1",
         "10000-01-01T00:00:00",
         "2025-01-01T00:00:0\u{e9}",
     ] {
         assert_eq!(Zone::UTC.parse(text), Err(TimeError::Form), "{text}");
     }
+    assert_eq!(Zone::UTC.parse("1746093600000"), Err(TimeError::Number));
     let too_far = Zone::UTC.parse("2025-01-01T00:00:00+15:00");
     assert_eq!(too_far, Err(TimeError::Offset(15)));
     for name in [
@@ -113,9 +131,10 @@ fn other_texts_are_refused() {
 #[test]
 fn intervals_are_whole_numbers_in_order() {
     assert_eq!(Interval::parse("P1Y1D"), Interval::parse("P12MT23H59M60S"));
+    assert_eq!(Interval::parse("P2W1D"), Interval::parse("P15D"));
     assert_eq!(Interval::parse("P"), Some(Interval::default()));
     for text in [
-        "", "1D", "P1", "PD", "P1W", "P-1D", "P+1D", "P1D1M", "P1H", "PT1.5S", "P20001Y",
+        "", "1D", "P1", "PD", "P1D1W", "P-1D", "P+1D", "P1D1M", "P1H", "PT1.5S", "P20001Y",
     ] {
         assert_eq!(Interval::parse(text), None, "{text}");
     }

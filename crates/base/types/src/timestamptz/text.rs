@@ -1,16 +1,19 @@
-//! The forms in which clients write a time. They are those that Milvus reads.
+//! The forms in which a time is written, in fields, filters, files and flags alike.
 //!
 //! ```text
-//! 2025-05-01T23:59:59[.fraction][Z | +08:00]
-//! 2025-05-01 23:59:59[.fraction][Z | +08:00 | +08]
+//! 2025-05-01
+//! 2025-05-01T23:59[:59[.fraction]][ ][Z | UTC | GMT | +08 | +0800 | +08:00[:00]]
+//! @1746143999[.fraction]
 //! ```
+//!
+//! A space may replace the `T`, slashes may replace the dashes, and letters have any case.
 
 use std::ops::RangeInclusive;
 
 use super::{TimeError, calendar::Civil};
 
 /// The offsets that places on earth have, in seconds.
-const OFFSETS: RangeInclusive<i64> = -12 * 3_600..=14 * 3_600;
+pub(super) const OFFSETS: RangeInclusive<i64> = -12 * 3_600..=14 * 3_600;
 
 /// A time as it was written.
 pub(super) struct Written {
@@ -23,7 +26,15 @@ pub(super) struct Written {
 }
 
 pub(super) fn read(text: &str) -> Result<Written, TimeError> {
-    let written = Rest(text.as_bytes()).time().ok_or(TimeError::Form)?;
+    let text = text.trim();
+    let written = match text.strip_prefix('@') {
+        Some(seconds) => Rest(seconds.as_bytes()).unix_time(),
+        None => Rest(text.as_bytes()).time(),
+    };
+    let written = written.ok_or_else(|| match text.parse().is_ok_and(f64::is_finite) {
+        true => TimeError::Number,
+        false => TimeError::Form,
+    })?;
     match written.offset {
         Some(offset) if !OFFSETS.contains(&offset) => Err(TimeError::Offset(offset / 3_600)),
         _ => Ok(written),
@@ -60,31 +71,33 @@ impl Rest<'_> {
         // Offsets move the first and the last times into these years. Answers show them so.
         let year = if self.take("-0001") {
             -1
-        } else if self.take("10000") {
+        } else if self.take("10000") || self.take("+10000") {
             10_000
         } else {
             self.digits(4)?
         };
-        let (month, day) = (self.two_after("-")?, self.two_after("-")?);
-        let has_space = self.take(" ");
-        if !has_space && !self.take("T") {
+        let dash = if self.0.starts_with(b"/") { "/" } else { "-" };
+        let mut shown = Civil {
+            year,
+            month: self.two_after(dash)?,
+            day: self.two_after(dash)?,
+            hour: 0,
+            minute: 0,
+            second: 0,
+        };
+        let mut micros = 0;
+        if self.take("T") || self.take(" ") {
+            shown.hour = self.digits(2).or_else(|| self.digits(1))?;
+            shown.minute = self.two_after(":")?;
+            if self.take(":") {
+                (shown.second, micros) = (self.digits(2)?, self.fraction()?);
+            }
+        } else if !self.0.is_empty() {
             return None;
         }
-        let shown = Civil {
-            year,
-            month,
-            day,
-            hour: self.digits(2).or_else(|| self.digits(1))?,
-            minute: self.two_after(":")?,
-            second: self.two_after(":")?,
-        };
-        let micros = match self.take(".") || self.take(",") {
-            true => self.fraction()?,
-            false => 0,
-        };
         let offset = match self.0.is_empty() && (0..=9_999).contains(&year) {
             true => None,
-            false => Some(self.offset(has_space)?),
+            false => Some(self.offset()?),
         };
         let seconds = shown.seconds()?;
         self.0.is_empty().then_some(Written {
@@ -94,8 +107,24 @@ impl Rest<'_> {
         })
     }
 
-    /// At least one digit, as microseconds.
+    /// Seconds since 1970 began in UTC.
+    fn unix_time(mut self) -> Option<Written> {
+        /// The end of the year 9999 has this many.
+        const DIGITS_MAX: usize = 12;
+        let count = self.0.iter().take_while(|c| c.is_ascii_digit()).count();
+        let written = Written {
+            seconds: self.digits(count.clamp(1, DIGITS_MAX))?,
+            micros: self.fraction()?,
+            offset: Some(0),
+        };
+        self.0.is_empty().then_some(written)
+    }
+
+    /// The fraction of a second in microseconds, or 0 if none is next.
     fn fraction(&mut self) -> Option<i64> {
+        if !self.take(".") && !self.take(",") {
+            return Some(0);
+        }
         let (mut micros, mut unit) = (self.digits(1)? * 100_000, 10_000);
         while let Some(digit) = self.digits(1) {
             micros += digit * unit;
@@ -104,20 +133,23 @@ impl Rest<'_> {
         Some(micros)
     }
 
-    /// An offset in seconds. Postgres writes a space after the date, and may leave out the minutes.
-    fn offset(&mut self, has_space: bool) -> Option<i64> {
-        if self.take("Z") {
+    /// An offset in seconds.
+    fn offset(&mut self) -> Option<i64> {
+        self.take(" ");
+        if self.take("Z") || self.take("UTC") || self.take("GMT") {
             return Some(0);
         }
         let (sign, hours) = match self.0.starts_with(b"-") {
             true => (-1, self.two_after("-")?),
             false => (1, self.two_after("+")?),
         };
-        let minutes = match has_space && self.0.is_empty() {
-            true => 0,
-            false => self.two_after(":").filter(|minutes| *minutes < 60)?,
+        let colon = if self.0.starts_with(b":") { ":" } else { "" };
+        let mut sixtieths = || match self.0.is_empty() {
+            true => Some(0),
+            false => self.two_after(colon).filter(|number| *number < 60),
         };
-        Some(sign * (3_600 * hours + 60 * minutes))
+        let (minutes, seconds) = (sixtieths()?, sixtieths()?);
+        Some(sign * (3_600 * hours + 60 * minutes + seconds))
     }
 
     fn two_after(&mut self, separator: &str) -> Option<i64> {
@@ -134,9 +166,11 @@ impl Rest<'_> {
         Some(number)
     }
 
-    /// Takes this text, if it is next.
+    /// Takes this text in any letter case, if it is next.
     fn take(&mut self, text: &str) -> bool {
-        let rest = self.0.strip_prefix(text.as_bytes());
+        let parts = self.0.split_at_checked(text.len());
+        let rest = parts
+            .and_then(|(next, rest)| next.eq_ignore_ascii_case(text.as_bytes()).then_some(rest));
         self.0 = rest.unwrap_or(self.0);
         rest.is_some()
     }

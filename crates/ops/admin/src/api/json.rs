@@ -91,8 +91,9 @@ fn read_value(field: &FieldDescriptor, json: Json, now_ms: u64) -> Result<Value,
     let (value, expected) = match field.kind() {
         Kind::Message(inner) => return read(&inner, json, now_ms).map(Value::Message),
         _ if is_timestamp(field) => {
-            let time = Timestamp::parse(&text, now_ms).map(|at| at.0);
-            let expected = "a time such as 2027-01-05T10:31:07.250Z or '10 minutes ago'";
+            let time = Timestamp::parse(&text, now_ms).ok().map(|at| at.0);
+            let expected =
+                "a time with its zone, such as 2027-01-05T10:31:07.250Z or '10 minutes ago'";
             (text.parse().ok().or(time).map(Value::U64), expected)
         }
         Kind::String => (json.is_string().then_some(Value::String(text)), "a string"),

@@ -14,7 +14,7 @@ use crate::{Catalog, Job, MemoryStore, MetaStore, Txn, Work, codec, envelope, ke
 const HOUR: u64 = 3_600_000;
 
 fn ms(time: &str) -> u64 {
-    Timestamp::from_rfc3339(&format!("{time}:00Z"))
+    Timestamp::from_text(&format!("{time}:00Z"))
         .unwrap()
         .unix_ms()
 }

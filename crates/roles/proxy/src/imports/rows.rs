@@ -102,6 +102,7 @@ impl Rows {
             data: self.piece.columns.clone(),
             rows: self.piece.rows,
             generated_keys: keys,
+            is_import: true,
             effort: paid.map_or(Effort::Check, |paid| Effort::Import(Arc::clone(paid))),
         };
         let ready = prepare(proxy, meta, router, new).await;

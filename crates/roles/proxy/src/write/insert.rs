@@ -6,7 +6,7 @@ use holdfast_meta::CollectionMeta;
 use holdfast_meta::limits::Limit;
 use holdfast_node_api::write::WritePart;
 use holdfast_proto::{
-    ids,
+    field_data, ids,
     milvus::{milvus, schema::FieldData},
     status,
 };
@@ -55,6 +55,7 @@ pub(crate) async fn insert(
         rows,
         generated_keys: None,
         effort: Effort::Whole,
+        is_import: field_data::has_restored_rows(request.base.as_ref()),
     };
     let Ready {
         parts,
@@ -75,6 +76,8 @@ pub(crate) struct NewRows {
     /// The keys that the rows get if the server generates them. `None` for any that are free.
     pub(crate) generated_keys: Option<PkList>,
     pub(crate) effort: Effort,
+    /// Whether they come from a file or from another collection.
+    pub(crate) is_import: bool,
 }
 
 /// How much is done for new rows.
@@ -113,8 +116,7 @@ async fn prepare_for(
     new: NewRows,
 ) -> Result<Ready, Failure> {
     let generates_keys = generates_keys(meta, &new.data)?;
-    let is_import = matches!(new.effort, Effort::Import(_) | Effort::Check);
-    let given = read_columns(proxy, meta, new.data, new.rows, is_import).await?;
+    let given = read_columns(proxy, meta, new.data, new.rows, new.is_import).await?;
     let terms = functions::reserve(proxy, &meta.schema, &given)?;
     let given = if generates_keys {
         let keys = match new.generated_keys {

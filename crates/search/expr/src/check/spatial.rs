@@ -50,7 +50,7 @@ impl Checker<'_> {
     fn geometry(&self, text: Expr<'_>) -> Result<Geometry, ExprError> {
         let at = text.at;
         match self.typed(text)? {
-            Typed::Const(Value::Str(text)) => Geometry::from_wkt(&text)
+            Typed::Const(Value::Str(text)) => Geometry::from_text(&text)
                 .map_err(|error| ExprError::new(at, format!("invalid WKT: {error}"))),
             other => Err(self.wrong_argument(at, "the geometry must be a WKT string", &other)),
         }

@@ -1,0 +1,49 @@
+//! Writes values as JSON, for REST, exports and the change stream alike.
+
+use std::io;
+
+use serde::{Serialize, Serializer as _};
+use serde_json::ser::{CompactFormatter, Formatter, Serializer};
+
+/// Most readers round a number twice, to 64 bits and then to 32. Of all floats, only the shortest text
+/// of this one, 7.038531e-26, then becomes its neighbour.
+const ROUNDED_TWICE: u32 = 0x15ae_43fd;
+
+/// Writes a number, a text or a list of them. A float gets the shortest text that reads back as it.
+pub fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
+    let written = value.serialize(&mut Serializer::with_formatter(out, ExactFloats));
+    written.expect("numbers, text and lists of them are always JSON");
+}
+
+/// Writes the bytes of a sparse vector as `{"7":0.5}`.
+pub fn put_sparse(out: &mut Vec<u8>, vector: &[u8]) {
+    let entries = vector.as_chunks::<8>().0.iter();
+    let entries = entries.map(|&[a, b, c, d, value @ ..]| {
+        (u32::from_le_bytes([a, b, c, d]), f32::from_le_bytes(value))
+    });
+    let written = Serializer::with_formatter(out, ExactFloats).collect_map(entries);
+    written.expect("integers can be keys");
+}
+
+struct ExactFloats;
+
+impl Formatter for ExactFloats {
+    fn write_f32<W: io::Write + ?Sized>(&mut self, out: &mut W, number: f32) -> io::Result<()> {
+        match number.abs().to_bits() == ROUNDED_TWICE {
+            true => CompactFormatter.write_f64(out, number.into()),
+            false => CompactFormatter.write_f32(out, number),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_float_that_rounding_twice_would_change_gets_all_digits() {
+        let mut text = Vec::new();
+        put(&mut text, &[0.1_f32, -7.038_531e-26]);
+        assert_eq!(text, b"[0.1,-7.038530691851209e-26]");
+    }
+}

@@ -1,0 +1,87 @@
+//! Loads what a copy has to read, and puts the load state back afterwards.
+
+use anyhow::bail;
+use holdfast_proto::milvus::common::LoadState;
+use tokio::time::sleep;
+
+use crate::{
+    definitions::{self, Definition},
+    server::{Collection, PAUSE, request},
+};
+
+/// What is not loaded of a collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Released {
+    Nothing,
+    Partitions(Vec<String>),
+    All,
+}
+
+impl Released {
+    /// A collection counts as loaded as soon as one partition is, so the partitions are asked too.
+    pub(crate) async fn of(of: Collection<'_>, definition: &Definition) -> anyhow::Result<Self> {
+        if state(of, &[]).await? == LoadState::NotLoad {
+            return Ok(Self::All);
+        }
+        let mut released = Vec::new();
+        if definition.partitions.len() > 1 {
+            for name in definitions::partitions(of).await? {
+                if state(of, std::slice::from_ref(&name)).await? == LoadState::NotLoad {
+                    released.push(name);
+                }
+            }
+        }
+        Ok(match released.is_empty() {
+            true => Self::Nothing,
+            false => Self::Partitions(released),
+        })
+    }
+
+    /// Releases the same again.
+    pub(crate) async fn restore(self, of: Collection<'_>) -> anyhow::Result<()> {
+        match self {
+            Self::Nothing => Ok(()),
+            Self::Partitions(names) => {
+                let release = request!(ReleasePartitionsRequest, of, partition_names: names);
+                of.server.call(release).await.map(drop)
+            }
+            Self::All => {
+                let release = request!(ReleaseCollectionRequest, of);
+                of.server.call(release).await.map(drop)
+            }
+        }
+    }
+}
+
+/// Loads whatever is not loaded of a collection, and waits for that.
+pub(crate) async fn load(of: Collection<'_>, definition: &Definition) -> anyhow::Result<()> {
+    match Released::of(of, definition).await? {
+        Released::Nothing => {}
+        Released::Partitions(names) => {
+            let load = request!(LoadPartitionsRequest, of, partition_names: names.clone());
+            of.server.call(load).await?;
+            wait(of, &names).await?;
+        }
+        Released::All => {
+            of.server.call(request!(LoadCollectionRequest, of)).await?;
+        }
+    }
+    wait(of, &[]).await
+}
+
+async fn wait(of: Collection<'_>, partitions: &[String]) -> anyhow::Result<()> {
+    loop {
+        match state(of, partitions).await? {
+            LoadState::Loaded => return Ok(()),
+            LoadState::Loading => sleep(PAUSE).await,
+            LoadState::NotLoad | LoadState::NotExist => bail!("the server has given up the load"),
+        }
+    }
+}
+
+/// A server that knows no loading has everything loaded.
+async fn state(of: Collection<'_>, partitions: &[String]) -> anyhow::Result<LoadState> {
+    let request = request!(GetLoadStateRequest, of, partition_names: partitions.to_vec());
+    let answer = of.server.call_if_known(request).await?;
+    Ok(answer.map_or(LoadState::Loaded, |answer| answer.state()))
+}
