@@ -52,7 +52,8 @@ impl fmt::Debug for KeyringId {
 pub struct KeyId {
     /// The keyring that has it.
     pub keyring: KeyringId,
-    /// Its number there, from 1.
+    /// 1 for the first key. Later ones are random, so that two copies of a keyring that are rotated
+    /// apart do not give one version to different keys.
     pub version: u32,
 }
 

@@ -104,7 +104,7 @@ impl Keys {
     /// It also answers while the database is locked.
     ///
     /// # Errors
-    /// `CollectionNotFound` or `DatabaseNotFound` if the server has keyrings and the owner is
+    /// `CollectionNotFound` if the server has keyrings and the collection is
     /// unknown, since it may be encrypted. `Locked` if the keyring is missing.
     pub fn write_key_id(&self, owner: impl Into<Owner>) -> Result<Option<KeyId>, Failure> {
         let source = self.0.source.get();

@@ -164,7 +164,7 @@ fn public_text(failure: &Failure) -> String {
 mod tests {
     use super::*;
 
-    const ALL: [Code; 31] = [
+    const ALL: [Code; 32] = [
         Code::InvalidArgument,
         Code::SchemaForbids,
         Code::DatabaseNotFound,
@@ -194,6 +194,7 @@ mod tests {
         Code::Conflict,
         Code::SnapshotTooOld,
         Code::Corrupt,
+        Code::Locked,
         Code::Unsupported,
         Code::Internal,
     ];

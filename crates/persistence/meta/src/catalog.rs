@@ -18,6 +18,7 @@
 //! | `size`        | how large the definition of a collection may be            |
 //! | `groups`      | DDL of resource groups                                     |
 //! | `ids`         | allocates ids in blocks                                    |
+//! | [`keyrings`]  | creates, rotates and rewraps the keys of databases         |
 //! | `level`       | raises the format level                                    |
 //! | `topology`    | the sites of several regions, as this one knows them       |
 //! | `origin`      | what a bootstrapped server remembers of its source         |
@@ -46,6 +47,7 @@ pub(crate) mod ids;
 pub mod imports;
 pub mod inventory;
 pub mod jobs;
+pub mod keyrings;
 mod level;
 mod origin;
 mod outages;
@@ -60,7 +62,7 @@ mod topology;
 
 use std::{
     fmt::Display,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use holdfast_types::{Code, Coded, CollectionId, Failure, Timestamp};
@@ -70,6 +72,7 @@ use crate::{
     CatalogSnapshot, CollectionMeta, DatabaseMeta, MetaError, MetaStore, Txn, TxnOutcome,
     Versioned,
     codec::{self, NameEntry, Stored},
+    keyring::KeyManager,
     keys,
 };
 use follow::{Follower, NewestSnapshot};
@@ -91,6 +94,7 @@ pub struct Catalog {
     outages: Outages,
     ids: Ids,
     recorder: std::sync::Mutex<Option<Weak<dyn ChangeRecorder>>>,
+    key_manager: OnceLock<Arc<dyn KeyManager>>,
     /// Ends when the catalog is dropped.
     _follower: Follower,
 }
@@ -115,6 +119,7 @@ impl Catalog {
             outages: Outages::default(),
             ids: Ids::default(),
             recorder: std::sync::Mutex::default(),
+            key_manager: OnceLock::new(),
             _follower: follower,
         }))
     }

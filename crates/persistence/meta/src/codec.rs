@@ -8,6 +8,7 @@ mod collection;
 mod file_resource;
 mod groups;
 mod job;
+mod keyring;
 mod origin;
 mod schedule;
 mod schema;

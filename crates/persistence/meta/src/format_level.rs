@@ -84,6 +84,7 @@ impl FormatLevel {
                 "repairs of the oldest base of the history",
                 "repeated full backups to a write-once bucket",
                 "backups that leave out a damaged collection",
+                "encryption at rest",
             ],
         }
     }

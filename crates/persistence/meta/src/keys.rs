@@ -5,6 +5,8 @@
 //! |--------------------------------------|----------------------------------------------------|
 //! | `catalog/database/<name>`            | a database                                         |
 //! | `catalog/collection/<id>`            | a collection and everything that belongs to it     |
+//! | `catalog/keyring/<database id>`      | the wrapped keys of a database, even a dropped one |
+//! | `catalog/diverged-keyring/<id>/<version>` | keys of a former primary that its successor lacks |
 //! | `catalog/resource-groups`            | all resource groups                                |
 //! | `catalog/format-level`               | which formats may be written; absent at level 1    |
 //! | `catalog/changed`                    | timestamp of the last recorded change              |
@@ -58,6 +60,10 @@ pub const CATALOG: &str = "catalog/";
 pub const DATABASES: &str = "catalog/database/";
 /// Prefix of all collections.
 pub const COLLECTIONS: &str = "catalog/collection/";
+/// Prefix of the keyrings of all databases.
+pub const KEYRINGS: &str = "catalog/keyring/";
+/// Prefix of the keyrings that only this site has.
+pub const DIVERGED_KEYRINGS: &str = "catalog/diverged-keyring/";
 /// Key of all resource groups.
 pub const RESOURCE_GROUPS: &str = "catalog/resource-groups";
 /// Key of the format level. It is absent at level 1.
@@ -125,6 +131,12 @@ pub fn log_node_level(node: &str) -> String {
 #[must_use]
 pub fn database(name: &str) -> String {
     format!("{DATABASES}{name}")
+}
+
+/// Key of the keyring of a database.
+#[must_use]
+pub fn keyring(database: DatabaseId) -> String {
+    format!("{KEYRINGS}{:020}", database.0)
 }
 
 /// Key of a collection.

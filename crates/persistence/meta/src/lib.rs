@@ -15,6 +15,7 @@
 //! | [`names`]    | which names are allowed                                   |
 //! | [`partition_key`] | the partition of a value, and mixed segments         |
 //! | [`property`] | properties that more than one role acts on                |
+//! | [`keyring`]  | the wrapped keys of an encrypted database                 |
 //! | [`limits`]   | properties that limit databases and collections           |
 //! | [`schedule`] | when backups are made, and which of them stay             |
 //! | [`topology`] | the sites of several regions, and which is primary        |
@@ -34,6 +35,7 @@ pub mod epoch;
 pub mod format_level;
 pub mod groups;
 mod index_kinds;
+pub mod keyring;
 pub mod keys;
 pub mod limits;
 pub mod model;

@@ -30,7 +30,8 @@ const TERM_EPOCHS: u64 = 1 << 20;
 pub const WORKER_EPOCHS: u64 = 1 << 48;
 
 /// Prefixes of the keys that a standby site copies from its primary.
-const FOLLOWED: [&str; 15] = [
+const FOLLOWED: [&str; 16] = [
+    keys::KEYRINGS,
     keys::DATABASES,
     keys::COLLECTIONS,
     keys::SNAPSHOTS,
@@ -49,7 +50,8 @@ const FOLLOWED: [&str; 15] = [
 ];
 
 /// Those among them that an id follows.
-const BY_ID: [&str; 7] = [
+const BY_ID: [&str; 8] = [
+    keys::KEYRINGS,
     keys::COLLECTIONS,
     keys::SNAPSHOTS,
     keys::MANIFESTS,

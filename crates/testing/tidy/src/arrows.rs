@@ -37,7 +37,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("ranking", "types expr segment proto"),
     // A separate crate, so that the protocol and its simulation need no protobuf.
     ("wal-codec", "types proto wal-protocol"),
-    ("meta", "types proto runtime"),
+    ("meta", "types crypto proto runtime"),
     // The disk interface of both logs, so that the tests of both share one failing disk.
     ("disk", ""),
     // A separate crate, so that only the binary must build an HTTP client.

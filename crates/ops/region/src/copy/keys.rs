@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_meta::{
     Definition, Txn, TxnOutcome,
     catalog::{inventory::RecordedChange, recording::decode_timestamp},
-    channels, keys,
+    channels, keyring, keys,
     topology::{Group, Phase, Topology, for_this_site, group_of_key, is_followed},
 };
 use holdfast_proto::admin as pb;
@@ -91,6 +91,10 @@ impl Copier {
             let new = new.transpose()?;
             if new == ours || !may_replace(&key, ours.as_ref(), new.as_ref())? {
                 continue;
+            }
+            if let Some((kept, value)) = keyring::keep_diverged(&key, ours.as_ref(), new.as_ref())?
+            {
+                self.commit(Txn::new().put(kept, value), allows).await?;
             }
             let ts = changed_at.unwrap_or_default();
             match change_at(ts, &key, ours.as_ref(), new.as_ref())? {

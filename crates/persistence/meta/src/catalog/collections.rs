@@ -228,6 +228,11 @@ impl Catalog {
             let (target, target_version) = self.read_database(to_database).await?;
             if target.id != found.database.id {
                 self.snapshot().check_same_group(database, to_database)?;
+                if target.is_encrypted() || found.database.is_encrypted() {
+                    return Err(Failure::invalid(format!(
+                        "collection {name} can't be renamed into or out of an encrypted database, because its files would keep their key: restore or copy it into {to_database} instead"
+                    )));
+                }
                 if !found.meta.aliases.is_empty() {
                     return Err(Failure::invalid(format!(
                         "fail to rename db name, must drop all aliases of this collection before rename: collection {name}"

@@ -29,7 +29,7 @@ pub(super) async fn ensure_default(store: &dyn MetaStore, now: Timestamp) -> Res
 }
 
 impl Catalog {
-    /// Creates a database.
+    /// Creates a database, with a keyring if its properties or the settings ask for one.
     ///
     /// # Errors
     /// `InvalidArgument` for a bad or taken name; any error of the store.
@@ -43,16 +43,22 @@ impl Catalog {
         let _ddl = self.take_turn(&self.ddl).await?;
         let key = keys::database(name);
         if self.read::<DatabaseMeta>(&key).await?.is_none() {
-            let database = DatabaseMeta {
-                id: DatabaseId(
-                    self.allocate_ids_in(|it| it.group_of_database(name), 0, 1)
-                        .await?,
-                ),
+            let id = loop {
+                let allocated = self.allocate_ids_in(|it| it.group_of_database(name), 0, 1);
+                let id = DatabaseId(allocated.await?);
+                // A bootstrap may roll back a database and its id, but never its keyring.
+                if self.snapshot().keyrings().of(id).is_none() {
+                    break id;
+                }
+            };
+            let mut database = DatabaseMeta {
+                id,
                 name: name.to_owned(),
                 properties,
                 created: now,
             };
-            let txn = put(Txn::new().expect(&key, Expect::Absent), &key, &database)?;
+            let txn = Box::pin(self.keyring_of_new(&mut database)).await?;
+            let txn = put(txn.expect(&key, Expect::Absent), &key, &database)?;
             if self.commit(txn).await? {
                 return Ok(Arc::new(database));
             }
@@ -60,7 +66,8 @@ impl Catalog {
         Err(Failure::invalid(format!("database already exist: {name}")))
     }
 
-    /// Replaces a database's properties by the result of `f`.
+    /// Replaces a database's properties by the result of `f`, and creates or rewraps its keyring if
+    /// they ask for that.
     ///
     /// # Errors
     /// `DatabaseNotFound`; any error of `f` or of the store.
@@ -73,8 +80,12 @@ impl Catalog {
         let key = keys::database(name);
         for _ in 0..ATTEMPTS_MAX {
             let (mut database, version) = self.read_database(name).await?;
-            database.properties = f(&database.properties)?;
-            let txn = Txn::new().expect_unchanged(&key, Some(&version));
+            let before = std::mem::take(&mut database.properties);
+            database.properties = f(&before)?;
+            let Some(txn) = Box::pin(self.keyring_of_altered(&before, &mut database)).await? else {
+                continue;
+            };
+            let txn = txn.expect_unchanged(&key, Some(&version));
             if self.commit(put(txn, &key, &database)?).await? {
                 return Ok(Arc::new(database));
             }

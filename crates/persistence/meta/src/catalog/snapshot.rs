@@ -9,7 +9,7 @@ use holdfast_types::{ChannelId, CollectionId, DatabaseId, Failure, Timestamp};
 
 use super::{
     alias_not_found, buckets::Buckets, collection_name_not_found, collection_not_found,
-    database_not_found, recording::decode_timestamp,
+    database_not_found, keyrings::Keyrings, recording::decode_timestamp,
 };
 use crate::{
     AliasMeta, Changes, CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError,
@@ -23,6 +23,7 @@ pub struct CatalogSnapshot {
     format_level: FormatLevel,
     last_change: Timestamp,
     databases: Arc<BTreeMap<String, Arc<DatabaseMeta>>>,
+    keyrings: Arc<Keyrings>,
     groups: Arc<ResourceGroups>,
     topology: Option<Arc<Topology>>,
     collections: Buckets<CollectionId, Arc<CollectionMeta>>,
@@ -83,9 +84,18 @@ impl CatalogSnapshot {
         Ok(earlier)
     }
 
-    /// Revision of the last change of a collection, even while it is being dropped.
+    /// Revision of the last change of a collection or its keyring, even while it is being dropped.
     pub(super) fn revision_of(&self, id: CollectionId) -> Option<u64> {
-        self.revisions.get(&id).copied()
+        let of_keyring = self
+            .keyrings
+            .revision_of(self.collections.get(&id)?.database);
+        self.revisions.get(&id).map(|own| of_keyring.max(*own))
+    }
+
+    /// The keyrings. Snapshots share them until one changes.
+    #[must_use]
+    pub fn keyrings(&self) -> &Arc<Keyrings> {
+        &self.keyrings
     }
 
     pub(super) fn highest_id(&self) -> CollectionId {
@@ -265,6 +275,7 @@ impl CatalogSnapshot {
             format_level: FormatLevel::decode(level.map(|v| &v.value))?,
             last_change: Timestamp::ZERO,
             databases: Arc::default(),
+            keyrings: Arc::default(),
             groups: Arc::default(),
             topology: None,
             collections: Buckets::new(),
@@ -305,6 +316,8 @@ impl CatalogSnapshot {
                         databases.remove(name);
                     }
                 }
+            } else if key.starts_with(keys::KEYRINGS) || key.starts_with(keys::DIVERGED_KEYRINGS) {
+                Arc::make_mut(&mut self.keyrings).apply(key, value, revision)?;
             } else if key == keys::FORMAT_LEVEL {
                 self.format_level = FormatLevel::decode(value)?;
             } else if key == keys::LAST_CHANGE {

@@ -9,7 +9,8 @@ use super::{
 use crate::{StorageError, second_bucket::FIRST_STORE};
 
 /// Prefixes of the keys whose loss is looked for.
-const COMPARED: [&str; 4] = [
+const COMPARED: [&str; 5] = [
+    keys::KEYRINGS,
     keys::DATABASES,
     keys::COLLECTIONS,
     keys::SCHEDULES,

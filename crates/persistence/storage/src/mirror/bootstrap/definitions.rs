@@ -18,7 +18,9 @@ use super::{BootstrapError, write};
 use crate::mirror::Mirror;
 
 /// Prefixes of keys that do not depend on collections. Their changes are never rolled back.
-const INDEPENDENT: [&str; 5] = [
+const INDEPENDENT: [&str; 7] = [
+    keys::KEYRINGS,
+    keys::DIVERGED_KEYRINGS,
     "access/",
     "worker/",
     keys::FORMAT_LEVEL,
