@@ -34,7 +34,7 @@ pub struct OidcOptions {
     pub ca_file: PathBuf,
     /// How often the provider's keys are fetched, and so how long a withdrawn key still works.
     #[serde(with = "humantime_serde")]
-    pub keys_refresh_period: Duration,
+    pub keys_refresh_interval: Duration,
     /// How long the last keys stay in use while the provider is unreachable.
     #[serde(with = "humantime_serde")]
     pub keys_age_max: Duration,
@@ -53,7 +53,7 @@ impl Default for OidcOptions {
             client_secret_file: PathBuf::new(),
             scopes: ["openid", "email", "profile"].map(str::to_owned).into(),
             ca_file: PathBuf::new(),
-            keys_refresh_period: Duration::from_secs(5 * 60),
+            keys_refresh_interval: Duration::from_secs(5 * 60),
             keys_age_max: Duration::from_secs(24 * 3_600),
         }
     }
@@ -101,8 +101,8 @@ impl OidcOptions {
             "scopes: it must contain openid",
         )?;
         ensure(
-            !self.keys_refresh_period.is_zero() && self.keys_refresh_period < self.keys_age_max,
-            "keys_refresh_period: it must be above 0s and below keys_age_max",
+            !self.keys_refresh_interval.is_zero() && self.keys_refresh_interval < self.keys_age_max,
+            "keys_refresh_interval: it must be above 0s and below keys_age_max",
         )
     }
 
@@ -178,7 +178,7 @@ mod tests {
         check(|it| it.scopes.clear(), "scopes:");
         check(
             |it| it.keys_age_max = Duration::ZERO,
-            "keys_refresh_period:",
+            "keys_refresh_interval:",
         );
     }
 }

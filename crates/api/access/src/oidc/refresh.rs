@@ -46,12 +46,12 @@ pub(super) struct Refresher {
 impl Refresher {
     pub(super) fn start(issuer: Arc<Issuer>, options: &OidcOptions, clock: Arc<dyn Clock>) -> Self {
         let (sender, state) = watch::channel(State::default());
-        let (wake, period) = (Arc::new(Notify::new()), options.keys_refresh_period);
+        let (wake, interval) = (Arc::new(Notify::new()), options.keys_refresh_interval);
         let running = run(
             issuer,
             sender,
             Arc::clone(&wake),
-            period,
+            interval,
             Arc::clone(&clock),
         );
         Self {
@@ -93,15 +93,15 @@ async fn run(
     issuer: Arc<Issuer>,
     state: watch::Sender<State>,
     wake: Arc<Notify>,
-    period: Duration,
+    interval: Duration,
     clock: Arc<dyn Clock>,
 ) {
     loop {
         state.send_modify(|state| state.begun += 1);
         let fetched = issuer.fetch().await;
         let (result, pause) = match fetched {
-            Ok(_) => ("ok", period),
-            Err(_) => ("failed", period.min(RETRY_PAUSE)),
+            Ok(_) => ("ok", interval),
+            Err(_) => ("failed", interval.min(RETRY_PAUSE)),
         };
         counter!("holdfast_access_oidc_key_fetches_total", "result" => result).increment(1);
         state.send_modify(|state| state.end(fetched, clock.monotonic()));
