@@ -13,7 +13,7 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).resolve().parent
 PROJECT = PACKAGE.parent.parent
-OTHERWISE = "Or run `scripts/package wheel` in a checkout, and install dist/holdfast-*.whl."
+OTHERWISE = "Or run `scripts/package wheel` in a checkout, and install dist/holdfast_db-*.whl."
 
 
 def _compile(folder: Path) -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from client_polling import poll_sooner  # noqa: F401 - a fixture of all tests
 from pymilvus import DataType, MilvusClient
-from server import BinaryMissing, ExternalServer, Server, find_binary, wait_until
+from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, wait_until
 
 ENDPOINT = os.environ.get("HOLDFAST_ENDPOINT")
 ENDPOINTS = ENDPOINT.split(",") if ENDPOINT else []
@@ -98,6 +98,16 @@ def start_server(tmp_path, _servers):
         _servers.remove(own)
         if own.running():
             own.kill9()
+
+
+@pytest.fixture
+def holdfast(monkeypatch):
+    """The Python package, over the binary that is tested."""
+    monkeypatch.setenv("HOLDFAST_BIN", str(find_binary()))
+    monkeypatch.syspath_prepend(str(PROJECT / "deploy" / "python" / "src"))
+    import holdfast
+
+    return holdfast
 
 
 @pytest.fixture

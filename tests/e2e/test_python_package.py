@@ -16,16 +16,6 @@ pytestmark = pytest.mark.process
 PACKAGE = PROJECT / "deploy" / "python" / "src"
 
 
-@pytest.fixture
-def holdfast(monkeypatch):
-    """The package, over the binary that is tested."""
-    monkeypatch.setenv("HOLDFAST_BIN", str(find_binary()))
-    monkeypatch.syspath_prepend(str(PACKAGE))
-    import holdfast
-
-    return holdfast
-
-
 def disk_bytes(folder: Path) -> int:
     return sum(path.lstat().st_blocks * 512 for path in folder.rglob("*"))
 
