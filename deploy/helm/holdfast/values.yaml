@@ -20,6 +20,7 @@ settings:
 # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 credentialsSecret: ""
 
+# Single sign-on is in settings.auth.oidc; extraVolumes can mount its client secret and CA.
 auth:
   enabled: true
   # A Secret with the keys root-password and token (root:PASSWORD, or an API key of an admin).
