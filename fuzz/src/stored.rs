@@ -36,6 +36,7 @@ fn object(path: ObjectPath) -> ObjectInfo {
         blake3: Digest::of(path.as_str().as_bytes()),
         size: 10,
         path,
+        encryption: None,
     }
 }
 
@@ -64,8 +65,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             bytes: 40,
             min_ts: Timestamp(100),
             max_ts: Timestamp(200),
-            pk_min: Pk::Int(-5),
-            pk_max: Pk::Int(5),
+            bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(-5), Pk::Int(5)),
             deletes_lsn: Lsn(20),
             deleted_rows: 1,
             files: files.into(),
@@ -79,7 +79,6 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             level: 0,
             clustering_run: None,
             mixed: Vec::new(),
-            times: Vec::new(),
             created: Timestamp(300),
             retired_at: None,
         }],

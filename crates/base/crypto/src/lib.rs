@@ -6,6 +6,7 @@
 //! | `header`  | what every ciphertext begins with                                 |
 //! | `message` | ciphertexts that are read as a whole: records, fields of manifests |
 //! | `object`  | ciphertexts in chunks, of which any range can be read             |
+//! | `text`    | texts in job records that may quote rows                          |
 //! | `keys`    | the handle through which the roles of a process get keys          |
 //! | `fixed`   | keys in memory, for tests                                         |
 //! | `error`   | a missing key and damage, which are never the same error          |
@@ -17,6 +18,7 @@ mod key;
 mod keys;
 mod message;
 mod object;
+mod text;
 
 pub use error::{Damaged, Locked};
 pub use fixed::FixedKeys;

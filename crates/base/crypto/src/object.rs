@@ -57,7 +57,13 @@ impl Encryptor {
     /// Begins an object with a new salt.
     #[must_use]
     pub fn new(key: &DataKey) -> Self {
-        let header = Header::random(key.id());
+        Self::repeat(key, Header::random(key.id()))
+    }
+
+    /// Begins an existing object again, to compare a plain copy with its hash. Other plain bytes
+    /// would reuse its nonces, so nothing of the output may be stored before the hashes are equal.
+    #[must_use]
+    pub fn repeat(key: &DataKey, header: Header) -> Self {
         Self {
             header,
             key: Box::new(key.derive(&header, PURPOSE)),
@@ -95,7 +101,9 @@ impl Encryptor {
         out.append(&mut self.pending);
         out.extend_from_slice(filling);
         let (nonce, chunk) = (nonce(self.next_chunk, is_last), &mut out[start..]);
-        let tag = self.key.seal_in_place_separate_tag(nonce, Aad::empty(), chunk);
+        let tag = self
+            .key
+            .seal_in_place_separate_tag(nonce, Aad::empty(), chunk);
         out.extend_from_slice(tag.expect("a chunk is below 64 GiB").as_ref());
         self.next_chunk += 1;
     }
@@ -140,7 +148,12 @@ impl Decryptor {
     ///
     /// # Errors
     /// They are not those chunks of this object. `out` then has the chunks before the bad one.
-    pub fn decrypt(&self, first_chunk: u64, stored: &[u8], out: &mut Vec<u8>) -> Result<(), Damaged> {
+    pub fn decrypt(
+        &self,
+        first_chunk: u64,
+        stored: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Damaged> {
         let chunks = chunks_of(self.plain_size);
         if stored.len().div_ceil(STORED_CHUNK_BYTES) as u64 > chunks.saturating_sub(first_chunk) {
             return Err(Damaged::Size);
@@ -150,7 +163,9 @@ impl Decryptor {
             let start = out.len();
             out.extend_from_slice(chunk);
             let nonce = nonce(number, number + 1 == chunks);
-            let plain = self.key.open_in_place(nonce, Aad::empty(), &mut out[start..]);
+            let plain = self
+                .key
+                .open_in_place(nonce, Aad::empty(), &mut out[start..]);
             let size = plain.map(|plain| plain.len());
             out.truncate(start + size.unwrap_or(0));
             size.map_err(|_| Damaged::Tag(offset_of(number)))?;

@@ -9,7 +9,7 @@ use holdfast_scan::Cancel;
 use holdfast_segment::{
     GrowingSegment, SealPlan, SealedRows, SegmentFile, SegmentFiles, SegmentSize,
 };
-use holdfast_storage::{FileEntry, SegmentEntry};
+use holdfast_storage::{Bounds, FileEntry, SegmentEntry, Store};
 use holdfast_types::{Failure, Lsn, SegmentId, Timestamp};
 
 /// Copies of the rows while a segment is written: sorted columns, and the files built from them.
@@ -53,6 +53,8 @@ pub struct SegmentWriter<'w> {
     pub rows: SealedRows,
     /// See [`SegmentEntry::deletes_lsn`].
     pub deletes_lsn: Lsn,
+    /// Has the keys for their bounds.
+    pub store: &'w Store,
     /// Sorts and encodes the rows.
     pub pool: &'w CpuPool,
     /// Dates the segments.
@@ -95,6 +97,12 @@ impl SegmentWriter<'_> {
                 let (written, partitions) = self.pool.run(write).await?;
                 let SegmentFiles { files, stats } = written?;
                 let Some(stats) = stats else { continue };
+                let files = sink.put(id, files).await?;
+                let bounds = Bounds {
+                    pk_min: stats.pk_min,
+                    pk_max: stats.pk_max,
+                    times: stats.times,
+                };
                 let entry = SegmentEntry {
                     id,
                     partition,
@@ -103,15 +111,13 @@ impl SegmentWriter<'_> {
                     bytes: stats.bytes,
                     min_ts: stats.min_ts,
                     max_ts: stats.max_ts,
-                    pk_min: stats.pk_min,
-                    pk_max: stats.pk_max,
+                    bounds: self.store.stored_bounds(&files, bounds).await?,
                     deletes_lsn: self.deletes_lsn,
                     deleted_rows: stats.deleted_rows,
-                    files: sink.put(id, files).await?,
+                    files,
                     indexes: Vec::new(),
                     level: 0,
                     clustering_run: None,
-                    times: stats.times,
                     created: Timestamp::from_unix_ms(self.clock.unix_ms()),
                     retired_at: None,
                 };

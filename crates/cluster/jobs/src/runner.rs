@@ -150,7 +150,7 @@ impl Runner {
         let collection = match &job.work {
             Work::Import(import) => Some(import.collection),
             Work::Compaction(compaction) => Some(compaction.collection),
-            Work::Backup(..) | Work::Transition(_) => None,
+            Work::Backup(..) | Work::Transition(_) | Work::Encryption(_) => None,
         };
         if collection.is_some_and(|id| !self.catalog.snapshot().maintains_id(id)) {
             return None;

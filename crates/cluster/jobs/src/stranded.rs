@@ -73,6 +73,7 @@ fn is_stranded(topology: &Topology, job: &Job) -> bool {
     match &job.work {
         _ if job.has_ended() => false,
         Work::Import(_) => false,
+        Work::Encryption(database) => !topology.is_home(topology.group_of_database(database)),
         Work::Compaction(it) => !topology.is_home(topology.group_of_id(it.collection.0)),
         Work::Backup(..) | Work::Transition(_) => !homes(Some(topology)).contains(&true),
     }

@@ -8,7 +8,11 @@ use crate::AdminService;
 
 impl AdminService {
     pub(crate) async fn jobs(&self) -> Result<pb::JobList, Failure> {
-        let jobs = self.region.catalog.jobs().await?.iter().map(info).collect();
+        let mut jobs = Vec::new();
+        for mut job in self.region.catalog.jobs().await? {
+            job.reveal(self.region.store.keys()).await;
+            jobs.push(info(&job));
+        }
         Ok(pb::JobList { jobs })
     }
 
@@ -18,7 +22,8 @@ impl AdminService {
     }
 
     pub(crate) async fn job(&self, id: u64) -> Result<pb::JobInfo, Failure> {
-        let job = self.find_job(id).await?;
+        let mut job = self.find_job(id).await?;
+        job.reveal(self.region.store.keys()).await;
         let mut info = info(&job);
         if let Work::Import(import) = &job.work {
             // This acknowledges rows that another process has written.
@@ -55,7 +60,10 @@ fn info(job: &Job) -> pb::JobInfo {
         (JobState::Completed, Work::Transition(it)) => {
             format!("{} objects were moved to {}", it.moved, it.class)
         }
-        (JobState::Completed, Work::Backup(..) | Work::Compaction(_)) => String::new(),
+        (JobState::Running, Work::Encryption(_)) => "encrypting files".to_owned(),
+        (JobState::Completed, Work::Backup(..) | Work::Compaction(_) | Work::Encryption(_)) => {
+            String::new()
+        }
     };
     pb::JobInfo {
         id: job.id.unsigned_abs(),

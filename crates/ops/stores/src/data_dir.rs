@@ -145,7 +145,7 @@ impl DataDir {
         self.root.join("journal")
     }
 
-    /// Local copies of objects of a bucket.
+    /// Local copies of objects of a bucket, and all plain files of encrypted databases.
     pub fn cache(&self) -> PathBuf {
         self.root.join("cache")
     }

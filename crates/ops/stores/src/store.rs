@@ -240,7 +240,11 @@ impl StoreConfig {
             false => self.path.clone(),
         };
         match self.bucket_options() {
-            None => Ok(tokio::task::spawn_blocking(move || Store::open_local(&path)).await??),
+            None => Ok(
+                tokio::task::spawn_blocking(move || Store::open_local(&path))
+                    .await??
+                    .with_cache_folder(cache),
+            ),
             Some(options) => self.open_bucket(&options, cache).await,
         }
     }

@@ -1,9 +1,13 @@
 //! Makes a backup: copies the objects that its location lacks, then writes the document.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
+use holdfast_crypto::WrappedKeyring;
 use holdfast_meta::{CollectionMeta, DatabaseMeta, FormatLevel};
 use holdfast_storage::{
     Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest,
@@ -173,6 +177,7 @@ impl Location {
         let objects = objects.flat_map(Manifest::objects);
         let objects: BTreeMap<Content, &ObjectInfo> =
             objects.map(|object| (object.into(), object)).collect();
+        let keyrings = keyrings_of(&objects, store)?;
         let mut needed: Vec<Content> = manifests.iter().map(|(content, _)| *content).collect();
         needed.extend(objects.keys().filter(|_| self.kept_in.is_none()));
         let present = match backup.is_full {
@@ -202,6 +207,7 @@ impl Location {
             next_id: Some(state.next_id),
             users: state.users.clone(),
             left_out: backup.left_out.clone(),
+            keyrings,
         };
         progress.enter("completing");
         self.publish(backup, &made).await?;
@@ -300,6 +306,24 @@ impl Destination for Upload<'_> {
             Ok(())
         })
     }
+}
+
+/// The wrapped keyrings without which these objects can't be read.
+fn keyrings_of(
+    objects: &BTreeMap<Content, &ObjectInfo>,
+    store: &Store,
+) -> Result<Vec<WrappedKeyring>, Failure> {
+    let keys = objects.values().filter_map(|object| object.key());
+    let ids: BTreeSet<_> = keys.map(|key| key.keyring).collect();
+    let wrapped = |id| {
+        store.keys().wrapped(id).ok_or_else(|| {
+            Failure::new(
+                Code::Locked,
+                format!("keyring {id} is missing, so the backup could not be restored"),
+            )
+        })
+    };
+    ids.into_iter().map(wrapped).collect()
 }
 
 /// The entry of a collection in the document, and its encoded manifests.

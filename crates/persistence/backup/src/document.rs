@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use bytes::Bytes;
+use holdfast_crypto::WrappedKeyring;
 use holdfast_meta::{
     CollectionMeta, DatabaseMeta, collection_from_bytes, collection_to_bytes, database_from_bytes,
     database_to_bytes,
@@ -20,6 +21,8 @@ const MAGIC: [u8; 4] = *b"HFBK";
 const FORMAT_VERSION: u32 = 1;
 /// That of a backup which lacks collections. Older releases would take it for a whole one.
 const PARTIAL_VERSION: u32 = 2;
+/// That of a backup with keyrings, partial or not.
+const ENCRYPTED_VERSION: u32 = 3;
 
 /// A backup: everything that existed at one timestamp.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,6 +45,8 @@ pub struct Backup {
     pub next_id: Option<i64>,
     /// The damaged collections that it lacks.
     pub left_out: Vec<LeftOut>,
+    /// The keyrings of its encrypted files.
+    pub keyrings: Vec<WrappedKeyring>,
 }
 
 /// A collection that a backup or a restore lacks.
@@ -182,6 +187,7 @@ impl Backup {
             users,
             next_id,
             left_out,
+            keyrings,
         } = self;
         let message = wire::Backup {
             name: name.clone(),
@@ -196,6 +202,7 @@ impl Backup {
             },
             users: users.clone().map(users_to_wire),
             next_id: *next_id,
+            keyrings: keyrings.iter().map(|it| it.0.clone().into()).collect(),
             left_out: left_out
                 .iter()
                 .cloned()
@@ -206,7 +213,9 @@ impl Backup {
                 })
                 .collect(),
         };
-        let version = if left_out.is_empty() {
+        let version = if !keyrings.is_empty() {
+            ENCRYPTED_VERSION
+        } else if left_out.is_empty() {
             FORMAT_VERSION
         } else {
             PARTIAL_VERSION
@@ -220,7 +229,8 @@ impl Backup {
     /// A message that says what is wrong.
     pub fn decode(bytes: &Bytes) -> Result<Self, String> {
         let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)
-            .or_else(|_| envelope::open(MAGIC, PARTIAL_VERSION, bytes))?;
+            .or_else(|_| envelope::open(MAGIC, PARTIAL_VERSION, bytes))
+            .or_else(|_| envelope::open(MAGIC, ENCRYPTED_VERSION, bytes))?;
         let wire::Backup {
             name,
             timestamp,
@@ -231,6 +241,7 @@ impl Backup {
             users,
             next_id,
             left_out,
+            keyrings,
         } = wire::Backup::decode(payload).map_err(|e| e.to_string())?;
         let databases = databases.iter().map(|d| database_from_bytes(d));
         let collections = collections.into_iter().map(collection_from_wire);
@@ -246,6 +257,10 @@ impl Backup {
                 Some(true) => Logins::On,
             },
             users: users.map(users_from_wire),
+            keyrings: keyrings
+                .into_iter()
+                .map(|it| WrappedKeyring(it.into()))
+                .collect(),
             next_id,
             left_out: left_out
                 .into_iter()

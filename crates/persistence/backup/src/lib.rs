@@ -14,6 +14,7 @@
 //! | [`progress`]   | how far a task is, and how fast it may copy                         |
 //! | [`create`]     | copies what is missing, and completes a backup                      |
 //! | `renewal`      | further copies of objects, for a write-once bucket                  |
+//! | `encryption` | the keys of a backup, and copies of segments under another key |
 //! | [`verify`]     | reads a whole backup and finds damage                               |
 //! | `repair`       | backups as a source of repairs, and what own backups need           |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
@@ -36,6 +37,7 @@ mod copies;
 pub mod create;
 pub mod delete;
 pub mod document;
+mod encryption;
 mod layout;
 pub mod location;
 pub mod own;
@@ -53,6 +55,7 @@ pub mod verify;
 
 pub use create::{BackedUpState, Begun, ExportedCollection};
 pub use document::{BackedUpCollection, BackedUpUsers, Backup, LeftOut};
+pub use encryption::Reencryption;
 pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;

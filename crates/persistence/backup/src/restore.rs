@@ -3,8 +3,13 @@
 //! Segments and indexes keep their bytes and get new ids, so nothing is rebuilt. Files that are in
 //! the store already stay where they are, and the collection is a **branch**. Others are copied and
 //! verified. Nothing of the new collection is visible before the catalog publishes it.
+//!
+//! Files are shared only within a keyring. Others are copied under the key of their new database.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
@@ -12,17 +17,17 @@ use holdfast_meta::{
     SegmentIndex, band_above_keys,
 };
 use holdfast_storage::{
-    FileEntry, IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry,
-    Store, paths,
+    IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry, Store,
+    Uncommitted,
 };
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Epoch, Failure, IndexId, Lsn, PartitionId, SegmentId, ShardId,
+    ChannelId, Code, CollectionId, Failure, IndexId, Lsn, PartitionId, SegmentId, ShardId,
     Timestamp,
 };
 
 use crate::{
     BackedUpCollection, BackedUpState, Backup, ExportedCollection, Location, Progress,
-    create::COPIES, location::REQUESTS,
+    Reencryption, create::COPIES, location::REQUESTS,
 };
 
 /// Where collections are restored to.
@@ -37,6 +42,8 @@ pub struct RestoreTarget {
 /// How a collection is restored.
 #[derive(Clone, Debug)]
 pub struct Placement {
+    /// The name of its database, which must exist already if it is encrypted.
+    pub database: String,
     /// Its new name.
     pub name: String,
     /// The channel of each shard, with the position of its last record.
@@ -159,6 +166,10 @@ impl Location {
         if manifests.iter().flatten().any(Manifest::has_replacements) {
             snapshot.require_level(FormatLevel::V3, &restoring)?;
         }
+        backup
+            .unwrap_keys(&manifests, target.manifests.store().keys())
+            .await
+            .map_err(within)?;
         let level = snapshot.format_level();
         let source = Source {
             meta,
@@ -280,7 +291,7 @@ impl RestoreTarget {
                 complete_from: source.ts,
                 ..NextManifest::empty(placement.now)
             };
-            shards.push(self.restore_shard(manifest, empty, source.files, &ids));
+            shards.push(self.restore_shard(manifest, empty, source, &ids, &placement.database));
         }
         let at_once = match source.files {
             Files::Shared => REQUESTS,
@@ -300,8 +311,9 @@ impl RestoreTarget {
         &self,
         manifest: &Manifest,
         mut first: NextManifest,
-        files: Files<'_>,
+        source: Source<'_>,
         ids: &NewIds,
+        database: &str,
     ) -> Result<(), Failure> {
         let shard = ShardId {
             collection: ids.collection,
@@ -314,10 +326,20 @@ impl RestoreTarget {
             let renumbered = ids.segment(segment, SegmentId(id), first.covers_lsn);
             first.segments.extend(renumbered);
         }
-        match files {
+        // A hidden branch shows the past of its own collection.
+        let reencrypted = match source.meta.moment {
+            Some(_) => HashSet::new(),
+            None => {
+                Box::pin(self.reencrypt(shard, &mut first.segments, source.files, database)).await?
+            }
+        };
+        match source.files {
             Files::Shared => self.manifests.commit_branch(shard, first).await?,
             Files::Copied(location, progress) => {
-                let segments = first.segments.iter_mut();
+                let segments = first
+                    .segments
+                    .iter_mut()
+                    .filter(|s| !reencrypted.contains(&s.id));
                 let copies = segments.flat_map(|s| rename_files(shard, s)).collect();
                 let store = self.manifests.store();
                 location.restore_objects(copies, store, progress).await?;
@@ -325,6 +347,65 @@ impl RestoreTarget {
             }
         };
         Ok(())
+    }
+
+    /// Copies the segments whose files lack the key of `database`, and returns their ids.
+    async fn reencrypt(
+        &self,
+        shard: ShardId,
+        segments: &mut [SegmentEntry],
+        files: Files<'_>,
+        database: &str,
+    ) -> Result<HashSet<SegmentId>, Failure> {
+        let store = self.manifests.store();
+        let wanted = match self.catalog.snapshot().database(database) {
+            Ok(found) => store.keys().write_key_id(found.id)?,
+            Err(_) => None,
+        };
+        let fits = |object: &ObjectInfo| match files {
+            Files::Shared => object.key().map(|it| it.keyring) == wanted.map(|it| it.keyring),
+            Files::Copied(..) => object.key() == wanted,
+        };
+        let others: Vec<_> = segments
+            .iter_mut()
+            .filter(|it| !it.objects().all(fits))
+            .collect();
+        let ids: HashSet<_> = others.iter().map(|it| it.id).collect();
+        if others.is_empty() {
+            return Ok(ids);
+        }
+        let wanted = wanted.ok_or_else(|| Failure::invalid(format!(
+"its rows are encrypted, and database {database} is not: choose another database, or run `holdfast keys encrypt {database}` first")))?;
+        let (key, unlimited, attempt) = (
+            store.keys().key(wanted).await?,
+            Progress::new(None),
+            Uncommitted::new(store),
+        );
+        let (from, progress) = match files {
+            Files::Shared => (None, &unlimited),
+            Files::Copied(location, progress) => (Some(location), progress),
+        };
+        let reencryption = Reencryption {
+            store,
+            from,
+            key: &key,
+            progress,
+            attempt: &attempt,
+        };
+        let mut copies = Vec::new();
+        for segment in others {
+            segment
+                .objects()
+                .for_each(|object| progress.expect(1, object.size));
+            copies.push(reencryption.copy(shard, segment));
+        }
+        progress.enter("copying");
+        stream::iter(copies)
+            .buffer_unordered(COPIES)
+            .try_collect::<()>()
+            .await?;
+        attempt.keep();
+        Ok(ids)
     }
 
     /// Removes the data of a collection, unless it was published. After this it can't be published.
@@ -442,19 +523,11 @@ impl NewIds {
 
 /// Names the objects of a segment after its ids, and returns what has to be copied for that.
 fn rename_files(shard: ShardId, segment: &mut SegmentEntry) -> Vec<Copy> {
-    let (id, mut copies) = (segment.id, Vec::new());
-    let mut rename = |object: &mut ObjectInfo, path| {
+    let rename = |(object, path): (&mut ObjectInfo, ObjectPath)| {
         let from = object.clone();
         object.path = path;
         let to = object.clone();
-        copies.push(Copy { from, to });
+        Copy { from, to }
     };
-    for FileEntry { role, object } in &mut segment.files {
-        rename(object, paths::segment_file(shard, id, Epoch(0), 0, *role));
-    }
-    for entry in &mut segment.indexes {
-        let path = paths::index_file(shard, id, entry.index, entry.build);
-        rename(&mut entry.object, path);
-    }
-    copies
+    segment.copy_names(shard).into_iter().map(rename).collect()
 }

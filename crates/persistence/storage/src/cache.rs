@@ -4,6 +4,7 @@
 //! never mistake it for another object. The serial keeps a new copy apart from one that is being
 //! evicted. A copy is written under a temporary name and then renamed. Nothing is synced, because a
 //! copy can always be fetched again. For the same reason, its hash is checked whenever it is mapped.
+//! The copy of an encrypted object is plain, and is named after the hash of the ciphertext.
 //!
 //! Blocks of objects share the budget with these copies, and give way to them.
 //!
@@ -27,6 +28,7 @@ use std::{
 };
 
 use futures::TryStreamExt;
+use holdfast_crypto::DataKey;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
@@ -38,10 +40,10 @@ pub use self::{
 };
 use self::{blocks::Blocks, ranges::Fetcher};
 use crate::{
-    Digest, ObjectInfo, StorageError,
+    Digest, ObjectInfo, StorageError, Store, cipher,
     map::{HUGE_PAGE, MappedFile},
     metrics::{self, FoundIn, Operation},
-    store::{blocking, verified},
+    store::blocking,
 };
 
 /// Where copies are kept, and how many bytes they may take.
@@ -97,10 +99,7 @@ enum CopyState {
 
 impl Cache {
     /// Opens the folder: deletes temporary files, and keeps as many copies as fit into the budget.
-    pub(crate) fn open(
-        options: &CacheOptions,
-        objects: Arc<dyn ObjectStore>,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn open(options: &CacheOptions, source: Store) -> Result<Self, StorageError> {
         let CacheOptions { folder, bytes_max } = options;
         let mut state = State {
             bytes_max: *bytes_max,
@@ -115,7 +114,7 @@ impl Cache {
             folder: folder.clone(),
             state,
             fetch_locks: Mutex::default(),
-            fetcher: Arc::new(Fetcher::new(objects, Arc::clone(&blocks), *bytes_max)),
+            fetcher: Arc::new(Fetcher::new(source, Arc::clone(&blocks), *bytes_max)),
             blocks,
         })
     }
@@ -130,6 +129,7 @@ impl Cache {
         &self,
         objects: &dyn ObjectStore,
         info: &ObjectInfo,
+        key: Option<&DataKey>,
     ) -> Result<Arc<MappedFile>, StorageError> {
         if let Some(bytes) = self.in_use(info) {
             metrics::count_cache_read(FoundIn::Mapped);
@@ -140,20 +140,24 @@ impl Cache {
             metrics::count_cache_read(FoundIn::Mapped);
             return Ok(bytes);
         }
-        if let Some(bytes) = self.existing(info).await {
+        if let Some(bytes) = self.existing(info, key).await {
             metrics::count_cache_read(FoundIn::Disk);
             return Ok(bytes);
         }
         metrics::count_cache_read(FoundIn::Store);
-        Operation::start("fetch").done(self.fetch(objects, info).await)
+        Operation::start("fetch").done(self.fetch(objects, info, key).await)
     }
 
     /// The object's local copy, if there is one.
-    pub(crate) async fn without_fetching(&self, info: &ObjectInfo) -> Option<Arc<MappedFile>> {
+    pub(crate) async fn without_fetching(
+        &self,
+        info: &ObjectInfo,
+        key: Option<&DataKey>,
+    ) -> Option<Arc<MappedFile>> {
         let _fetching = self.fetch_lock(info.blake3).lock_owned().await;
         match self.in_use(info) {
             Some(mapped) => Some(mapped),
-            None => self.existing(info).await,
+            None => self.existing(info, key).await,
         }
     }
 
@@ -177,7 +181,7 @@ impl Cache {
         let CopyState::Verified(mapped) = &copy.condition else {
             return None;
         };
-        let mapped = (copy.size == info.size).then(|| mapped.upgrade())??;
+        let mapped = (copy.size == info.plain_size()).then(|| mapped.upgrade())??;
         if mapped.is_damaged() {
             // The disk may return wrong bytes next time too, so its hash must be checked again.
             copy.condition = CopyState::Unverified;
@@ -187,12 +191,12 @@ impl Cache {
     }
 
     /// A copy on disk that is not mapped. An unusable one is dropped.
-    async fn existing(&self, info: &ObjectInfo) -> Option<Arc<MappedFile>> {
+    async fn existing(&self, info: &ObjectInfo, key: Option<&DataKey>) -> Option<Arc<MappedFile>> {
         let serial = self.state.lock().touch(&info.blake3)?.serial;
         let file = self.file(&info.blake3, serial);
-        let (size, wanted, name) = (info.size, info.blake3, info.path.to_string());
+        let (object, key) = (info.clone(), key.cloned());
         let opened = blocking("map", &info.path, move || {
-            let mapped = map_copy(&file, size, wanted, &name);
+            let mapped = map_copy(&file, &object, key.as_ref());
             mapped.map_err(|unusable| match fs::remove_file(&file) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => e,
                 _ => unusable,
@@ -213,6 +217,7 @@ impl Cache {
         &self,
         objects: &dyn ObjectStore,
         info: &ObjectInfo,
+        key: Option<&DataKey>,
     ) -> Result<Arc<MappedFile>, StorageError> {
         let (serial, evicted) = self.reserve(info).await?;
         let partial = PartialCopy {
@@ -233,8 +238,8 @@ impl Cache {
         let mut out = tokio::fs::File::create(partial.temporary())
             .await
             .map_err(copying)?;
-        let mut chunks = std::pin::pin!(verified(objects, info).await?);
-        let mut page = Vec::with_capacity(info.size.min(HUGE_PAGE as u64) as usize);
+        let mut chunks = cipher::download(objects, info, key).await?;
+        let mut page = Vec::with_capacity(info.plain_size().min(HUGE_PAGE as u64) as usize);
         while let Some(mut chunk) = chunks.try_next().await? {
             while !chunk.is_empty() {
                 page.extend_from_slice(&chunk.split_to(chunk.len().min(HUGE_PAGE - page.len())));
@@ -247,19 +252,16 @@ impl Cache {
         out.write_all(&page).await.map_err(copying)?;
         out.flush().await.map_err(copying)?;
         drop(out);
-        let (size, name) = (info.size, info.path.to_string());
+        let (object, key) = (info.clone(), key.cloned());
         // The guard moves along, so that the copy is removed even if the caller stops waiting
         // meanwhile.
         let (mapped, mut partial) = blocking("copy", &info.path, move || {
             fs::rename(partial.temporary(), &partial.file)?;
-            Ok((
-                map_copy(&partial.file, size, partial.digest, &name)?,
-                partial,
-            ))
+            Ok((map_copy(&partial.file, &object, key.as_ref())?, partial))
         })
         .await?;
         partial.completed = true;
-        metrics::count_fetched_bytes("file", size);
+        metrics::count_fetched_bytes("file", info.size);
         Ok(self.publish(info, mapped))
     }
 
@@ -279,7 +281,7 @@ impl Cache {
             if lacking > block_bytes || !blocking("make room for", &info.path, shrink).await? {
                 return Err(StorageError::CacheFull {
                     path: info.path.to_string(),
-                    needed: info.size,
+                    needed: info.plain_size(),
                     budget,
                 });
             }
@@ -394,15 +396,15 @@ impl State {
     /// Makes space for the object and counts its bytes. Returns the serial of its copy, and the
     /// copies that must be removed from disk. Fails as [`Self::make_room`] does.
     fn reserve(&mut self, info: &ObjectInfo) -> Result<(u64, Vec<(Digest, u64)>), u64> {
-        let evicted = self.make_room(info.size)?;
+        let evicted = self.make_room(info.plain_size())?;
         self.forget(&info.blake3);
-        self.bytes += info.size;
+        self.bytes += info.plain_size();
         self.uses += 1;
         self.copies.insert(
             info.blake3,
             CachedCopy {
                 serial: self.uses,
-                size: info.size,
+                size: info.plain_size(),
                 last_use: self.uses,
                 condition: CopyState::Partial,
             },
@@ -457,14 +459,8 @@ fn copy_file(folder: &Path, digest: &Digest, serial: u64) -> PathBuf {
     folder.join(format!("{digest}.{serial}"))
 }
 
-/// Maps a copy, if the disk returns the bytes of the object.
-fn map_copy(file: &Path, size: u64, wanted: Digest, name: &str) -> io::Result<MappedFile> {
-    let (mapped, found) = MappedFile::open_hashed(&fs::File::open(file)?, size, name)?;
-    if found == wanted {
-        return Ok(mapped);
-    }
-    let problem = "the cached copy has another hash";
-    Err(io::Error::new(io::ErrorKind::InvalidData, problem))
+fn map_copy(file: &Path, object: &ObjectInfo, key: Option<&DataKey>) -> io::Result<MappedFile> {
+    cipher::map_copy(&fs::File::open(file)?, object, key)
 }
 
 /// The hash and the serial in a copy's file name.

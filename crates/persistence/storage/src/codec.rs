@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_crypto::{Damaged, Header, plain_size};
 use holdfast_proto::persisted::manifest as wire;
 use holdfast_types::{
     CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
@@ -12,8 +13,8 @@ use holdfast_types::{
 use prost::Message;
 
 use crate::{
-    DeleteLogEntry, Digest, FileEntry, IndexEntry, Manifest, ObjectInfo, ObjectPath, Previous,
-    SegmentEntry, envelope, paths::ObjectName,
+    Bounds, DeleteLogEntry, Digest, FileEntry, IndexEntry, Manifest, ObjectInfo, ObjectPath,
+    Previous, SegmentEntry, StoredBounds, envelope, paths::ObjectName,
 };
 
 const MANIFEST_MAGIC: [u8; 4] = *b"HFMN";
@@ -26,6 +27,8 @@ const SHARING_VERSION: u32 = 2;
 const MIXED_VERSION: u32 = 3;
 /// The version of a manifest that [has replacements](Manifest::has_replacements).
 const REPLACING_VERSION: u32 = 4;
+/// The version of a manifest of an encrypted database.
+const ENCRYPTED_VERSION: u32 = 5;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +43,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
+        _ if manifest.is_encrypted() => ENCRYPTED_VERSION,
         _ if manifest.has_replacements() => REPLACING_VERSION,
         _ if manifest.has_mixed_segments() => MIXED_VERSION,
         true => FORMAT_VERSION,
@@ -54,8 +58,8 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     let version = match envelope::claimed_version(bytes) {
-        Some(version @ (FORMAT_VERSION | SHARING_VERSION | MIXED_VERSION)) => version,
-        _ => REPLACING_VERSION,
+        Some(version @ FORMAT_VERSION..=REPLACING_VERSION) => version,
+        _ => ENCRYPTED_VERSION,
     };
     let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
@@ -212,8 +216,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         bytes,
         min_ts,
         max_ts,
-        pk_min,
-        pk_max,
+        bounds,
         deletes_lsn,
         deleted_rows,
         files,
@@ -221,9 +224,19 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         level,
         clustering_run,
         retired_at,
-        times,
         created,
     } = segment;
+    let (
+        wire::Bounds {
+            pk_min,
+            pk_max,
+            times,
+        },
+        encrypted_bounds,
+    ) = match bounds {
+        StoredBounds::Plain(bounds) => (bounds_to_wire(bounds), Bytes::new()),
+        StoredBounds::Encrypted(message) => (wire::Bounds::default(), message.clone()),
+    };
     wire::Segment {
         id: id.0,
         partition: partition.0,
@@ -234,8 +247,9 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         bytes: *bytes,
         min_ts: min_ts.0,
         max_ts: max_ts.0,
-        pk_min: Some(key_to_wire(pk_min)),
-        pk_max: Some(key_to_wire(pk_max)),
+        pk_min,
+        pk_max,
+        encrypted_bounds,
         deletes_lsn: deletes_lsn.0,
         deleted_rows: *deleted_rows,
         files: files.iter().map(file_to_wire).collect(),
@@ -243,7 +257,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         level: *level,
         clustering_run: clustering_run.map(|id| id.0),
         retired_at: retired_at.map(|ts| ts.0),
-        times: times.iter().map(deciles_to_wire).collect(),
+        times,
         created: created.0,
     }
 }
@@ -268,7 +282,17 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         retired_at,
         times,
         created,
+        encrypted_bounds,
     } = message;
+    let bounds = match encrypted_bounds.is_empty() {
+        true => StoredBounds::Plain(bounds_from_wire(wire::Bounds {
+            pk_min,
+            pk_max,
+            times,
+        })?),
+        // A copy, so that an entry does not keep its first manifest in memory.
+        false => StoredBounds::Encrypted(Bytes::copy_from_slice(&encrypted_bounds)),
+    };
     Ok(SegmentEntry {
         id: SegmentId(id),
         partition: PartitionId(partition),
@@ -279,8 +303,7 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         bytes,
         min_ts: Timestamp(min_ts),
         max_ts: Timestamp(max_ts),
-        pk_min: key_from_wire(pk_min)?,
-        pk_max: key_from_wire(pk_max)?,
+        bounds,
         deletes_lsn: Lsn(deletes_lsn),
         deleted_rows,
         files: all(files, file_from_wire)?,
@@ -288,8 +311,31 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         level,
         clustering_run: clustering_run.map(SegmentId),
         retired_at: retired_at.map(Timestamp),
-        times: all(times, deciles_from_wire)?,
         created: Timestamp(created),
+    })
+}
+
+pub(crate) fn encode_bounds(bounds: &Bounds) -> Vec<u8> {
+    bounds_to_wire(bounds).encode_to_vec()
+}
+
+pub(crate) fn decode_bounds(bytes: &[u8]) -> Result<Bounds, String> {
+    bounds_from_wire(wire::Bounds::decode(bytes).map_err(|e| e.to_string())?)
+}
+
+fn bounds_to_wire(bounds: &Bounds) -> wire::Bounds {
+    wire::Bounds {
+        pk_min: Some(key_to_wire(&bounds.pk_min)),
+        pk_max: Some(key_to_wire(&bounds.pk_max)),
+        times: bounds.times.iter().map(deciles_to_wire).collect(),
+    }
+}
+
+fn bounds_from_wire(message: wire::Bounds) -> Result<Bounds, String> {
+    Ok(Bounds {
+        pk_min: key_from_wire(message.pk_min)?,
+        pk_max: key_from_wire(message.pk_max)?,
+        times: all(message.times, deciles_from_wire)?,
     })
 }
 
@@ -414,25 +460,54 @@ fn delete_log_from_wire(message: wire::DeleteLog) -> Result<DeleteLogEntry, Stri
 }
 
 fn object_to_wire(object: &ObjectInfo) -> wire::Object {
-    let ObjectInfo { path, size, blake3 } = object;
+    let ObjectInfo {
+        path,
+        size,
+        blake3,
+        encryption,
+    } = object;
     wire::Object {
         path: path.to_string(),
         size: *size,
         blake3: Bytes::copy_from_slice(&blake3.0),
+        encryption: header_to_wire(encryption.as_deref()),
     }
 }
 
 fn object_from_wire(message: Option<wire::Object>) -> Result<ObjectInfo, String> {
-    let wire::Object { path, size, blake3 } = message.ok_or("an object is missing")?;
+    let wire::Object {
+        path,
+        size,
+        blake3,
+        encryption,
+    } = message.ok_or("an object is missing")?;
     let path = ObjectPath::parse(&path).map_err(|e| e.to_string())?;
     let blake3 = blake3[..]
         .try_into()
         .map_err(|_| format!("{path}: its BLAKE3 has {} bytes, not 32", blake3.len()))?;
     Ok(ObjectInfo {
+        encryption: header_from_wire(&encryption, size).map_err(|e| format!("{path}: {e}"))?,
         path,
         size,
         blake3: Digest(blake3),
     })
+}
+
+pub(crate) fn header_to_wire(header: Option<&Header>) -> Bytes {
+    header.map_or_else(Bytes::new, |it| Bytes::copy_from_slice(&it.to_bytes()))
+}
+
+/// The header of an object of this size, if it has one.
+pub(crate) fn header_from_wire(bytes: &[u8], size: u64) -> Result<Option<Box<Header>>, String> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let header = plain_size(size)
+        .ok_or(Damaged::Size)
+        .and(Header::parse(bytes));
+    header
+        .map(|it| Some(Box::new(it)))
+        .map_err(|e| e.to_string())
 }
 
 fn key_to_wire(key: &Pk) -> wire::Key {

@@ -2,7 +2,7 @@
 
 use std::{error::Error, io};
 
-use holdfast_types::{Code, Coded};
+use holdfast_types::{Code, Coded, Failure};
 
 type Source = Box<dyn Error + Send + Sync>;
 
@@ -65,6 +65,9 @@ pub enum StorageError {
         /// What is wrong, and where.
         problem: String,
     },
+    /// The key of the object is not available. Nothing was written, and nothing is damaged.
+    #[error("{}", .0.message)]
+    NoKey(Failure),
     /// The object is larger than the maximum. Nothing was written.
     #[error("object {path} has {size} bytes, more than the maximum of {max}")]
     TooLarge {
@@ -107,6 +110,7 @@ impl Coded for StorageError {
         match self {
             Self::NotFound { .. } | Self::Damaged { .. } => Code::Corrupt,
             Self::AlreadyExists { .. } => Code::Conflict,
+            Self::NoKey(failure) => failure.code,
             Self::Full { .. } | Self::CacheFull { .. } | Self::NoLocalSpace { .. } => {
                 Code::QuotaExceeded
             }

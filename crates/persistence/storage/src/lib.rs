@@ -8,6 +8,7 @@
 //! | [`transfer`]   | objects between this store and another one                                  |
 //! | `map`          | memory-mapped files, and what happens to lost pages                         |
 //! | `cache`        | local copies of remote objects and of their blocks, within a budget         |
+//! | `cipher`       | encrypts and decrypts objects part by part                                  |
 //! | `metrics`      | metrics of the store and its cache                                          |
 //! | [`envelope`]   | a header with magic, version, length and checksum                           |
 //! | [`manifest`]   | what makes up one version of a shard                                        |
@@ -36,6 +37,7 @@
 
 pub mod archive;
 mod cache;
+mod cipher;
 mod codec;
 #[cfg(any(test, feature = "testing"))]
 pub mod contract;
@@ -65,7 +67,9 @@ mod uncommitted;
 pub use cache::{Block, CacheOptions, PinnedBlocks, RangedObject, evict_obsolete_copies};
 pub use codec::{decode_manifest, encode_manifest};
 pub use error::StorageError;
-pub use manifest::{DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry};
+pub use manifest::{
+    Bounds, DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry, StoredBounds,
+};
 pub use manifests::{CommitError, ManifestEvent, Manifests, NextManifest};
 pub use map::{Prefetcher, copied_file_bytes, is_damaged};
 pub use mirror::{Mirror, MirroredStore};

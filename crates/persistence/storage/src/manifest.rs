@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
-    SegmentId, ShardId, TimeDeciles, Timestamp,
+    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, SegmentId,
+    ShardId, Timestamp,
 };
 
-use crate::{ObjectInfo, ObjectPath};
+use crate::{ObjectInfo, ObjectPath, paths};
 
+mod bounds;
 mod check;
 #[cfg(test)]
 pub(crate) mod sample;
+
+pub use bounds::{Bounds, StoredBounds};
 
 /// One version of one shard: complete, and never changed once written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,10 +71,8 @@ pub struct SegmentEntry {
     pub min_ts: Timestamp,
     /// Largest timestamp of a row.
     pub max_ts: Timestamp,
-    /// Smallest key.
-    pub pk_min: Pk,
-    /// Largest key.
-    pub pk_max: Pk,
+    /// The ranges of its keys and times.
+    pub bounds: StoredBounds,
     /// Every delete up to this position is in the segment's own delete file.
     pub deletes_lsn: Lsn,
     /// Number of rows deleted at `deletes_lsn`.
@@ -85,8 +86,6 @@ pub struct SegmentEntry {
     /// The same for all segments into which one merge has divided its rows by the clustering key:
     /// the id that the first of them got.
     pub clustering_run: Option<SegmentId>,
-    /// One for each `Timestamptz` field that the collection had when the segment was written.
-    pub times: Vec<TimeDeciles>,
     /// When it was written.
     pub created: Timestamp,
     /// Set if a merge has moved its live rows away: when the last of the others was deleted. Only
@@ -213,6 +212,12 @@ impl Manifest {
         })
     }
 
+    /// Whether it names an encrypted object.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.objects().any(|object| object.encryption.is_some())
+    }
+
     /// The segments that are not retired.
     pub fn active_segments(&self) -> impl Iterator<Item = &SegmentEntry> {
         self.segments.iter().filter(|it| it.retired_at.is_none())
@@ -295,6 +300,24 @@ impl SegmentEntry {
         self.files.push(FileEntry { role, object });
         self.deleted_rows = deleted_rows;
         self.bytes = self.files.iter().map(|file| file.object.size).sum();
+    }
+
+    /// Its objects, each with the name that a copy gets in this shard under the entry's present ids.
+    pub fn copy_names(&mut self, shard: ShardId) -> Vec<(&mut ObjectInfo, ObjectPath)> {
+        let id = self.id;
+        let files = self.files.iter_mut().map(|file| {
+            (
+                &mut file.object,
+                paths::segment_file(shard, id, Epoch(0), 0, file.role),
+            )
+        });
+        let indexes = self.indexes.iter_mut().map(|it| {
+            (
+                &mut it.object,
+                paths::index_file(shard, id, it.index, it.build),
+            )
+        });
+        files.chain(indexes).collect()
     }
 
     /// The objects of the segment: its files, then its indexes.

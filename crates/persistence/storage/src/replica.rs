@@ -127,6 +127,7 @@ mod tests {
                 path: paths::delete_log(shard, Lsn(1), Lsn(2), Epoch(1), attempt),
                 size: size as u64,
                 blake3: Digest::of(&bytes),
+                encryption: None,
             };
             let parts = |bytes: &[u8]| {
                 let parts = bytes.chunks(3 << 20).map(Bytes::copy_from_slice);

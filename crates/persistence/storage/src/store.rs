@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
-use holdfast_crypto::Keys;
+use holdfast_crypto::{DataKey, Keys};
 use object_store::{
     ObjectStore, ObjectStoreExt, PutMode, PutOptions, local::LocalFileSystem,
     path::Path as Location, prefix::PrefixStore,
@@ -23,15 +23,19 @@ use object_store::{
 use crate::{
     ObjectPath, StorageError,
     cache::{Cache, CacheOptions, RangedObject},
+    cipher,
     map::MappedFile,
     metrics::Operation,
     paths::FOLDERS,
     space::Space,
-    store::directories::Directories,
+    store::{decrypted::DecryptedFiles, directories::Directories},
 };
 
+mod decrypted;
 mod directories;
+mod encrypted;
 mod files;
+mod info;
 mod local;
 mod named;
 mod outage;
@@ -40,6 +44,7 @@ mod repair;
 mod scratch;
 mod uncached;
 
+pub use info::{Digest, ObjectInfo};
 pub(crate) use owner::OWNER;
 
 /// Maximum size of an object in bytes: what every object store accepts in one put.
@@ -47,62 +52,6 @@ pub const OBJECT_BYTES_MAX: u64 = 5 << 30;
 
 /// More bytes than this are not hashed on an async thread.
 const HASH_INLINE_BYTES: usize = 256 << 10;
-
-/// The BLAKE3 hash of an object's bytes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Digest(pub [u8; 32]);
-
-impl Digest {
-    /// The hash of these bytes.
-    #[must_use]
-    pub fn of(bytes: &[u8]) -> Self {
-        Self(*blake3::hash(bytes).as_bytes())
-    }
-
-    /// The hash with this text, if it is one.
-    #[must_use]
-    pub fn from_hex(text: &str) -> Option<Self> {
-        let hash = Self(*blake3::Hash::from_hex(text).ok()?.as_bytes());
-        // Only one spelling is valid.
-        (hash.to_string() == text).then_some(hash)
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
-    }
-}
-
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-/// An object that was written: its name, and what its bytes must be.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ObjectInfo {
-    /// Its name.
-    pub path: ObjectPath,
-    /// Its size in bytes.
-    pub size: u64,
-    /// The hash of its bytes.
-    pub blake3: Digest,
-}
-
-impl ObjectInfo {
-    /// Checks that mapped bytes are those that were written. Another object's file in its place
-    /// would pass every check of its own format. Call it after the format was checked, because that
-    /// check can tell where the damage is. Hashes all bytes at about 1.4 GB per second, so never
-    /// call it on an async thread.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`].
-    pub fn check(&self, bytes: &[u8]) -> Result<(), StorageError> {
-        check_hash(self, Digest::of(bytes))
-    }
-}
 
 /// An object as the store lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,6 +72,8 @@ pub struct Store {
     is_plain: bool,
     /// Where [`Self::scratch`] has its files.
     scratch_folder: PathBuf,
+    /// The only folder that may have plain rows of encrypted databases.
+    cache_folder: PathBuf,
     keys: Keys,
     space: Space,
     backups_lock: tokio::sync::Mutex<()>,
@@ -133,6 +84,7 @@ enum Backing {
     Local {
         files: Arc<LocalFileSystem>,
         directories: Directories,
+        decrypted: DecryptedFiles,
     },
     Remote {
         /// Without one, objects are mapped from temporary files.
@@ -178,9 +130,14 @@ impl Store {
             Directories::open(root).map_err(|e| StorageError::of_io("open", &at, e))?;
         Ok(Self {
             objects: layer(Arc::clone(&files) as Arc<dyn ObjectStore>),
-            backing: Backing::Local { files, directories },
+            backing: Backing::Local {
+                files,
+                directories,
+                decrypted: DecryptedFiles::default(),
+            },
             is_plain: false,
             scratch_folder: root.to_owned(),
+            cache_folder: root.to_owned(),
             keys: Keys::default(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
@@ -194,12 +151,15 @@ impl Store {
     /// The cache's folder can't be created or read.
     pub fn new(objects: Arc<dyn ObjectStore>, cache: &CacheOptions) -> Result<Self, StorageError> {
         let scratch_folder = cache.folder.clone();
-        let opened = Cache::open(cache, Arc::clone(&objects))?;
+        let source = Self::without_cache(Arc::clone(&objects));
+        let keys = source.keys.clone();
+        let opened = Cache::open(cache, source)?;
         Ok(Self {
             objects,
             is_plain: false,
             scratch_folder,
-            keys: Keys::default(),
+            cache_folder: cache.folder.clone(),
+            keys,
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {
@@ -216,6 +176,7 @@ impl Store {
             objects,
             is_plain: false,
             scratch_folder: std::env::temp_dir(),
+            cache_folder: std::env::temp_dir(),
             keys: Keys::default(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
@@ -235,7 +196,8 @@ impl Store {
         self
     }
 
-    /// Writes a new object. It is durable when this returns.
+    /// Writes a new object. It is durable when this returns. A segment file, an index or a delete log
+    /// is encrypted if the database of its collection is.
     ///
     /// # Errors
     /// After [`StorageError::AlreadyExists`], [`StorageError::Full`] and
@@ -246,7 +208,25 @@ impl Store {
     /// # Cancel safety
     /// If the future is dropped, the outcome is as after `Unavailable`.
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> Result<ObjectInfo, StorageError> {
-        let done = Operation::start("put").done(self.put_new(path, bytes).await);
+        let key = self.write_key(path).await?;
+        self.put_with(key.as_ref(), path, bytes).await
+    }
+
+    /// Like [`Self::put`] with this key or none, for a collection that is not in the catalog or for
+    /// bytes that are encrypted already.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub async fn put_with(
+        &self,
+        key: Option<&DataKey>,
+        path: &ObjectPath,
+        bytes: Bytes,
+    ) -> Result<ObjectInfo, StorageError> {
+        let done = Operation::start("put").done(match key {
+            Some(key) => Box::pin(self.put_encrypted(key, path, bytes)).await,
+            None => self.put_new(path, bytes).await,
+        });
         if let Err(StorageError::Full { .. }) = done {
             self.space.count_refusal();
         }
@@ -267,6 +247,7 @@ impl Store {
             path: path.clone(),
             size,
             blake3,
+            encryption: None,
         };
         match &self.backing {
             Backing::Local { directories, .. } => {
@@ -338,7 +319,7 @@ impl Store {
     /// caller must check the checksums of its format, and then call [`ObjectInfo::check`]. A remote
     /// object is copied to the cache first, which checks size and hash. The bytes stay valid after
     /// the object is deleted. If the disk loses them while they are in use, the process prints the
-    /// object's name and exits.
+    /// object's name and exits. An encrypted object is decrypted into the cache's folder.
     ///
     /// # Errors
     /// The object is missing, damaged or unreachable, or the cache is full.
@@ -386,11 +367,18 @@ impl Store {
         readers: Readers,
         hash: Option<Digest>,
     ) -> Result<(Bytes, bool), StorageError> {
+        let key = self.read_key(info).await?;
         match &self.backing {
-            Backing::Local { files, .. } => {
+            Backing::Local {
+                files, decrypted, ..
+            } => {
                 let file = files
                     .path_to_filesystem(&location(&info.path))
                     .map_err(|e| StorageError::of_store("map", &info.path, e))?;
+                if let Some(key) = &key {
+                    let mapped = Box::pin(decrypted.get(self, file, info, key)).await?;
+                    return Ok((Shared::bytes(mapped, readers), true));
+                }
                 let (size, name) = (info.size, info.path.to_string());
                 let mapped = blocking("map", &info.path, move || {
                     let file = File::open(file)?;
@@ -408,22 +396,30 @@ impl Store {
             }
             Backing::Remote { cache, .. } => {
                 let mapped = match cache {
-                    Some(cache) => cache.get(self.objects.as_ref(), info).await?,
-                    None => Arc::new(Box::pin(self.temporary_copy(info)).await?),
+                    Some(cache) => cache.get(self.objects.as_ref(), info, key.as_ref()).await?,
+                    None => Arc::new(Box::pin(self.temporary_copy(info, key.as_ref())).await?),
                 };
-                if readers == Readers::Trusting {
-                    mapped.mark_trusted();
-                }
-                Ok((Bytes::from_owner(Shared(mapped)), true))
+                Ok((Shared::bytes(mapped, readers), true))
             }
         }
     }
 
-    /// Reads the object's bytes into memory, and checks size and hash. For small objects.
+    /// Reads the object's bytes into memory, checks size and hash, and decrypts them. For small
+    /// objects.
     ///
     /// # Errors
     /// The object is missing, damaged or unreachable.
     pub async fn read(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
+        let key = self.read_key(info).await?;
+        let stored = self.read_stored(info).await?;
+        let Some(key) = key else {
+            return Ok(stored);
+        };
+        let decrypt = move || key.decrypt_object(&stored).map_err(cipher::invalid);
+        Ok(blocking("decrypt", &info.path, decrypt).await?.into())
+    }
+
+    async fn read_stored(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
         Operation::start("get").done(self.read_whole(info).await)
     }
 
@@ -446,14 +442,18 @@ impl Store {
     }
 
     /// Reads the whole object and checks size and hash. Uses little memory, and bypasses the cache,
-    /// because the stored bytes are to be checked.
+    /// because the stored bytes are to be checked. Needs no key.
     ///
     /// # Errors
     /// The object is missing, damaged or unreachable.
     pub async fn verify(&self, info: &ObjectInfo) -> Result<(), StorageError> {
         match &self.backing {
             Backing::Local { .. } => {
-                let bytes = self.map_checked(info).await?;
+                let stored = ObjectInfo {
+                    encryption: None,
+                    ..info.clone()
+                };
+                let bytes = self.map_checked(&stored).await?;
                 check_hash(info, hash(&info.path, &bytes).await?)
             }
             Backing::Remote { .. } => {
@@ -670,6 +670,15 @@ pub enum Readers {
 
 /// A mapping that several `Bytes` share.
 struct Shared(Arc<MappedFile>);
+
+impl Shared {
+    fn bytes(mapped: Arc<MappedFile>, readers: Readers) -> Bytes {
+        if readers == Readers::Trusting {
+            mapped.mark_trusted();
+        }
+        Bytes::from_owner(Self(mapped))
+    }
+}
 
 impl AsRef<[u8]> for Shared {
     fn as_ref(&self) -> &[u8] {

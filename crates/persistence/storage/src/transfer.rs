@@ -176,9 +176,9 @@ async fn copy(
 }
 
 /// The bytes of an object.
-type Parts<'p, E> = BoxStream<'p, Result<Bytes, E>>;
+pub(crate) type Parts<'p, E> = BoxStream<'p, Result<Bytes, E>>;
 
-async fn read<'p>(
+pub(crate) async fn read<'p>(
     Place { objects, location }: Place<'p>,
     content: Content,
     throttle: &'p dyn Throttle,

@@ -128,7 +128,7 @@ impl CoordinatorService {
         });
         for meta in self.index_work.take_maintained(&snapshot) {
             missing.remove(&meta.id);
-            if meta.segment_indexes().next().is_none() {
+            if meta.segment_indexes().next().is_none() || self.is_locked(&meta) {
                 continue;
             }
             match self.manifests_of(&meta).await {

@@ -29,6 +29,7 @@
 //! | `load_steps`   | how the flushes of a bulk load become one segment                 |
 //! | `dead_rows`    | which dead rows merges may drop                                   |
 //! | `delete_logs`  | when delete logs are folded into segments                         |
+//! | `encryption` | which collections are locked, and their encrypted bounds |
 //! | `erasure`      | when a segment is rewritten for a few dead rows                   |
 //! | `compactions`  | the state of compactions                                          |
 //! | `merges`       | the loop that schedules merges                                    |
@@ -47,6 +48,7 @@ mod collections;
 mod compactions;
 mod dead_rows;
 mod delete_logs;
+mod encryption;
 mod erasure;
 mod failures;
 mod fields;

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use holdfast_node_api::worker::CompactionJob;
 use holdfast_segment::{RetiredSource, SegmentSize, growing::DEAD_ROWS_MIN};
-use holdfast_storage::{Manifest, SegmentEntry};
+use holdfast_storage::{Manifest, SegmentEntry, StoredBounds};
 use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp, TtlCutoff};
 
 use crate::{Options, functions};
@@ -78,7 +78,11 @@ impl Limits {
     /// How many whole tenths of a segment's rows have expired by their field. `None` if no row has.
     pub(crate) fn expired_tenths(&self, entry: &SegmentEntry) -> Option<usize> {
         let (field, now) = self.expired_before?.field?;
-        match entry.times.iter().find(|times| times.field == field) {
+        // `manifests_to_plan` has decrypted them.
+        let StoredBounds::Plain(bounds) = &entry.bounds else {
+            return None;
+        };
+        match bounds.times.iter().find(|times| times.field == field) {
             Some(times) => times.tenths_up_to(now),
             None => self.has_default_expired.then_some(10),
         }

@@ -117,9 +117,9 @@ impl CoordinatorService {
         let mut seen = HashSet::new();
         let mut looked_at = HashSet::new();
         let mut metas = self.merge_work.take_maintained(&snapshot).into_iter();
-        while let Some(meta) = metas.next() {
+        while let Some(meta) = metas.find(|meta| !self.is_locked(meta)) {
             let (_, running) = self.compactions.lock().counts();
-            let manifests = match self.manifests_of(&meta).await {
+            let manifests = match self.manifests_to_plan(&meta).await {
                 Ok(manifests) => manifests,
                 Err(failure) => {
                     self.merge_work.postpone([meta.id]);
@@ -514,7 +514,7 @@ impl CoordinatorService {
         force: bool,
     ) -> Result<Option<i64>, Failure> {
         let dead_rows = self.dead_rows().await?;
-        let manifests = self.manifests_of(meta).await?;
+        let manifests = self.manifests_to_plan(meta).await?;
         let mode = if force { Mode::Forced } else { Mode::Requested };
         let merges = self.worthwhile_merges(meta, &manifests, mode, &dead_rows);
         let id = match merges.is_empty() {

@@ -108,7 +108,9 @@ impl CoordinatorService {
                 );
             }
         }
-        let maintained = metas.iter().filter(|meta| snapshot.maintains(meta));
+        let maintained = metas
+            .iter()
+            .filter(|meta| snapshot.maintains(meta) && !self.is_locked(meta));
         for id in maintained.map(|meta| meta.id).collect::<Vec<_>>() {
             if let Err(failure) = self.remove_dropped_data(id).await {
                 self.reconcile_work.postpone([id]);

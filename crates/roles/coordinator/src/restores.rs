@@ -8,8 +8,8 @@ use std::{
 use async_trait::async_trait;
 use holdfast_meta::{CollectionMeta, LoadSpec};
 use holdfast_node_api::coordinator::{
-    CollectionName, DefinitionsReply, DefinitionsRequest, OpenMomentRequest, PurgeHistoryRequest,
-    ScrubReport, ScrubRequest, TrimHistoryRequest, TrimmedHistory,
+    CollectionName, DefinitionsReply, DefinitionsRequest, KeyUsageReport, OpenMomentRequest,
+    PurgeHistoryRequest, ScrubReport, ScrubRequest, TrimHistoryRequest, TrimmedHistory,
 };
 use holdfast_restore::{Collections, RestoreService};
 use holdfast_runtime::Hlc;
@@ -55,6 +55,10 @@ pub(crate) fn service(
 }
 
 impl CoordinatorService {
+    pub(crate) async fn key_usage(&self) -> Result<KeyUsageReport, Failure> {
+        Box::pin(self.restore.key_usage()).await
+    }
+
     pub(crate) async fn sources_of_task(&self, task: BackupTask) -> Result<Vec<String>, Failure> {
         self.restore.sources_of(&task).await
     }

@@ -150,7 +150,7 @@ fn asks_model(proxy: &Proxy, import: &Import) -> bool {
 pub(crate) fn import_of(work: &Work) -> Option<&Import> {
     match work {
         Work::Import(import) => Some(import),
-        Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) => None,
+        Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) | Work::Encryption(_) => None,
     }
 }
 

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures::StreamExt;
 use holdfast_meta::CatalogSnapshot;
 use holdfast_storage::manifests::LoadError;
-use holdfast_types::{Coded, Failure};
+use holdfast_types::{Code, Coded, Failure};
 use tokio::time::MissedTickBehavior;
 
 use crate::{node::Node, shard::ServedShard};
@@ -22,6 +22,7 @@ impl Node {
                 self.follow_catalog(seen),
                 self.follow_manifests(),
                 self.follow_members(),
+                self.follow_locks(),
                 self.run_maintenance(),
             )
         };
@@ -81,6 +82,27 @@ impl Node {
                 );
             }
             tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Closes the shards of databases that are locked, and wakes those that are unlocked again.
+    async fn follow_locks(&self) {
+        let keys = self.components.store.keys();
+        let mut changes = keys.locked();
+        loop {
+            for shard in self.all_shards() {
+                let was_locked = shard.failure().is_some_and(|it| it.code == Code::Locked);
+                if keys.check(shard.id.collection).is_ok() {
+                    if was_locked {
+                        shard.changed.notify_one();
+                    }
+                } else if shard.newest().is_some() || !was_locked {
+                    shard.applied.lost();
+                    shard.reload.notify_one();
+                }
+            }
+            // `keys` has the sender.
+            changes.changed().await.unwrap_or_default();
         }
     }
 

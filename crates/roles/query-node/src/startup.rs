@@ -53,14 +53,15 @@ impl StartingShard {
         match &*self.shard.phase.borrow() {
             // It stays in this state until an operator repairs it, and it is reported as damage.
             Phase::Failed(failure) if failure.code == Code::Corrupt => WaitsFor::Nothing,
+            Phase::Failed(failure) if failure.code == Code::Locked => WaitsFor::Nothing,
             Phase::Loading | Phase::Failed(_) => WaitsFor::Segments,
             Phase::Serving if self.shard.applied.has_caught_up() => {
                 let warm_up = self.shard.warm_up.lock();
-                let is_damaged = warm_up
+                let is_refused = warm_up
                     .failure
                     .as_ref()
-                    .is_some_and(|f| f.code == Code::Corrupt);
-                match warm_up.is_pending && !is_damaged {
+                    .is_some_and(|f| matches!(f.code, Code::Corrupt | Code::Locked));
+                match warm_up.is_pending && !is_refused {
                     true => WaitsFor::WarmUp,
                     false => WaitsFor::Nothing,
                 }

@@ -36,14 +36,17 @@ impl Node {
                 backoff.reset();
             }
             let pause = backoff.next_pause();
+            let is_locked = outcome.as_ref().is_err_and(|it| it.code == Code::Locked);
             if let Err(failure) = outcome {
                 if failure.code == Code::CollectionNotFound {
                     break;
                 }
-                tracing::error!(
-                    shard = %shard.id, error = %failure, retry_in = ?pause,
-                    "the newest manifest version can't be served"
-                );
+                if !is_locked {
+                    tracing::error!(
+                        shard = %shard.id, error = %failure, retry_in = ?pause,
+                        "the newest manifest version can't be served"
+                    );
+                }
                 if shard.newest().is_none() {
                     shard.phase.send_replace(Phase::Failed(failure));
                 }
@@ -52,6 +55,7 @@ impl Node {
                 () = shard.released.cancelled() => break,
                 () = self.shutdown.triggered() => break,
                 () = tokio::time::sleep(pause) => {}
+                () = shard.changed.notified(), if is_locked => {}
             }
         }
         if let Ok(follower) = self.follower(shard.channel).await {
@@ -93,6 +97,11 @@ impl Node {
             // Everything it delivers from here on is kept. So the shard is attached after `reset`
             // and before the manifest is read.
             shard.reset();
+            if let Err(locked) = self.components.store.keys().check(shard.id.collection) {
+                follower.detach(shard);
+                shard.warm_up.lock().release();
+                return Err(locked.into());
+            }
             let position = follower.attach(shard);
             let newest = self.refresh(shard).await?;
             drop(opening);

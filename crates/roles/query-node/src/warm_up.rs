@@ -50,6 +50,11 @@ impl WarmUp {
         failure.filter(|failure| self.is_pending || failure.code == Code::Corrupt)
     }
 
+    /// Gives up the shard's part of the cache, and forgets why it could not be loaded.
+    pub(crate) fn release(&mut self) {
+        (self.claim, self.overflow, self.failure) = (None, None, None);
+    }
+
     pub(crate) fn is_prewarmed(&self) -> bool {
         !self.prewarmed.is_empty()
     }

@@ -8,6 +8,7 @@
 //! | `partial` | backups that leave out damaged collections               |
 //! | `restore` | restoring collections, and undoing that                  |
 //! | `resume`  | how a task that was interrupted takes effect once        |
+//! | `databases` | when and how a restore creates databases |
 //! | `branch`  | writable copies that share files                         |
 //! | `past`    | restoring to a moment, and what was dropped              |
 //! | `hidden`  | branches that answer reads of the past                   |
@@ -23,6 +24,7 @@
 mod branch;
 mod compare;
 mod create;
+mod databases;
 mod hidden;
 mod own;
 mod partial;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_backup::Progress;
-use holdfast_jobs::{Claim, Executor};
+use holdfast_jobs::{Claim, Executor, logged};
 use holdfast_meta::{FormatLevel, Job, Work, check_no_secret};
 use holdfast_types::{
     Code, Failure,
@@ -27,7 +27,7 @@ impl RestoreService {
     ///
     /// # Errors
     /// This site is not a primary, too many tasks wait, or the metadata store is unreachable.
-    pub async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
+    pub async fn start_backup_task(&self, mut task: BackupTask) -> Result<BackupJob, Failure> {
         if let Some(read) = self.read_backups(&task).await {
             let answer = BackupJob {
                 id: self.hlc.next().0,
@@ -54,9 +54,17 @@ impl RestoreService {
         let _one_at_a_time = catalog.take_turn(&self.start_lock).await?;
         let mut jobs = catalog.jobs().await?;
         jobs.retain(|job| !job.has_ended() && matches!(job.work, Work::Backup(..)));
+        for job in &mut jobs {
+            if let Work::Backup(BackupTask::RestoreRows(it), _) = &mut job.work {
+                self.parts.store.keys().reveal(&mut it.filter).await;
+            }
+        }
         let is_same = |job: &&Job| matches!(&job.work, Work::Backup(its, _) if *its == task);
         if let Some(same) = jobs.iter().find(is_same) {
             return self.backup_job_of(same.id, Some(same)).await;
+        }
+        if let BackupTask::RestoreRows(it) = &mut task {
+            it.filter = self.conceal(&it.database, &it.filter).await?;
         }
         let work = Work::Backup(task, Progress::new(None).now());
         jobs.retain(|job| job.work.kind() == work.kind() && job.work.database() == work.database());
@@ -95,15 +103,26 @@ impl RestoreService {
     }
 
     async fn backup_job_of(&self, id: i64, job: Option<&Job>) -> Result<BackupJob, Failure> {
-        let found = match job {
+        let mut found = match job {
             Some(job) => self.parts.catalog.backup_job(job).await?,
             None => None,
         };
+        if let Some(BackupOutcome::Failed { message, .. }) =
+            found.as_mut().and_then(|it| it.outcome.as_mut())
+        {
+            self.parts.store.keys().reveal(message).await;
+        }
         found.ok_or_else(|| {
             Failure::invalid(format!(
                 "task {id} is not known: it ended long ago, or an earlier release has lost it; look whether it was done, and start it again if not: a backup copies only what is missing"
             ))
         })
+    }
+
+    /// A text that may quote rows of a database, as the record of a job may have it.
+    async fn conceal(&self, database: &str, text: &str) -> Result<String, Failure> {
+        let id = self.parts.catalog.snapshot().database(database)?.id;
+        self.parts.store.keys().encrypt_text(id, text).await
     }
 
     async fn run_backup_task(
@@ -128,10 +147,19 @@ impl RestoreService {
 #[async_trait]
 impl Executor for RestoreService {
     fn executes(&self, work: &Work) -> bool {
-        matches!(work, Work::Backup(..) | Work::Transition(_))
+        matches!(
+            work,
+            Work::Backup(..) | Work::Transition(_) | Work::Encryption(_)
+        )
     }
 
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure> {
+        if let Work::Encryption(database) = &claim.job().work {
+            return claim
+                .retry(|_| self.run_encryption(database, claim))
+                .await
+                .map(|()| None);
+        }
         let work = |_| async move {
             match &claim.job().work {
                 Work::Backup(task, _) => self.run_backup_task(task, claim).await.map(Some),
@@ -143,7 +171,17 @@ impl Executor for RestoreService {
     }
 
     async fn give_up(&self, job: &Job, failure: &Failure) -> String {
-        tracing::warn!(job = job.id, error = %failure, "a job has failed");
+        let may_quote_rows = failure.code != Code::Locked
+            && matches!(
+                job.work,
+                Work::Backup(BackupTask::RestoreRows(_) | BackupTask::UndoDelete(_), _)
+            );
+        let error = if may_quote_rows {
+            logged(failure)
+        } else {
+            &failure.message
+        };
+        tracing::warn!(job = job.id, %error, "a job has failed");
         if let Work::Backup(task, _) = &job.work {
             // The marker of a backup that was begun again belongs to the other attempt.
             let is_superseded = matches!(task, BackupTask::Create(_))
@@ -156,7 +194,13 @@ impl Executor for RestoreService {
                 return backups::after_cancel(task).to_owned();
             }
         }
-        failure.message.clone()
+        match job.work.database().filter(|_| may_quote_rows) {
+            Some(database) => self
+                .conceal(database, &failure.message)
+                .await
+                .unwrap_or_else(|it| it.message),
+            None => failure.message.clone(),
+        }
     }
 }
 

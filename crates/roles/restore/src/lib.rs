@@ -8,12 +8,14 @@
 //! | `service` | its components, and what it asks of the coordinator               |
 //! | `jobs`    | tasks about backups, as durable jobs                              |
 //! | `backups` | making backups, and restoring from them                           |
+//! | `encryption` | the job that encrypts the files of a database with its newest key |
 //! | `window`  | the recovery window: the state of collections at any moment of it |
 //! | `space`   | garbage collection, and the budget of the history                 |
 //! | `metrics` | metrics of schedules and of space                                              |
 //! | [`scrub`] | finds damaged and missing objects, and repairs them               |
 
 mod backups;
+mod encryption;
 mod jobs;
 mod metrics;
 pub mod scrub;

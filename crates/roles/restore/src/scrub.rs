@@ -16,6 +16,7 @@
 //! | `sources`     | where a good copy of an object may be                     |
 //! | `archive`     | verifies and repairs the archive                          |
 //! | `definitions` | the same for the history, the mirror and own backups      |
+//! | `key_usage`   | how many files need each data key                         |
 //! | `shared`      | verifies the files that a backup or a branch will rely on |
 
 mod archive;
@@ -23,6 +24,7 @@ mod background;
 mod checkpoint;
 mod definitions;
 mod findings;
+mod key_usage;
 mod needed;
 mod objects;
 mod options;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::DeletesAt;
 use holdfast_segment::{PastDeletes, SealedRows};
-use holdfast_storage::{Manifest, SegmentEntry, Uncommitted, delete_log, paths};
+use holdfast_storage::{Bounds, Manifest, SegmentEntry, Uncommitted, delete_log, paths};
 use holdfast_types::{Code, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp};
 
 pub(crate) use self::count::LastCount;
@@ -36,9 +36,9 @@ struct Deletes {
 impl Deletes {
     /// Whether the segment may have changed since then, or lack deletes. If not, its files need not
     /// be read, so an export takes about as long as there are recent writes.
-    fn may_change(&self, entry: &SegmentEntry) -> bool {
+    fn may_change(&self, entry: &SegmentEntry, bounds: &Bounds) -> bool {
         let overlaps =
-            |(least, greatest): &(Pk, Pk)| *least <= entry.pk_max && *greatest >= entry.pk_min;
+            |(least, greatest): &(Pk, Pk)| *least <= bounds.pk_max && *greatest >= bounds.pk_min;
         self.all.cuts(entry)
             || self.in_files > self.all.at
             || self.span.as_ref().is_some_and(overlaps)
@@ -157,7 +157,8 @@ impl Flusher {
             return Ok(None);
         }
         let (mut past, pool) = (entry.clone(), &self.channel.node.components.pool);
-        if deletes.may_change(entry)
+        let bounds = self.store().bounds(entry).await?;
+        if deletes.may_change(entry, &bounds)
             && let Some(PastDeletes { file, rows }) =
                 deletes.all.file_for(self.store(), pool, entry).await?
         {

@@ -109,8 +109,9 @@ impl WorkerService {
             return Ok(None);
         }
         let pool = &self.parts.pool;
-        let first = all.partition_point(|delete| delete.key < entry.pk_min);
-        let end = all.partition_point(|delete| delete.key <= entry.pk_max);
+        let bounds = self.parts.store.bounds(entry).await?;
+        let first = all.partition_point(|delete| delete.key < bounds.pk_min);
+        let end = all.partition_point(|delete| delete.key <= bounds.pk_max);
         let (all, own) = (Arc::clone(all), entry.deletes_lsn);
         let pending = pool.run(move || pending(&all[first..end], own)).await?;
         if pending.is_empty() {

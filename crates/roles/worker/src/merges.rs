@@ -14,7 +14,7 @@ use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{Merge, RetiredSource, SealedSegment, SegmentFiles};
 use holdfast_storage::{
-    FileEntry, Manifest, NextManifest, SegmentEntry, Store, Uncommitted, paths,
+    Bounds, FileEntry, Manifest, NextManifest, SegmentEntry, Store, Uncommitted, paths,
 };
 use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, SegmentId, ShardId, Timestamp};
 use metrics::{counter, histogram};
@@ -131,7 +131,7 @@ impl WorkerService {
         let segments: Vec<_> = segments.into_iter().map(|(_, segment)| segment).collect();
         let deletes: usize = segments.iter().map(|s| s.memory_bytes()).sum();
         memory.resize(needed + deletes as u64);
-        let schema = Arc::clone(&meta.schema);
+        let (collection, schema) = (meta.id, Arc::clone(&meta.schema));
         let (drop_before, expired, count) =
             (job.drop_deleted_before, job.expired_before, job.parts);
         let cancel = CancelOnDrop::new();
@@ -145,6 +145,7 @@ impl WorkerService {
                 None => (rows.divided(count as usize)?, Vec::new()),
             };
             let merging = Merging {
+                collection,
                 rows,
                 sources: segments,
                 memory,
@@ -326,6 +327,11 @@ impl WorkerService {
                 );
             }
         }
+        let bounds = Bounds {
+            pk_min: stats.pk_min,
+            pk_max: stats.pk_max,
+            times: stats.times,
+        };
         Ok(SegmentEntry {
             id,
             partition: sources[0].partition,
@@ -334,15 +340,13 @@ impl WorkerService {
             bytes: stats.bytes,
             min_ts: stats.min_ts,
             max_ts: stats.max_ts,
-            pk_min: stats.pk_min,
-            pk_max: stats.pk_max,
+            bounds: self.parts.store.stored_bounds(&stored, bounds).await?,
             deletes_lsn,
             deleted_rows: stats.deleted_rows,
             files: stored,
             indexes,
             level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
             clustering_run: None,
-            times: stats.times,
             created: self.now(),
             retired_at: None,
         })

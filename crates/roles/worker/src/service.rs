@@ -108,6 +108,19 @@ impl WorkerService {
         }
     }
 
+    /// Resolves when the collection is locked. Its job then ends, which frees its plain files.
+    async fn locked(&self, collection: CollectionId) -> Failure {
+        let keys = self.parts.store.keys();
+        let mut changes = keys.locked();
+        loop {
+            if let Err(locked) = keys.check(collection) {
+                return locked.into();
+            }
+            // `keys` has the sender.
+            changes.changed().await.unwrap_or_default();
+        }
+    }
+
     /// Stores an index file, and returns its entry for the manifest.
     pub(crate) async fn store_index(
         &self,
@@ -236,6 +249,7 @@ impl Worker for WorkerService {
         let (shard, segment, index) = (job.shard, job.segment, job.index);
         tokio::select! {
             built = self.build(job) => built,
+            locked = self.locked(shard.collection) => Err(locked),
             () = self.dropped(shard.collection, Some(index)) => {
                 tracing::info!(%shard, %segment, %index, "build ended, because the index was dropped or replaced");
                 Ok(JobOutcome::Obsolete)
@@ -257,6 +271,7 @@ impl Worker for WorkerService {
         };
         tokio::select! {
             compacted = compacting => compacted,
+            locked = self.locked(shard.collection) => Err(locked),
             () = self.dropped(shard.collection, None) => {
                 tracing::info!(%shard, "merge ended, because the collection was dropped");
                 Ok(OBSOLETE)

@@ -36,7 +36,7 @@ impl RangedFile for BucketFile {
     }
 
     fn size(&self) -> usize {
-        usize::try_from(self.0.info().size).unwrap_or(usize::MAX)
+        usize::try_from(self.0.info().plain_size()).unwrap_or(usize::MAX)
     }
 
     fn read(&self, block: FileBlock, at: usize, out: &mut [u8]) -> bool {

@@ -64,7 +64,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // `meta` for the pointers to manifests.
     ("storage", "types crypto proto runtime meta"),
     // The format of backups. Both the coordinator and `holdfast bootstrap` use it.
-    ("backup", "types proto meta storage"),
+    ("backup", "types crypto proto meta storage"),
     // The rows of files, for bulk imports. A separate crate for its decoders.
     ("row-files", "types runtime proto"),
     // The traits through which services reach each other, so that no service uses another. `wal` for
@@ -99,7 +99,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("worker", "types expr index segment runtime proto meta storage node-api scan"),
     // Runs beside the active coordinator, which it reaches only through a trait. `access` for the users
     // in backups.
-    ("restore", "types expr index segment runtime proto meta storage backup access jobs wal scan \
+    ("restore", "types crypto expr index segment runtime proto meta storage backup access jobs wal scan \
         history node-api"),
     // `index` for the memory that building one needs.
     ("coordinator", "types expr index segment runtime proto meta storage backup access jobs scan \

@@ -210,6 +210,7 @@ async fn fill(
     let mut rows = 0;
     for collection in std::mem::take(&mut backup.collections) {
         let placement = Placement {
+            database: backup.database_of(&collection).to_owned(),
             name: collection.meta.name.clone(),
             // The logs of the new server begin after this.
             shards: channels

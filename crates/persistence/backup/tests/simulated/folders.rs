@@ -89,8 +89,7 @@ impl World {
             bytes: files.iter().map(|file| file.object.size).sum(),
             min_ts: Timestamp(3),
             max_ts: Timestamp(4),
-            pk_min: Pk::Int(0),
-            pk_max: Pk::Int(9),
+            bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(0), Pk::Int(9)),
             deletes_lsn: Lsn(0),
             deleted_rows: 2,
             files,
@@ -98,7 +97,6 @@ impl World {
             level: 0,
             clustering_run: None,
             mixed: Vec::new(),
-            times: Vec::new(),
             created: Timestamp(5),
             retired_at: None,
         }
@@ -206,6 +204,7 @@ impl World {
 
     async fn restore(&self, backup: &Backup) -> Result<CollectionMeta, holdfast_types::Failure> {
         let placement = Placement {
+            database: "default".to_owned(),
             name: "copy".to_owned(),
             shards: vec![(ChannelId(0), Lsn(7))],
             now: Timestamp(2_000),

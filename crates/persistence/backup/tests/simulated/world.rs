@@ -162,8 +162,7 @@ impl Process {
             bytes: files.iter().map(|file| file.object.size).sum(),
             min_ts: Timestamp(3),
             max_ts: Timestamp(4),
-            pk_min: Pk::Int(0),
-            pk_max: Pk::Int(9),
+            bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(0), Pk::Int(9)),
             deletes_lsn: Lsn(0),
             deleted_rows: 0,
             files,
@@ -171,7 +170,6 @@ impl Process {
             level: 0,
             clustering_run: None,
             mixed: Vec::new(),
-            times: Vec::new(),
             created: now,
             retired_at: None,
         };
@@ -239,6 +237,7 @@ impl Process {
         let objects = location.check_objects(&backup, &[collection]).await?;
         let _pin = self.pins.objects(objects);
         let placement = Placement {
+            database: "default".to_owned(),
             name,
             shards: vec![(ChannelId(0), Lsn(7))],
             now,

@@ -11,7 +11,7 @@ use holdfast_types::{
 };
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
-use crate::{Expect, Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
+use crate::{DatabaseMeta, Expect, Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
 
 /// The record of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub enum Work {
     Compaction(Compaction),
     /// Moves the objects that only old backups need to a cheaper storage class.
     Transition(Transition),
+    /// Rewrites the files of this database that are plain or have an old key.
+    Encryption(String),
 }
 
 /// The work of a job that moves objects to a cheaper storage class.
@@ -146,6 +148,16 @@ impl Job {
         }
     }
 
+    /// Decrypts the texts that may quote rows, to show them. It must not be stored afterwards.
+    pub async fn reveal(&mut self, keys: &holdfast_crypto::Keys) {
+        if let JobState::Failed { reason, .. } = &mut self.state {
+            keys.reveal(reason).await;
+        }
+        if let Work::Backup(BackupTask::RestoreRows(it), _) = &mut self.work {
+            keys.reveal(&mut it.filter).await;
+        }
+    }
+
     /// Sets how much of the work is done. Only its end makes that 100 percent.
     pub fn set_percent(&mut self, done: u64, all: u64) {
         let percent = u128::from(done) * 100 / u128::from(all.max(1));
@@ -155,7 +167,7 @@ impl Job {
     pub(super) fn key(&self) -> String {
         match self.work {
             Work::Import(_) => keys::job(keys::IMPORTS, self.id),
-            Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) => {
+            Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) | Work::Encryption(_) => {
                 keys::job(keys::JOBS, self.id)
             }
         }
@@ -176,6 +188,7 @@ impl Work {
             Self::Import(it) => return Some(&it.database),
             Self::Compaction(it) => return Some(&it.database),
             Self::Transition(_) => return None,
+            Self::Encryption(database) => return Some(database),
             Self::Backup(task, _) => task,
         };
         let (scope, to) = match task {
@@ -224,6 +237,7 @@ impl Work {
                 "compaction",
                 format!("{}.{}", it.database, it.collection_name),
             ),
+            Self::Encryption(database) => ("encryption", database.clone()),
             Self::Transition(it) => ("transition", it.location.clone()),
             Self::Backup(task, _) => match task {
                 BackupTask::Create(new) => ("backup", path(&new.backup)),
@@ -281,6 +295,20 @@ impl Catalog {
         let key = job.key();
         let txn = put(Txn::new().expect_unchanged(&key, None), &key, job)?;
         Ok(self.store.txn(txn).await.map(drop)?)
+    }
+
+    /// Adds a job that encrypts all files of a database with its newest key, and returns its id.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn add_encryption_job(
+        &self,
+        database: &DatabaseMeta,
+        now_ms: u64,
+    ) -> Result<i64, Failure> {
+        let work = Work::Encryption(database.name.clone());
+        let job = Job::new(self.allocate_ids(1).await?, work, now_ms);
+        self.add_job(&job).await.map(|()| job.id)
     }
 
     /// Stores a new import, unless one `is_same`. Returns that one.

@@ -56,9 +56,11 @@ impl Stored for Job {
     fn version(&self) -> Version {
         match &self.work {
             Work::Import(import) if !import.null_key.is_empty() => Version::V3,
-            Work::Import(_) | Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) => {
-                Version::V1
-            }
+            Work::Import(_)
+            | Work::Backup(..)
+            | Work::Compaction(_)
+            | Work::Transition(_)
+            | Work::Encryption(_) => Version::V1,
         }
     }
 
@@ -161,6 +163,11 @@ fn work_to_wire(work: Work) -> pb::Job {
             collection: collection.0,
             ..pb::Job::default()
         },
+        Work::Encryption(database) => pb::Job {
+            kind: pb::JobKind::Encryption.into(),
+            database,
+            ..pb::Job::default()
+        },
         Work::Transition(Transition {
             location,
             class,
@@ -210,6 +217,7 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
             collection: collection?,
             is_forced: kind == pb::JobKind::ForcedCompaction,
         }),
+        pb::JobKind::Encryption => Work::Encryption(wire.database),
         pb::JobKind::Transition => {
             let missing = || invalid("transition", &"it is missing");
             let it = wire.transition.ok_or_else(missing)?;

@@ -1,14 +1,17 @@
 //! Evicts the copies and blocks of objects that no shard lists, so that erased rows leave every node.
 //!
 //! Another process deletes the objects, perhaps while this one is down. So each cache compares itself
-//! with the newest manifests.
+//! with the newest manifests. The files of a locked database count as not listed.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     fs, io,
     sync::Arc,
     time::Duration,
 };
+
+use holdfast_crypto::KeyringId;
+use holdfast_types::{Code, Coded};
 
 use super::{Cache, CopyState};
 use crate::{Digest, Manifests, StorageError, manifests::LoadError, metrics, store::blocking};
@@ -16,8 +19,11 @@ use crate::{Digest, Manifests, StorageError, manifests::LoadError, metrics, stor
 /// The first pass comes this soon, in case the process is restarted more often than passes are due.
 const FIRST_PASS: Duration = Duration::from_secs(5);
 
-/// The hashes of the objects that each manifest names, by its own hash.
-type Listed = HashMap<Digest, Vec<Digest>>;
+/// The pause after a database was locked. It doubles with each pass, while its readers finish.
+const PASS_AFTER_LOCK: Duration = Duration::from_millis(250);
+
+/// The hashes and keyrings of the objects that each manifest names, by its own hash.
+type Listed = HashMap<Digest, Vec<(Digest, Option<KeyringId>)>>;
 
 /// Evicts what is obsolete once per `period`. Returns only if the store has no cache.
 pub async fn evict_obsolete_copies(manifests: Arc<Manifests>, period: Duration) {
@@ -31,9 +37,24 @@ pub async fn evict_obsolete_copies(manifests: Arc<Manifests>, period: Duration) 
     } else {
         period
     };
+    let mut changes = manifests.store().keys().locked();
+    let mut locked = BTreeSet::new();
     loop {
-        tokio::time::sleep(std::mem::replace(&mut pause, period)).await;
-        if let Err(error) = cache.evict_obsolete(&manifests, &mut listed).await {
+        let changed = async {
+            changes
+                .wait_for(|now| *now != locked)
+                .await
+                .map(|now| now.clone())
+        };
+        pause = match tokio::time::timeout(pause, changed).await {
+            Ok(Ok(now)) => {
+                locked = now;
+                PASS_AFTER_LOCK
+            }
+            _ if locked.is_empty() => period,
+            _ => period.min(pause.saturating_mul(2)),
+        };
+        if let Err(error) = cache.evict_obsolete(&manifests, &mut listed, &locked).await {
             tracing::warn!(%error, "obsolete files stay in the cache; it is tried again");
         }
     }
@@ -56,6 +77,7 @@ impl Cache {
         &self,
         manifests: &Manifests,
         listed: &mut Listed,
+        locked: &BTreeSet<KeyringId>,
     ) -> Result<(), LoadError> {
         // Before the pointers are read, so that files of later commits are not among them.
         let mut obsolete = self.unmapped();
@@ -64,15 +86,19 @@ impl Cache {
             for (_, object) in manifests.pointers().await? {
                 let digests = match known.remove(&object.blake3) {
                     Some(digests) => digests,
-                    None => manifests
-                        .manifest(&object)
-                        .await?
-                        .objects()
-                        .map(|it| it.blake3)
-                        .collect(),
+                    None => match manifests.manifest(&object).await {
+                        // A damaged neighbour must not keep the rows of a locked database here.
+                        Err(e) if e.code() == Code::Corrupt && !locked.is_empty() => continue,
+                        manifest => manifest?
+                            .objects()
+                            .map(|it| (it.blake3, it.key().map(|key| key.keyring)))
+                            .collect(),
+                    },
                 };
-                for digest in &digests {
-                    obsolete.remove(digest);
+                for (digest, keyring) in &digests {
+                    if keyring.is_none_or(|keyring| !locked.contains(&keyring)) {
+                        obsolete.remove(digest);
+                    }
                 }
                 listed.insert(object.blake3, digests);
             }

@@ -16,14 +16,15 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared, WeakShared, try_join_all},
 };
+use holdfast_crypto::{CHUNK_BYTES, Damaged};
 use holdfast_types::{Code, Failure};
-use object_store::{GetOptions, GetRange, ObjectStore};
+use object_store::{GetOptions, GetRange};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::blocks::{Block, Blocks, CachedBlock, Key};
 use crate::{
-    ObjectInfo, StorageError, Store,
+    ObjectInfo, StorageError, Store, cipher,
     metrics::{self, Operation},
     store::{blocking, check_size, location},
 };
@@ -185,11 +186,11 @@ struct Span {
 }
 
 impl Fetcher {
-    pub(super) fn new(objects: Arc<dyn ObjectStore>, blocks: Arc<Blocks>, bytes_max: u64) -> Self {
+    pub(super) fn new(store: Store, blocks: Arc<Blocks>, bytes_max: u64) -> Self {
         let pinned_kib_max = u32::try_from((bytes_max / PINNED_SHARE) >> 10).unwrap_or(u32::MAX);
         let pinned_kib_max = pinned_kib_max.max(PINNED_KIB_MIN);
         Self {
-            store: Store::without_cache(objects),
+            store,
             blocks,
             bytes_max,
             requests: Mutex::default(),
@@ -280,8 +281,32 @@ impl Span {
         }
     }
 
+    /// The plain bytes of the span, with one request.
     async fn get(&self) -> Result<Bytes, StorageError> {
-        let (info, range) = (&*self.object.info, &self.range);
+        let (info, Range { start, end }) = (&*self.object.info, self.range.clone());
+        let Some(key) = self.object.fetcher.store.read_key(info).await? else {
+            return self.get_stored(start..end).await;
+        };
+        let decryptor = cipher::decryptor(info, &key)?;
+        let (first, chunks) = decryptor.stored_range(start as u64..end as u64);
+        let stored = self
+            .get_stored(chunks.start as usize..chunks.end as usize)
+            .await?;
+        blocking("decrypt", &info.path, move || {
+            let (mut plain, offset) = (Vec::new(), start - start % CHUNK_BYTES);
+            decryptor
+                .decrypt(first, &stored, &mut plain)
+                .map_err(cipher::invalid)?;
+            match end - offset <= plain.len() {
+                true => Ok(Bytes::from(plain).slice(start - offset..end - offset)),
+                false => Err(cipher::invalid(Damaged::Size)),
+            }
+        })
+        .await
+    }
+
+    async fn get_stored(&self, range: Range<usize>) -> Result<Bytes, StorageError> {
+        let info = &*self.object.info;
         let getting = |e| StorageError::of_store("get", &info.path, e);
         let options = GetOptions {
             range: Some(GetRange::Bounded(range.start as u64..range.end as u64)),

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    Store, paths,
+    paths,
     testing::{Fault, FaultyStore},
 };
 

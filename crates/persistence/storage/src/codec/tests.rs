@@ -14,6 +14,13 @@ fn pointer() -> Pointer {
     }
 }
 
+fn plain(segment: &mut SegmentEntry) -> &mut Bounds {
+    let StoredBounds::Plain(bounds) = &mut segment.bounds else {
+        panic!("the sample is plain")
+    };
+    bounds
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
@@ -171,7 +178,7 @@ fn a_manifest_with_deciles_of_times_keeps_its_bytes() {
     let golden = include_bytes!("golden/manifest-1-times.bin");
     let (late, null) = (1_750_000_000_000_000, i64::MAX);
     let mut timed = manifest();
-    timed.segments[0].times = vec![TimeDeciles {
+    plain(&mut timed.segments[0]).times = vec![TimeDeciles {
         field: FieldId(101),
         times: [-5, -1, 0, 0, 1, 7, 300, late, late + 1, null, null],
     }];
@@ -183,7 +190,7 @@ fn a_manifest_with_deciles_of_times_keeps_its_bytes() {
 fn the_deciles_of_times_are_kept_and_checked() {
     let mut segment = manifest().segments.remove(0);
     let deciles = holdfast_types::TimeDeciles::of(FieldId(101), vec![-5, 7, i64::MAX]);
-    segment.times = Vec::from_iter(deciles);
+    plain(&mut segment).times = Vec::from_iter(deciles);
     let mut wire = segment_to_wire(&segment);
     assert_eq!(segment_from_wire(wire.clone()), Ok(segment));
     wire.times[0].times.reverse();

@@ -60,11 +60,7 @@ impl Manifest {
                 segment.min_ts, segment.max_ts
             ));
         }
-        let one_kind =
-            std::mem::discriminant(&segment.pk_min) == std::mem::discriminant(&segment.pk_max);
-        if !one_kind || segment.pk_min > segment.pk_max {
-            return Err("its smallest key is not at or before its largest".to_owned());
-        }
+        segment.check_bounds()?;
         if segment.is_mixed() {
             let mixed = &segment.mixed;
             let rows = mixed.iter().map(|(_, rows)| u128::from(*rows));

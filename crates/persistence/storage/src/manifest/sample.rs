@@ -22,6 +22,7 @@ pub(crate) fn object(path: ObjectPath) -> ObjectInfo {
         size: path.as_str().len() as u64,
         path,
         blake3,
+        encryption: None,
     }
 }
 
@@ -39,8 +40,7 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         bytes: 1_000,
         min_ts: Timestamp(100),
         max_ts: Timestamp(200),
-        pk_min: Pk::Int(-5),
-        pk_max: Pk::Int(5),
+        bounds: crate::StoredBounds::of_keys(Pk::Int(-5), Pk::Int(5)),
         deletes_lsn: Lsn(20),
         deleted_rows: 1,
         files: vec![file(FileRole::Columns), file(FileRole::Keys)],
@@ -48,7 +48,6 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         level: 0,
         clustering_run: None,
         mixed: Vec::new(),
-        times: Vec::new(),
         created: Timestamp(300),
         retired_at: None,
     }
@@ -87,8 +86,7 @@ pub(crate) fn manifest() -> Manifest {
             object: object(path),
         });
     }
-    full.pk_min = Pk::Str("a".into());
-    full.pk_max = Pk::Str("\u{e9}".into());
+    full.bounds = crate::StoredBounds::of_keys(Pk::Str("a".into()), Pk::Str("\u{e9}".into()));
     full.level = 2;
     full.indexes = vec![IndexEntry {
         index: IndexId(5),

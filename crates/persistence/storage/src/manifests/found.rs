@@ -378,6 +378,7 @@ async fn load(
         path: path.clone(),
         size: bytes.len() as u64,
         blake3: Digest::of(&bytes),
+        encryption: None,
     };
     let mut candidate = Candidate {
         pointer: Pointer {

@@ -138,6 +138,7 @@ mod tests {
                 path: ObjectPath::parse(keys).unwrap(),
                 size: written.len() as u64,
                 blake3: Digest::of(written.as_bytes()),
+                encryption: None,
             };
             let read = async |store: &Store| {
                 let read = store.read(&info).await;

@@ -1,5 +1,7 @@
 //! What a store has on the local disk: its objects, or their cache.
 
+use std::path::PathBuf;
+
 use super::{Backing, Store};
 use crate::{cache::Cache, space::Space};
 
@@ -22,10 +24,13 @@ impl Store {
         &self.space
     }
 
-    /// The keys of this process.
+    /// Has a local store decrypt its objects into this folder, which is created when it is needed.
     #[must_use]
-    pub fn keys(&self) -> &holdfast_crypto::Keys {
-        &self.keys
+    pub fn with_cache_folder(self, cache_folder: PathBuf) -> Self {
+        Self {
+            cache_folder,
+            ..self
+        }
     }
 
     pub(crate) fn cache(&self) -> Option<&Cache> {

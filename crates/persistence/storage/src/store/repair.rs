@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use futures::{TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::internal::node::DamagedObject;
 use holdfast_types::Failure;
 use object_store::ObjectStoreExt;
 
-use super::{Backing, ListedObject, Shared, Store, location};
+use super::{Backing, ListedObject, Shared, Store, blocking, check_hash, location};
 use crate::{
-    Digest, ObjectInfo, ObjectPath, StorageError, map,
+    Digest, ObjectInfo, ObjectPath, StorageError, cipher, codec, map,
     paths::FOLDERS,
     transfer::{self, Throttle},
 };
@@ -30,7 +30,7 @@ impl Store {
     ) -> Result<(), StorageError> {
         let read = if object.size <= SMALL_BYTES {
             throttle.acquire(object.size).await;
-            self.read(object).await.map(drop)
+            self.read_stored(object).await.map(drop)
         } else {
             transfer::verify(self.place(&location(&object.path)), object.into(), throttle).await
         };
@@ -105,16 +105,26 @@ impl Store {
     /// # Errors
     /// The copy is damaged too, or the store fails.
     pub async fn repair_from_cache(&self, object: &ObjectInfo) -> Result<bool, Failure> {
-        let Backing::Remote {
-            cache: Some(cache), ..
-        } = &self.backing
-        else {
+        // A locked database has no copies.
+        let Ok(key) = self.read_key(object).await else {
             return Ok(false);
         };
-        let Some(copy) = cache.without_fetching(object).await else {
+        let copy = match &self.backing {
+            Backing::Local { decrypted, .. } => decrypted.in_use(object),
+            Backing::Remote {
+                cache: Some(cache), ..
+            } => cache.without_fetching(object, key.as_ref()).await,
+            Backing::Remote { cache: None, .. } => None,
+        };
+        let Some(copy) = copy else {
             return Ok(false);
         };
         let bytes = Bytes::from_owner(Shared(copy));
+        if let Some(encryptor) = cipher::repeat(object, key.as_ref()) {
+            let plain = bytes.clone();
+            let hash = move || cipher::stored_hash(encryptor, &plain);
+            check_hash(object, blocking("hash", &object.path, hash).await?)?;
+        }
         // A mapping can change between being hashed and being sent.
         let parts = (0..bytes.len())
             .step_by(SMALL_BYTES as usize)
@@ -123,7 +133,12 @@ impl Store {
                     &bytes[start..bytes.len().min(start + SMALL_BYTES as usize)],
                 ))
             });
-        self.receive(object, stream::iter(parts)).await?;
+        let mut parts = stream::iter(parts).boxed();
+        if let Some(encryptor) = cipher::repeat(object, key.as_ref()) {
+            parts = cipher::through(parts, encryptor, &object.path);
+        }
+        self.receive(object, parts.map_err(Failure::from).boxed())
+            .await?;
         Ok(true)
     }
 
@@ -142,6 +157,7 @@ impl From<&ObjectInfo> for DamagedObject {
             path: object.path.to_string(),
             size: object.size,
             blake3: object.blake3.to_string(),
+            encryption: codec::header_to_wire(object.encryption.as_deref()),
         }
     }
 }
@@ -156,6 +172,8 @@ impl TryFrom<&DamagedObject> for ObjectInfo {
             size: object.size,
             blake3: Digest::from_hex(&object.blake3)
                 .ok_or_else(|| Failure::invalid("blake3: it is not a hash"))?,
+            encryption: codec::header_from_wire(&object.encryption, object.size)
+                .map_err(Failure::invalid)?,
         })
     }
 }

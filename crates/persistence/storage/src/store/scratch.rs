@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_types::CollectionId;
 
 use crate::{StorageError, Store, map::MappedFile, space::DiskSpace, store::blocking};
 
@@ -23,41 +24,68 @@ impl Store {
     /// Those of `fill`; the disk is full or fails.
     pub fn scratch(
         &self,
+        collection: CollectionId,
         fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<Bytes> {
-        let mut out = Scratch {
-            folder: &self.scratch_folder,
-            buffer: Vec::new(),
-            file: None,
-        };
-        fill(&mut out)?;
-        let Some(mut file) = out.file else {
-            return Ok(out.buffer.into());
-        };
-        file.write_all(&out.buffer)?;
-        let mapped = MappedFile::open(&file, file.metadata()?.len(), "a temporary file")?;
-        // Zeros in place of lost pages would be stored with a valid hash.
-        mapped.mark_trusted();
-        Ok(Bytes::from_owner(mapped))
+        scratch_in(self.scratch_folder_of(collection), fill)
+    }
+
+    fn scratch_folder_of(&self, collection: CollectionId) -> &Path {
+        match self.keys.write_key_id(collection) {
+            Ok(None) => &self.scratch_folder,
+            Ok(Some(_)) | Err(_) => &self.cache_folder,
+        }
     }
 
     /// The space on the disk of [`Self::scratch`].
     ///
     /// # Errors
     /// The disk fails.
+    pub async fn scratch_space(&self, collection: CollectionId) -> Result<DiskSpace, StorageError> {
+        let folder = self.scratch_folder_of(collection).to_owned();
+        let measure = move || fs::create_dir_all(&folder).and_then(|()| space_of(&folder));
+        blocking("measure", &"the local disk", measure).await
+    }
+
+    /// The space on the disk of the objects, or of their cache.
+    ///
+    /// # Errors
+    /// The disk fails.
     pub async fn disk_space(&self) -> Result<DiskSpace, StorageError> {
         let folder = self.scratch_folder.clone();
-        let measure = move || {
-            let disk = rustix::fs::statvfs(&folder)?;
-            Ok(DiskSpace {
-                free: disk.f_bavail.saturating_mul(disk.f_frsize),
-                total: disk.f_blocks.saturating_mul(disk.f_frsize),
-            })
-        };
+        let measure = move || space_of(&folder);
         let disk: DiskSpace = blocking("measure", &"the local disk", measure).await?;
         self.space.free.store(disk.free, Ordering::Relaxed);
         Ok(disk)
     }
+}
+
+pub(super) fn scratch_in(
+    folder: &Path,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<Bytes> {
+    let mut out = Scratch {
+        folder,
+        buffer: Vec::new(),
+        file: None,
+    };
+    fill(&mut out)?;
+    let Some(mut file) = out.file else {
+        return Ok(out.buffer.into());
+    };
+    file.write_all(&out.buffer)?;
+    let mapped = MappedFile::open(&file, file.metadata()?.len(), "a temporary file")?;
+    // Zeros in place of lost pages would be stored with a valid hash.
+    mapped.mark_trusted();
+    Ok(Bytes::from_owner(mapped))
+}
+
+pub(super) fn space_of(folder: &Path) -> io::Result<DiskSpace> {
+    let disk = rustix::fs::statvfs(folder)?;
+    Ok(DiskSpace {
+        free: disk.f_bavail.saturating_mul(disk.f_frsize),
+        total: disk.f_blocks.saturating_mul(disk.f_frsize),
+    })
 }
 
 struct Scratch<'a> {
@@ -88,7 +116,13 @@ impl Write for Scratch<'_> {
 
 pub(super) fn unnamed_file(folder: &Path) -> io::Result<File> {
     let path = folder.join(format!("{}.partial", uuid::Uuid::new_v4()));
-    let file = File::create_new(&path)?;
+    let file = match File::create_new(&path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {
+            fs::create_dir(folder).or_else(|e| folder.is_dir().then_some(()).ok_or(e))?;
+            File::create_new(&path)?
+        }
+        file => file?,
+    };
     fs::remove_file(&path)?;
     Ok(file)
 }
@@ -105,7 +139,9 @@ mod tests {
         let piece: Vec<u8> = (0..=250).collect();
         for count in [0, 3, 2 * BUFFER_BYTES / piece.len() + 1] {
             let expected = piece.repeat(count);
-            let bytes = store.scratch(&mut |out| out.write_all(&expected)).unwrap();
+            let bytes = store
+                .scratch(CollectionId(1), &mut |out| out.write_all(&expected))
+                .unwrap();
             assert!(bytes == expected, "{count}");
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), before);
         }

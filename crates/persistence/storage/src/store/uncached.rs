@@ -1,19 +1,17 @@
 //! Maps remote objects from temporary files, for work whose files do not fit into the cache.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use futures::TryStreamExt;
+use holdfast_crypto::DataKey;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
-use super::{Backing, Store, blocking, scratch::unnamed_file, verified};
+use super::{Backing, Store, blocking, scratch::unnamed_file};
 use crate::{
-    ObjectInfo, StorageError,
+    ObjectInfo, StorageError, cipher,
     map::{HUGE_PAGE, MappedFile},
     metrics::{self, FoundIn, Operation},
     space::Space,
@@ -33,6 +31,7 @@ impl Store {
         };
         Some(Self {
             is_plain: false,
+            cache_folder: self.cache_folder.clone(),
             keys: self.keys.clone(),
             space: Space::default(),
             backups_lock: tokio::sync::Mutex::default(),
@@ -49,6 +48,7 @@ impl Store {
     pub(super) async fn temporary_copy(
         &self,
         info: &ObjectInfo,
+        key: Option<&DataKey>,
     ) -> Result<MappedFile, StorageError> {
         // The log and the cache may need the same disk.
         let (needed, free) = (2 * info.size, self.disk_space().await?.free);
@@ -57,29 +57,30 @@ impl Store {
             return Err(StorageError::NoLocalSpace { path, needed, free });
         }
         metrics::count_cache_read(FoundIn::Store);
-        Operation::start("fetch").done(self.download(info).await)
+        Operation::start("fetch").done(self.download(info, key).await)
     }
 
-    async fn download(&self, info: &ObjectInfo) -> Result<MappedFile, StorageError> {
+    async fn download(
+        &self,
+        info: &ObjectInfo,
+        key: Option<&DataKey>,
+    ) -> Result<MappedFile, StorageError> {
         // A failure of the local disk must not look like a missing or damaged object.
         let copying = |e| StorageError::of_io("copy", &info.path, e);
         let folder = self.scratch_folder.clone();
         let file = blocking("copy", &info.path, move || Ok(unnamed_file(&folder))).await?;
         let file = tokio::fs::File::from_std(file.map_err(copying)?);
         let mut out = BufWriter::with_capacity(HUGE_PAGE, file);
-        let mut chunks = std::pin::pin!(verified(self.objects(), info).await?);
+        let mut chunks = cipher::download(self.objects(), info, key).await?;
         while let Some(chunk) = chunks.try_next().await? {
             out.write_all(&chunk).await.map_err(copying)?;
         }
         out.flush().await.map_err(copying)?;
         let file = out.into_inner().into_std().await;
-        let (size, name) = (info.size, info.path.to_string());
-        let map = move || Ok(MappedFile::open_hashed(&file, size, &name));
-        let (mapped, found) = blocking("copy", &info.path, map).await?.map_err(copying)?;
-        if found != info.blake3 {
-            return Err(copying(io::Error::other("the local copy has another hash")));
-        }
-        metrics::count_fetched_bytes("file", size);
+        let (object, key) = (info.clone(), key.cloned());
+        let map = move || Ok(cipher::map_copy(&file, &object, key.as_ref()));
+        let mapped = blocking("copy", &info.path, map).await?.map_err(copying)?;
+        metrics::count_fetched_bytes("file", info.size);
         Ok(mapped)
     }
 }

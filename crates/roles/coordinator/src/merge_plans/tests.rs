@@ -169,7 +169,9 @@ fn rows_that_expired_by_their_field_are_dropped() {
     assert_eq!(plans(&manifest, Mode::Automatic, 500, false), 0);
     assert_eq!(plans(&manifest, Mode::Automatic, 500, true), 1);
     let times = (1..=100).map(|ms| ms * 1_000).collect();
-    manifest.segments[0].times = Vec::from_iter(holdfast_types::TimeDeciles::of(field, times));
+    if let StoredBounds::Plain(bounds) = &mut manifest.segments[0].bounds {
+        bounds.times = Vec::from_iter(holdfast_types::TimeDeciles::of(field, times));
+    }
     assert_eq!(plans(&manifest, Mode::Automatic, 19, true), 0);
     assert_eq!(plans(&manifest, Mode::Automatic, 30, false), 1);
     assert_eq!(plans(&manifest, Mode::Forced, 0, false), 0);

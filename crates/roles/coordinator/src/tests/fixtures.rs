@@ -49,6 +49,7 @@ fn object(path: ObjectPath) -> ObjectInfo {
         path,
         size: 1,
         blake3: Digest::of(b"x"),
+        encryption: None,
     }
 }
 
@@ -63,8 +64,7 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         bytes: 1 << 20,
         min_ts: Timestamp::from_unix_ms(1_000),
         max_ts: Timestamp::from_unix_ms(2_000),
-        pk_min: Pk::Int(0),
-        pk_max: Pk::Int(1),
+        bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(0), Pk::Int(1)),
         deletes_lsn: Lsn(0),
         deleted_rows: 0,
         files: vec![FileEntry {
@@ -75,7 +75,6 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         level: 0,
         clustering_run: None,
         mixed: Vec::new(),
-        times: Vec::new(),
         created: Timestamp::from_unix_ms(3_000),
         retired_at: None,
     }

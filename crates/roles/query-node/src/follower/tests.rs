@@ -116,8 +116,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         bytes: 1,
         min_ts: Timestamp(1),
         max_ts: Timestamp(1),
-        pk_min: Pk::Int(7),
-        pk_max: Pk::Int(7),
+        bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(7), Pk::Int(7)),
         deletes_lsn: Lsn(covers),
         deleted_rows: 0,
         files: Vec::new(),
@@ -125,7 +124,6 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         level: 0,
         clustering_run: None,
         mixed: Vec::new(),
-        times: Vec::new(),
         created: Timestamp(1),
         retired_at: None,
     };

@@ -13,14 +13,14 @@ use holdfast_types::{Code, Failure, backup::BackupReport};
 use super::restore::Selected;
 use crate::{RestoreService, scrub::Pass};
 
-/// Says that a collection is left out, if it is damaged. Any other failure is passed on.
+/// Says that a collection is left out, if it is damaged or locked. Any other failure is passed on.
 pub(super) fn leave_out(
     databases: &[Arc<DatabaseMeta>],
     meta: &CollectionMeta,
     failure: Failure,
 ) -> Result<LeftOut, Failure> {
     match databases.iter().find(|it| it.id == meta.database) {
-        Some(database) if failure.code == Code::Corrupt => Ok(LeftOut {
+        Some(database) if matches!(failure.code, Code::Corrupt | Code::Locked) => Ok(LeftOut {
             database: database.name.clone(),
             collection: meta.name.clone(),
             reason: failure.message,

@@ -5,7 +5,7 @@ use holdfast_jobs::Claim;
 use holdfast_meta::{NameOf, check_name};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    Failure,
+    Code, Failure,
     backup::{BackupReport, BackupScope, RestoreAt},
 };
 
@@ -185,7 +185,14 @@ impl RestoreService {
             let name = to.name_of(&database.name, &meta.name);
             check_name(NameOf::Database, &name.database)?;
             check_name(NameOf::Collection, &name.collection)?;
-            match self.check_no_alias(&name) {
+            let mut checked = self.check_no_alias(&name);
+            if checked.is_ok() && self.gets_keyring(database) {
+                checked = self
+                    .restore_database(database, &name.database, false)
+                    .await
+                    .map(drop);
+            }
+            match checked {
                 Ok(()) => named.push((collection, name)),
                 Err(failure) => report.damage.push(leave_out(&name, failure)?),
             }
@@ -214,7 +221,12 @@ impl RestoreService {
         claim.add_to_checkpoint(&noted).await?;
         for database in &state.databases {
             let name = to.database.unwrap_or(&database.name);
-            self.restore_database(database, name, false).await?;
+            match self.restore_database(database, name, false).await {
+                Err(failure) if failure.code == Code::Locked && !ready.is_empty() => {
+                    report.damage.push(failure.message)
+                }
+                restored => drop(restored?),
+            }
         }
         for (name, meta, source) in ready {
             let (id, rows) = (meta.id, source.rows());

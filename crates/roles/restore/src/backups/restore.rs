@@ -10,8 +10,8 @@ use futures::future::try_join_all;
 use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
-    AliasChanges, CollectionMeta, DatabaseMeta, FormatLevel, LoadSpec, NameOf,
-    RestoredCollection as Unpublished, check_name, property,
+    AliasChanges, CollectionMeta, FormatLevel, LoadSpec, NameOf, RestoredCollection as Unpublished,
+    check_name, property,
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
@@ -21,6 +21,7 @@ use holdfast_types::{
 };
 
 use super::{
+    databases::databases,
     partial::{all_damaged, check_selected},
     restore_users,
     resume::note_copies,
@@ -118,10 +119,19 @@ impl RestoreService {
         };
         progress.enter("checking");
         report.damage = backup.lacks(restore.scope.as_ref());
-        let (selected, objects) = check_selected(&location, &backup, selected, &mut report).await?;
+        let (mut selected, objects) =
+            check_selected(&location, &backup, selected, &mut report).await?;
         // They are needed until the end, even if somebody deletes the backup meanwhile.
         let _pin = self.pins.objects(objects);
         let pinned = self.parts.clock.monotonic();
+        Box::pin(self.restore_encrypted_databases(
+            &location,
+            &backup,
+            restore,
+            &mut selected,
+            &mut report,
+        ))
+        .await?;
         let points = self.points_after(backup.ts).await?;
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {
@@ -153,12 +163,8 @@ impl RestoreService {
         if restore.scope.is_none() && backup.logins == Logins::On {
             access.note_logins().await?;
         }
-        let is_whole = !matches!(restore.scope, Some(BackupScope::Collection { .. }));
-        for database in databases(&backup, restore) {
-            let name = restore.to_database.as_ref().unwrap_or(&database.name);
-            let note = self.restore_database(database, name, is_whole).await?;
-            report.notes.extend(note);
-        }
+        self.restore_plain_databases(&backup, restore, &mut report)
+            .await?;
         for (selected, meta) in ready {
             let (source, id) = (selected.collection.meta.id, meta.id);
             let published = self.publish(selected, meta, &mut report).await;
@@ -341,6 +347,7 @@ impl RestoreService {
             .choose_channels(&to.database, count, among)?
             .into_iter();
         Ok(Placement {
+            database: to.database.clone(),
             name: to.collection.clone(),
             shards: channels
                 .map(|id| (id, points.get(&id).copied().unwrap_or_default()))
@@ -371,33 +378,6 @@ impl RestoreService {
             None => None,
         };
         (meta, note)
-    }
-
-    /// Creates the database `name` if it does not exist, with the properties of `database`. If the
-    /// whole database is restored, an existing but pristine one, like the default database of a new
-    /// server, gets them too. Returns a note for any other existing database.
-    pub(super) async fn restore_database(
-        &self,
-        database: &DatabaseMeta,
-        name: &str,
-        is_whole: bool,
-    ) -> Result<Option<String>, Failure> {
-        let catalog = &self.parts.catalog;
-        let (snapshot, properties) = (catalog.snapshot(), &database.properties);
-        let Ok(present) = snapshot.database(name) else {
-            let created = catalog.create_database(name, properties.clone(), self.hlc.next());
-            return created.await.map(|_| None);
-        };
-        if !is_whole || present.properties == *properties {
-            return Ok(None);
-        }
-        if present.properties.is_empty() && snapshot.collections_of(name)?.is_empty() {
-            let altered = catalog.alter_database(name, |_| Ok(properties.clone()));
-            return altered.await.map(|_| None);
-        }
-        Ok(Some(format!(
-            "database {name} keeps its properties, which differ from those in the backup"
-        )))
     }
 
     /// Gives a collection from a backup its name, and starts serving it.
@@ -558,22 +538,6 @@ fn about_aliases(of: &CollectionName, changes: &AliasChanges) -> Vec<String> {
         )
     });
     lists.chain(taken).collect()
-}
-
-/// The databases that a restore is about.
-fn databases<'b>(
-    backup: &'b Backup,
-    restore: &'b Restore,
-) -> impl Iterator<Item = &'b DatabaseMeta> {
-    backup
-        .databases
-        .iter()
-        .filter(|database| match &restore.scope {
-            None => true,
-            Some(BackupScope::Database(name) | BackupScope::Collection { database: name, .. }) => {
-                *name == database.name
-            }
-        })
 }
 
 /// The collections selected for a restore, with their new names.

@@ -108,7 +108,8 @@ impl RestoreService {
         progress.enter("reading the state");
         let (past, _) = self.collection_at(&name, *at).await?;
         let then = past.only()?;
-        let filter = parse(filter, &then.meta.schema, &then.meta.zone())?;
+        let filter = self.parts.store.keys().decrypt_text(filter).await?;
+        let filter = parse(&filter, &then.meta.schema, &then.meta.zone())?;
         let present = self.present_state(&scopes).await?;
         let now = present.only()?;
         if now.meta.id != target {

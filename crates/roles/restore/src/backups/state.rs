@@ -177,6 +177,11 @@ impl RestoreService {
             .filter_map(|it| it.as_ref().err().cloned())
             .collect();
         let (collections, pins): (Vec<_>, Vec<_>) = exported.into_iter().flatten().unzip();
+        if collections.is_empty() {
+            // A lock must not be reported as damage.
+            ids.iter()
+                .try_for_each(|id| self.parts.store.keys().check(*id))?;
+        }
         let pinned = PinnedState {
             state: BackedUpState {
                 ts,
@@ -231,6 +236,7 @@ impl RestoreService {
         meta: Arc<CollectionMeta>,
         ts: Timestamp,
     ) -> Result<(ExportedCollection, Vec<Pin>), Failure> {
+        self.parts.store.keys().check(meta.database)?;
         let _until_pinned = self.space.pinning.read().await;
         let exported = self.parts.streams.export(meta.id.into(), ts).await;
         let exported = exported.map_err(|f| f.within(format_args!("collection {}", meta.name)))?;

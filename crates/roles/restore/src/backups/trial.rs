@@ -10,6 +10,7 @@ use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
     CollectionMeta, DatabaseMeta, LoadSpec,
+    keyring::is_cipher_property,
     property::{TTL, TTL_FIELD},
 };
 use holdfast_node_api::coordinator::CollectionName;
@@ -104,11 +105,29 @@ impl RestoreService {
         backup: &Backup,
         progress: &Progress,
     ) -> Result<Vec<String>, Failure> {
-        let (catalog, now) = (&self.parts.catalog, self.hlc.next());
-        catalog.create_database(DATABASE, vec![mark()], now).await?;
-        let mut differences = Vec::new();
-        for collection in &backup.collections {
-            let tried = Box::pin(self.try_collection(location, backup, collection, progress));
+        let (catalog, mut differences, mut created) = (&self.parts.catalog, Vec::new(), None);
+        let mut all = Vec::from_iter(&backup.collections);
+        all.sort_by_cached_key(|it| trial_properties(backup, it));
+        for collection in all {
+            let tried = Box::pin(async {
+                location
+                    .check_keys(backup, collection, self.parts.store.keys())
+                    .await?;
+                let wanted = trial_properties(backup, collection);
+                if created.as_ref() != Some(&wanted) {
+                    self.drop_trials().await?;
+                    let properties = catalog.properties_for_restore(DATABASE, &wanted).await?;
+                    catalog
+                        .create_database(DATABASE, properties, self.hlc.next())
+                        .await?;
+                    created = Some(wanted);
+                }
+                let tried = self
+                    .try_collection(location, backup, collection, progress)
+                    .await;
+                self.drop_tried_collections().await?;
+                tried
+            });
             let of = format!(
                 "collection {}.{}",
                 backup.database_of(collection),
@@ -116,12 +135,11 @@ impl RestoreService {
             );
             match tried.await {
                 Ok(found) => differences.extend(found.map(|what| format!("{of}: {what}"))),
-                Err(failure) if failure.code == Code::Corrupt => {
+                Err(failure) if matches!(failure.code, Code::Corrupt | Code::Locked) => {
                     differences.push(format!("{of}: {failure}"));
                 }
                 Err(failure) => return Err(failure.within(of)),
             }
-            self.drop_tried_collections().await?;
         }
         Ok(differences)
     }
@@ -207,6 +225,18 @@ async fn try_users(backup: &Backup) -> Option<String> {
         Ok(false) => Some("the restored users and roles are not those in the backup".to_owned()),
         Err(failure) => Some(format!("users and roles: {failure}")),
     }
+}
+
+/// The properties of the database in which a collection is tried, so that its rows stay under their
+/// own root keys.
+fn trial_properties(backup: &Backup, collection: &BackedUpCollection) -> Vec<(String, String)> {
+    let database = backup.database(collection.meta.database);
+    let properties = database.into_iter().flat_map(|it| &it.properties);
+    properties
+        .filter(|(key, _)| is_cipher_property(key))
+        .cloned()
+        .chain([mark()])
+        .collect()
 }
 
 fn in_trial(name: &str) -> CollectionName {

@@ -190,7 +190,11 @@ impl Pass<'_> {
         Ok(())
     }
 
-    async fn add_window(&self, imported: &[ObjectInfo], needs: &mut Needs) -> Result<(), Failure> {
+    pub(super) async fn add_window(
+        &self,
+        imported: &[ObjectInfo],
+        needs: &mut Needs,
+    ) -> Result<(), Failure> {
         let kept = self.service.retention().await?;
         let mut begins = HashMap::new();
         for (id, it) in &kept.collections {

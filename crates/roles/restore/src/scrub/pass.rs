@@ -328,7 +328,7 @@ impl<'s> Pass<'s> {
         timeout(ARRIVAL_MAX, opening).await.is_ok()
     }
 
-    async fn second(&self) -> Result<Option<&Target>, Failure> {
+    pub(super) async fn second(&self) -> Result<Option<&Target>, Failure> {
         let opened = self.second.get_or_init(|| self.open_second()).await;
         opened.as_ref().map(Option::as_ref).map_err(Failure::clone)
     }

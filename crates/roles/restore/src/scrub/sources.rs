@@ -95,7 +95,7 @@ impl Pass<'_> {
     }
 
     /// The backup locations of the request, the settings, the schedules and the last backups.
-    async fn open_locations(&self) -> Vec<Location> {
+    pub(super) async fn location_names(&self) -> BTreeSet<String> {
         let (service, mut names) = (self.service, BTreeSet::new());
         names.extend(self.parts.iter().flat_map(|parts| parts.locations.clone()));
         let (catalog, meta) = (&service.parts.catalog, service.parts.manifests.meta());
@@ -103,8 +103,12 @@ impl Pass<'_> {
         names.extend(self.request.locations.iter().cloned());
         // The own store has no copies.
         names.remove("");
-        let mut locations = Vec::new();
-        for name in names {
+        names
+    }
+
+    async fn open_locations(&self) -> Vec<Location> {
+        let (service, mut locations) = (self.service, Vec::new());
+        for name in self.location_names().await {
             match timeout(ARRIVAL_MAX, service.open_location(&name)).await {
                 Ok(Ok(location)) => locations.push(location),
                 Ok(Err(error)) => {

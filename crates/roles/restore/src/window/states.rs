@@ -311,7 +311,7 @@ impl RestoreService {
 pub(crate) fn concerns_one(failure: &Failure) -> bool {
     matches!(
         failure.code,
-        Code::SnapshotTooOld | Code::Corrupt | Code::InvalidArgument
+        Code::SnapshotTooOld | Code::Corrupt | Code::InvalidArgument | Code::Locked
     )
 }
 

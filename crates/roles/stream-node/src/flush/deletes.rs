@@ -77,8 +77,9 @@ impl Flusher {
         let mut lookups = Vec::new();
         for segment in before.active_segments() {
             let object = keys_object(segment)?;
-            let within = written.partition_point(|(key, _)| *key < segment.pk_min)
-                ..written.partition_point(|(key, _)| *key <= segment.pk_max);
+            let bounds = self.store().bounds(segment).await?;
+            let within = written.partition_point(|(key, _)| *key < bounds.pk_min)
+                ..written.partition_point(|(key, _)| *key <= bounds.pk_max);
             let file = match known.remove(&object.path) {
                 Some(file) if !holdfast_storage::is_damaged(&file.bytes) => file,
                 _ if within.is_empty() => continue,

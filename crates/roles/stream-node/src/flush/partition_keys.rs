@@ -102,8 +102,9 @@ impl Flusher {
         segment: &SegmentEntry,
         keys: &Arc<Vec<Pk>>,
     ) -> Result<Vec<usize>, Failure> {
-        let within = keys.partition_point(|key| *key < segment.pk_min)
-            ..keys.partition_point(|key| *key <= segment.pk_max);
+        let bounds = self.store().bounds(segment).await?;
+        let within = keys.partition_point(|key| *key < bounds.pk_min)
+            ..keys.partition_point(|key| *key <= bounds.pk_max);
         if within.is_empty() {
             return Ok(Vec::new());
         }

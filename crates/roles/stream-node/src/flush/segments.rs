@@ -80,6 +80,7 @@ impl Flusher {
         // Rows in memory and the requests that wait for them leave little more than this.
         size.bytes = size.bytes.min(budget / BUDGET_DIVISOR / SEGMENT_COPIES);
         let writer = SegmentWriter {
+            store: self.store(),
             meta,
             level: catalog.format_level(),
             size,

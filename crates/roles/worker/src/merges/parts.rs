@@ -11,7 +11,7 @@ use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{IndexBuild, Merge, MergeSource, SealedSegment, SegmentError, SegmentFiles};
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Code, Failure, FieldId, IndexId, SegmentId};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, IndexId, SegmentId};
 
 use crate::{memory, progress, service::WorkerService};
 
@@ -20,6 +20,7 @@ const UNCHECKED_BYTES_MAX: u64 = 64 << 20;
 
 /// A merge whose rows are chosen.
 pub(super) struct Merging {
+    pub(super) collection: CollectionId,
     pub(super) rows: Merge,
     pub(super) sources: Vec<Arc<SealedSegment>>,
     pub(super) memory: Reservation,
@@ -66,7 +67,7 @@ impl WorkerService {
         let must_finish = kept < all || entries.iter().any(lacks_output);
         let objects = entries.iter().flat_map(SegmentEntry::objects);
         let bytes: u64 = objects.map(|object| object.size).sum();
-        self.check_disk(bytes / all * kept).await?;
+        self.check_disk(meta.id, bytes / all * kept).await?;
         let mut wanted = self.wanted_indexes(meta, entries, &rows)?;
         let budget = &self.parts.budget;
         let room = budget
@@ -111,11 +112,14 @@ impl WorkerService {
 
     /// Refuses a merge that would fill the local disk, which writes and reads may need too. `bytes` are
     /// those of its result.
-    async fn check_disk(&self, bytes: u64) -> Result<(), Failure> {
+    async fn check_disk(&self, collection: CollectionId, bytes: u64) -> Result<(), Failure> {
         if bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
         }
-        let (needed, free) = (2 * bytes, self.parts.store.disk_space().await?.free);
+        let (needed, free) = (
+            2 * bytes,
+            self.parts.store.scratch_space(collection).await?.free,
+        );
         if needed <= free {
             return Ok(());
         }
@@ -177,9 +181,11 @@ impl WorkerService {
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         let writing = self.parts.pool.run(move || {
-            let files = merging
-                .rows
-                .write(number, &|fill| store.scratch(fill), &flag)?;
+            let files = merging.rows.write(
+                number,
+                &|fill| store.scratch(merging.collection, fill),
+                &flag,
+            )?;
             merging.check_intact().map(|()| files)
         });
         writing.await?
@@ -215,7 +221,7 @@ impl WorkerService {
                 &segment, index, field, &build, &options, &sources, &flag,
             )?;
             merging.check_intact()?;
-            let written = store.scratch(&mut |out| out.write_all(&built));
+            let written = store.scratch(merging.collection, &mut |out| out.write_all(&built));
             Ok::<_, Failure>(written.map_err(SegmentError::from)?)
         });
         let bytes = progress::logging(building, &done, id, rows).await??;

@@ -142,13 +142,14 @@ pub async fn open_by_ranges(
     );
     let (heads, files, indexes) = fetched.await?;
     let (indexes, _) = indexes.into_parts();
+    let bounds = store.bounds(entry).await?;
     let stats = SegmentStats {
         rows: entry.rows,
         bytes: entry.bytes,
         min_ts: entry.min_ts,
         max_ts: entry.max_ts,
-        pk_min: entry.pk_min.clone(),
-        pk_max: entry.pk_max.clone(),
+        pk_min: bounds.pk_min.clone(),
+        pk_max: bounds.pk_max.clone(),
         deleted_rows: entry.deleted_rows,
         times: Vec::new(),
     };

@@ -3,7 +3,7 @@
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 use holdfast_types::{CollectionId, Epoch, FileRole, SegmentId, ShardId};
-use object_store::memory::InMemory;
+use object_store::{ObjectStore, memory::InMemory};
 use tempfile::TempDir;
 
 use super::*;

@@ -120,6 +120,7 @@ fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
         path: paths::manifest(shard, version, epoch, 0),
         size: 0,
         blake3: Digest::of(&[]),
+        encryption: None,
     };
     let pointer = Pointer {
         version,

@@ -15,7 +15,7 @@ use holdfast_storage::{
     paths,
 };
 use holdfast_types::{
-    Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
+    DatabaseId, Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
 };
 
 use super::Target;
@@ -188,6 +188,7 @@ impl ShardReplay {
         }
         let parts = output.parts;
         let writer = SegmentWriter {
+            store: &parts.store,
             meta: &self.meta,
             level: parts.catalog.snapshot().format_level(),
             size: segment_size_max(&self.meta, parts.budget.total(), parts.graph_builder),
@@ -198,7 +199,9 @@ impl ShardReplay {
         };
         let growing = std::mem::take(&mut self.growing).into_values();
         let growing: Vec<_> = growing.map(Arc::new).collect();
-        let stored = writer.write(growing, &mut Sink(self.id, output)).await?;
+        let stored = writer
+            .write(growing, &mut Sink(self.id, self.meta.database, output))
+            .await?;
         self.segments.extend(stored.entries);
         Ok(())
     }
@@ -225,7 +228,10 @@ impl ShardReplay {
             name: String::new(),
             bytes: file,
         };
-        for written in Sink(self.id, output).put(entry.id, vec![file]).await? {
+        for written in Sink(self.id, self.meta.database, output)
+            .put(entry.id, vec![file])
+            .await?
+        {
             entry.set_deletes(written.object, rows);
         }
         Ok(Some(entry))
@@ -233,16 +239,16 @@ impl ShardReplay {
 }
 
 /// Stores the files of a shard, and pins them.
-struct Sink<'o, 's>(ShardId, &'o mut Output<'s>);
+struct Sink<'o, 's>(ShardId, DatabaseId, &'o mut Output<'s>);
 
 #[async_trait]
 impl SegmentSink for Sink<'_, '_> {
     async fn segment_id(&mut self, _: Option<SegmentId>) -> Result<SegmentId, Failure> {
-        Ok(SegmentId(self.1.parts.catalog.allocate_ids(1).await?))
+        Ok(SegmentId(self.2.parts.catalog.allocate_ids(1).await?))
     }
 
     async fn reserve(&mut self, bytes: u64) -> Result<Reservation, Failure> {
-        Ok(self.1.parts.budget.charge(MemoryKind::Build, bytes))
+        Ok(self.2.parts.budget.charge(MemoryKind::Build, bytes))
     }
 
     async fn put(
@@ -250,13 +256,18 @@ impl SegmentSink for Sink<'_, '_> {
         segment: SegmentId,
         files: Vec<SegmentFile>,
     ) -> Result<Vec<FileEntry>, Failure> {
-        let Self(shard, output) = self;
+        let Self(shard, database, output) = self;
+        let key = output.parts.store.keys().write_key(*database).await?;
         let unique = output.parts.catalog.allocate_ids(1).await?.unsigned_abs();
         let mut stored = Vec::with_capacity(files.len());
         for SegmentFile { role, bytes, .. } in files {
             let path = paths::segment_file(*shard, segment, Epoch(REPLAY_EPOCHS + unique), 0, role);
             output.kept.push(output.pins.objects(vec![path.clone()]));
-            let object = output.parts.store.put(&path, bytes).await?;
+            let object = output
+                .parts
+                .store
+                .put_with(key.as_ref(), &path, bytes)
+                .await?;
             stored.push(FileEntry { role, object });
         }
         Ok(stored)

@@ -1,0 +1,53 @@
+//! Texts in stored metadata that may quote rows, such as a filter or the reason why an import failed.
+
+use std::fmt::Write;
+
+use holdfast_types::Failure;
+
+use crate::{Damaged, Keys, Owner};
+
+/// No filter begins like this. The message follows in hexadecimal.
+const PREFIX: &str = "encrypted:";
+
+impl Keys {
+    /// The text as it may be stored: unchanged for a plain database.
+    ///
+    /// # Errors
+    /// As [`Self::write_key`].
+    pub async fn encrypt_text(
+        &self,
+        owner: impl Into<Owner>,
+        text: &str,
+    ) -> Result<String, Failure> {
+        let Some(key) = self.write_key(owner).await? else {
+            return Ok(text.to_owned());
+        };
+        let mut stored = PREFIX.to_owned();
+        for byte in key.encrypt(PREFIX.as_bytes(), text.as_bytes()) {
+            write!(stored, "{byte:02x}").unwrap_or_default();
+        }
+        Ok(stored)
+    }
+
+    /// The text that [`Self::encrypt_text`] was given.
+    ///
+    /// # Errors
+    /// `Locked`, `Corrupt`.
+    pub async fn decrypt_text(&self, stored: &str) -> Result<String, Failure> {
+        let Some(hex) = stored.strip_prefix(PREFIX) else {
+            return Ok(stored.to_owned());
+        };
+        let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+        let message: Option<Vec<u8>> = (0..hex.len()).step_by(2).map(byte).collect();
+        let plain = self
+            .decrypt(PREFIX.as_bytes(), &message.ok_or(Damaged::Size)?)
+            .await?;
+        Ok(String::from_utf8_lossy(&plain).into_owned())
+    }
+
+    /// Decrypts a text for people, or replaces it by why that is not possible.
+    pub async fn reveal(&self, text: &mut String) {
+        let plain = self.decrypt_text(text).await;
+        *text = plain.unwrap_or_else(|failure| format!("(encrypted; {})", failure.message));
+    }
+}

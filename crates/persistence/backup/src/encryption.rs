@@ -1,0 +1,101 @@
+//! The keys of a backup, and copies of segments under another key.
+
+use std::collections::BTreeSet;
+
+use holdfast_crypto::{DataKey, Keys};
+use holdfast_storage::{Manifest, ObjectInfo, SegmentEntry, Store, Uncommitted, paths::ObjectName};
+use holdfast_types::{Code, Coded, Failure, ShardId};
+
+use crate::{BackedUpCollection, Backup, Location, Progress};
+
+/// Copies segments under another key. Rows and indexes are not rebuilt.
+pub struct Reencryption<'r> {
+    /// The store that gets the copies.
+    pub store: &'r Store,
+    /// The backup location that has the files, unless that store has them.
+    pub from: Option<&'r Location>,
+    /// The new key.
+    pub key: &'r DataKey,
+    /// Counts the objects, and limits the speed.
+    pub progress: &'r Progress,
+    /// Deletes the copies unless they are committed.
+    pub attempt: &'r Uncommitted,
+}
+
+impl Reencryption<'_> {
+    /// Replaces all objects of an entry, which has a new id, by their copies.
+    ///
+    /// # Errors
+    /// `Locked`; `Corrupt` if a file is damaged; or a store is unreachable or full.
+    pub async fn copy(&self, shard: ShardId, segment: &mut SegmentEntry) -> Result<(), Failure> {
+        let bounds = self.store.bounds(segment).await?.into_owned();
+        let mut lost = Vec::new();
+        for (object, path) in segment.copy_names(shard) {
+            let source = self
+                .from
+                .map(|location| (location, location.path_of(object)));
+            let from = source.as_ref().map(|(location, path)| location.place(path));
+            // The coordinator builds a missing index again. Damage in a backup must be reported.
+            let is_dispensable = from.is_none() && matches!(path.name(), ObjectName::Index { .. });
+            match Box::pin(
+                self.store
+                    .reencrypt(object, from, path, self.key, self.progress),
+            )
+            .await
+            {
+                Err(error) if is_dispensable && error.code() == Code::Corrupt => {
+                    lost.push(object.path.clone())
+                }
+                copied => {
+                    *object = copied?;
+                    self.attempt.add(object);
+                }
+            }
+            self.progress.done(0);
+        }
+        segment
+            .indexes
+            .retain(|index| !lost.contains(&index.object.path));
+        segment.bounds = self.store.stored_bounds(&segment.files, bounds).await?;
+        Ok(())
+    }
+}
+
+impl Location {
+    /// Checks that this process can decrypt a collection of a backup. Damaged manifests are left to
+    /// its restore.
+    ///
+    /// # Errors
+    /// `Locked`.
+    pub async fn check_keys(
+        &self,
+        backup: &Backup,
+        collection: &BackedUpCollection,
+        keys: &Keys,
+    ) -> Result<(), Failure> {
+        if backup.keyrings.is_empty() {
+            return Ok(());
+        }
+        let manifests = Vec::from_iter(self.manifests(collection).await.into_iter().flatten());
+        backup.unwrap_keys(&manifests, keys).await
+    }
+}
+
+impl Backup {
+    /// Gets the keys of the objects that these manifests name.
+    pub(crate) async fn unwrap_keys(
+        &self,
+        manifests: &[Option<Manifest>],
+        keys: &Keys,
+    ) -> Result<(), Failure> {
+        for keyring in &self.keyrings {
+            keys.add_wrapped(keyring)?;
+        }
+        let objects = manifests.iter().flatten().flat_map(Manifest::objects);
+        let needed: BTreeSet<_> = objects.filter_map(ObjectInfo::key).collect();
+        for id in needed {
+            keys.key(id).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,1 @@
+//! Encrypted objects through every way in and out of a store.

@@ -1,0 +1,85 @@
+//! What a manifest records about an object.
+
+use std::fmt;
+
+use holdfast_crypto::{Header, KeyId};
+
+use super::check_hash;
+use crate::{ObjectPath, StorageError};
+
+/// The BLAKE3 hash of an object's bytes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Digest(pub [u8; 32]);
+
+impl Digest {
+    /// The hash of these bytes.
+    #[must_use]
+    pub fn of(bytes: &[u8]) -> Self {
+        Self(*blake3::hash(bytes).as_bytes())
+    }
+
+    /// The hash with this text, if it is one.
+    #[must_use]
+    pub fn from_hex(text: &str) -> Option<Self> {
+        let hash = Self(*blake3::Hash::from_hex(text).ok()?.as_bytes());
+        // Only one spelling is valid.
+        (hash.to_string() == text).then_some(hash)
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
+    }
+}
+
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// An object that was written: its name, and what its bytes must be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectInfo {
+    /// Its name.
+    pub path: ObjectPath,
+    /// Its size in bytes.
+    pub size: u64,
+    /// The hash of its bytes.
+    pub blake3: Digest,
+    /// Its first bytes, if it is encrypted. Size and hash are then those of the ciphertext.
+    pub encryption: Option<Box<Header>>,
+}
+
+impl ObjectInfo {
+    /// The key that it is encrypted with.
+    #[must_use]
+    pub fn key(&self) -> Option<KeyId> {
+        self.encryption.as_ref().map(|header| header.key)
+    }
+
+    /// The number of bytes that its readers get.
+    #[must_use]
+    pub fn plain_size(&self) -> u64 {
+        match self.encryption {
+            Some(_) => holdfast_crypto::plain_size(self.size).unwrap_or(0),
+            None => self.size,
+        }
+    }
+
+    /// Checks that mapped bytes are those that were written. Another object's file in its place
+    /// would pass every check of its own format. Call it after the format was checked, because that
+    /// check can tell where the damage is. Hashes all bytes at about 1.4 GB per second, so never
+    /// call it on an async thread.
+    ///
+    /// # Errors
+    /// [`StorageError::Damaged`].
+    pub fn check(&self, bytes: &[u8]) -> Result<(), StorageError> {
+        if self.encryption.is_some() && bytes.len() as u64 == self.plain_size() {
+            // Decrypting has authenticated them.
+            return Ok(());
+        }
+        check_hash(self, Digest::of(bytes))
+    }
+}

@@ -1,0 +1,142 @@
+//! The databases of a restore. An encrypted one is created before anything is copied, because the
+//! copies need its key. A plain one is created when its collections are ready.
+
+use holdfast_backup::{Backup, Location};
+use holdfast_meta::{DatabaseMeta, keyring::is_cipher_property};
+use holdfast_types::{
+    Code, Failure,
+    backup::{BackupReport, BackupScope, Restore},
+};
+
+use super::restore::Selected;
+use crate::RestoreService;
+
+impl RestoreService {
+    /// Whether a database has a keyring when it is restored here.
+    pub(super) fn gets_keyring(&self, database: &DatabaseMeta) -> bool {
+        database.is_encrypted() || !self.parts.catalog.default_root_keys().is_empty()
+    }
+
+    /// Creates the encrypted databases of a restore. Those that are locked are reported and removed
+    /// from `selected`, unless nothing else would be restored.
+    pub(super) async fn restore_encrypted_databases(
+        &self,
+        location: &Location,
+        backup: &Backup,
+        restore: &Restore,
+        selected: &mut Vec<Selected<'_>>,
+        report: &mut BackupReport,
+    ) -> Result<(), Failure> {
+        for database in databases(backup, restore) {
+            if !self.gets_keyring(database) {
+                continue;
+            }
+            let restoring = async {
+                for Selected { collection, .. } in &*selected {
+                    if collection.meta.database == database.id {
+                        location
+                            .check_keys(backup, collection, self.parts.store.keys())
+                            .await?;
+                    }
+                }
+                self.restore_database_of(database, restore).await
+            };
+            match restoring.await {
+                Err(failure) if failure.code == Code::Locked => {
+                    selected.retain(|it| it.collection.meta.database != database.id);
+                    let failure =
+                        failure.within(format_args!("database {} is not restored", database.name));
+                    if selected.is_empty() && report.restored.is_empty() {
+                        return Err(failure);
+                    }
+                    report.damage.push(failure.message);
+                }
+                note => report.notes.extend(note?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the other databases of a restore.
+    pub(super) async fn restore_plain_databases(
+        &self,
+        backup: &Backup,
+        restore: &Restore,
+        report: &mut BackupReport,
+    ) -> Result<(), Failure> {
+        for database in databases(backup, restore) {
+            if !self.gets_keyring(database) {
+                report
+                    .notes
+                    .extend(self.restore_database_of(database, restore).await?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn restore_database_of(
+        &self,
+        database: &DatabaseMeta,
+        restore: &Restore,
+    ) -> Result<Option<String>, Failure> {
+        let is_whole = !matches!(restore.scope, Some(BackupScope::Collection { .. }));
+        let name = restore.to_database.as_ref().unwrap_or(&database.name);
+        self.restore_database(database, name, is_whole).await
+    }
+
+    /// Creates the database `name` if it does not exist, with the properties of `database`. If the
+    /// whole database is restored, an existing but pristine one, like the default database of a new
+    /// server, gets them too. Returns a note for any other existing database.
+    pub(super) async fn restore_database(
+        &self,
+        database: &DatabaseMeta,
+        name: &str,
+        is_whole: bool,
+    ) -> Result<Option<String>, Failure> {
+        let catalog = &self.parts.catalog;
+        let properties = || catalog.properties_for_restore(name, &database.properties);
+        let snapshot = catalog.snapshot();
+        let Ok(present) = snapshot.database(name) else {
+            let created = catalog.create_database(name, properties().await?, self.hlc.next());
+            return created.await.map(|_| None);
+        };
+        let lacks_keyring = database.is_encrypted() && !present.is_encrypted();
+        if !is_whole || (other_properties(present) == other_properties(database) && !lacks_keyring)
+        {
+            return Ok(None);
+        }
+        if other_properties(present).is_empty() && snapshot.collections_of(name)?.is_empty() {
+            let properties = properties().await?;
+            let altered = catalog.alter_database(name, |_| Ok(properties.clone()));
+            return altered.await.map(|_| None);
+        }
+        Ok(Some(format!(
+            "database {name} keeps its properties, which differ from those in the backup"
+        )))
+    }
+}
+
+/// The properties that are not about encryption.
+fn other_properties(database: &DatabaseMeta) -> Vec<&(String, String)> {
+    database
+        .properties
+        .iter()
+        .filter(|(key, _)| !is_cipher_property(key))
+        .collect()
+}
+
+/// The databases that a restore is about.
+pub(super) fn databases<'b>(
+    backup: &'b Backup,
+    restore: &'b Restore,
+) -> impl Iterator<Item = &'b DatabaseMeta> {
+    backup
+        .databases
+        .iter()
+        .filter(|database| match &restore.scope {
+            None => true,
+            Some(BackupScope::Database(name) | BackupScope::Collection { database: name, .. }) => {
+                *name == database.name
+            }
+        })
+}
