@@ -30,6 +30,8 @@ const SHARD: ShardId = ShardId {
     index: 1,
 };
 const ENVELOPE_BYTES: usize = 20;
+const ENCRYPTED_MANIFEST: &[u8] =
+    include_bytes!("../../crates/persistence/storage/src/codec/golden/manifest-5.bin");
 
 fn object(path: ObjectPath) -> ObjectInfo {
     ObjectInfo {
@@ -111,6 +113,11 @@ static MIXED_MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
 pub fn manifest(input: &[u8]) {
     let payload = &MANIFEST[ENVELOPE_BYTES..];
     let bytes = match input.first() {
+        // Version 5 has encrypted files.
+        Some(mode) if mode & 18 == 18 => {
+            let edited = edits::file(&ENCRYPTED_MANIFEST[ENVELOPE_BYTES..], input, |_| {});
+            holdfast_storage::envelope::seal(*b"HFMN", 5, &edited).to_vec()
+        }
         // Version 3 may have mixed segments.
         Some(mode) if mode & 14 == 14 => {
             let edited = edits::file(&MIXED_MANIFEST[ENVELOPE_BYTES..], input, |_| {});

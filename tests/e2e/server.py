@@ -44,6 +44,13 @@ def find_binary() -> Path:
     return max(built, key=lambda p: p.stat().st_mtime)
 
 
+def inherited_environment() -> dict[str, str]:
+    """This environment without Holdfast's settings, except the key file that makes a whole run an encrypted one."""
+    return {
+        k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_") or k == "HOLDFAST_ENCRYPTION__KEY_FILE"
+    }
+
+
 #: Ports that were assigned. Their servers may not be listening yet.
 _taken: set[int] = set()
 
@@ -160,7 +167,7 @@ class Server:
         """Starts the process and waits for its ready line."""
         if self.process is not None:
             raise StartFailed("already running")
-        env = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+        env = inherited_environment()
         env.update(self.env)
         began = time.monotonic()
         log = self.log.open("ab")
@@ -201,7 +208,7 @@ class Server:
     def start_and_kill_after(self, seconds: float) -> None:
         """Starts the process and kills it after this time, whether it is ready or not."""
         with self.log.open("ab") as log:
-            env = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+            env = inherited_environment()
             env.update(self.env)
             process = subprocess.Popen(self.command(), stdout=log, stderr=log, env=env, start_new_session=True)
         time.sleep(seconds)
@@ -289,7 +296,7 @@ class ExternalServer:
 
 def run_holdfast(*args: str, env: dict[str, str] | None = None, timeout: float = 30.0):
     """Runs the binary until it ends, and returns the completed process with its output as text."""
-    merged = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
+    merged = inherited_environment()
     merged.update(env or {})
     return subprocess.run(
         [str(find_binary()), *args], capture_output=True, text=True, env=merged, timeout=timeout, check=False

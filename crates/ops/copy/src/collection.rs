@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use holdfast_proto::kv;
+use holdfast_proto::{kv, milvus::milvus::DescribeDatabaseRequest};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -173,6 +173,7 @@ impl<'a> Steps<'a> {
         let definition = self.definition;
         let total = self.sides("").0.count(String::new()).await?;
         let mut save_at = Instant::now();
+        let hides_keys = self.may_be_encrypted().await;
         for partition in &definition.partitions {
             if *partition < reached.partition {
                 continue;
@@ -180,6 +181,9 @@ impl<'a> Steps<'a> {
             if *partition != reached.partition {
                 reached.partition.clone_from(partition);
                 reached.after = None;
+            }
+            if hides_keys {
+                self.save(&reached).await?;
             }
             let (source, target) = self.sides(partition);
             let mut pages = Pages::new(source);
@@ -197,13 +201,26 @@ impl<'a> Steps<'a> {
                 self.report.written += page.rows as u64;
                 reached.rows += page.rows as u64 + hidden;
                 reached.after = page.last().cloned();
-                if Instant::now() >= save_at {
+                if !hides_keys && Instant::now() >= save_at {
                     self.save(&reached).await?;
                     save_at = Instant::now() + CHECKPOINT_INTERVAL;
                 }
             }
         }
         Ok(())
+    }
+
+    /// Properties are never encrypted, so the checkpoints in such a database name no primary key.
+    async fn may_be_encrypted(&self) -> bool {
+        let server = self.target.server;
+        let describe = DescribeDatabaseRequest {
+            db_name: server.database.clone(),
+            ..DescribeDatabaseRequest::default()
+        };
+        let Ok(described) = server.call_if_known(describe).await else {
+            return true;
+        };
+        described.is_some_and(|it| kv::get(&it.properties, "cipher.enabled") == Some("true"))
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> anyhow::Result<()> {

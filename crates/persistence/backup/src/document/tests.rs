@@ -158,3 +158,15 @@ fn a_partial_backup_has_a_version_that_older_releases_refuse() {
     assert!(bytes.ends_with(b"\x4a\x09\x0a\x01d\x12\x01c\x1a\x01r"));
     assert_eq!(Backup::decode(&bytes).unwrap(), partial);
 }
+
+#[test]
+fn a_backup_with_keyrings_has_version_3() {
+    let encrypted = Backup {
+        keyrings: vec![WrappedKeyring(b"ring".to_vec())],
+        ..sample()
+    };
+    let bytes = encrypted.encode();
+    assert_eq!(&bytes[..8], b"HFBK\x03\0\0\0");
+    assert!(bytes.ends_with(b"\x52\x04ring"));
+    assert_eq!(Backup::decode(&bytes).unwrap(), encrypted);
+}
