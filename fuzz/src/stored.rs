@@ -84,6 +84,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             created: Timestamp(300),
             retired_at: None,
         }],
+        parked: Vec::new(),
         delete_logs: vec![DeleteLogEntry {
             object: object(paths::delete_log(SHARD, Lsn(21), Lsn(30), Epoch(3), 0)),
             first_lsn: Lsn(21),

@@ -4,10 +4,10 @@ use arrow_array::RecordBatch;
 use holdfast_meta::CollectionMeta;
 use holdfast_storage::imported;
 use holdfast_types::{
-    ChannelId, Code, Coded, CollectionId, Failure, FieldId, FileRole, PartitionId, PkList, ShardId,
-    Timestamp, columns,
+    Code, CollectionId, Failure, FieldId, FileRole, PartitionId, PkList, ShardId, Timestamp,
+    columns,
 };
-use holdfast_wal::{Record, WalEntry, record::ImportPart};
+use holdfast_wal::{Record, record::ImportPart};
 
 /// What one record does to its collection.
 #[derive(Debug)]
@@ -42,16 +42,6 @@ pub enum Rows<'r> {
     Logged(&'r RecordBatch),
     /// In files, which [`crate::imported_rows`] reads. The record has their keys.
     Imported(&'r ImportPart),
-}
-
-/// Decodes a record. Its rows share memory with the entry.
-///
-/// # Errors
-/// `Corrupt`; `Unsupported` for a record of a later release.
-pub fn decode(channel: ChannelId, entry: &WalEntry) -> Result<Record, Failure> {
-    Record::decode(entry.payload.clone()).map_err(|error| {
-        (error.to_failure()).within(format_args!("channel {channel}, record {}", entry.lsn))
-    })
 }
 
 impl<'r> Change<'r> {

@@ -6,6 +6,7 @@
 //! | module     | responsibility                                                 |
 //! |------------|----------------------------------------------------------------|
 //! | `reader`   | the records from a position on, from the log or the archive    |
+//! | `decoder`  | decodes records, and decrypts those of encrypted databases     |
 //! | `change`   | what a record changes, and whether a schema is new enough      |
 //! | `imported` | the rows of an import, which are in files and not in the record |
 //! | `segments` | writes rows in memory as segments                              |
@@ -13,11 +14,13 @@
 //! **Invariant:** a record or a file that is missing is an error, and never reads as "no change".
 
 mod change;
+mod decoder;
 mod imported;
 mod reader;
 mod segments;
 
-pub use change::{Change, Rows, ShardChange, decode, knows_rows, primary_keys};
+pub use change::{Change, Rows, ShardChange, knows_rows, primary_keys};
+pub use decoder::{Decoded, Decoder};
 pub use imported::{ImportedSegment, imported_rows};
-pub use reader::Reader;
+pub use reader::{Reader, parked_records};
 pub use segments::{SEGMENT_COPIES, SegmentSink, SegmentWriter, StoredSegments};

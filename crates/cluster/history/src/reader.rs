@@ -7,7 +7,11 @@ use futures::{
     future::{BoxFuture, Shared},
     stream::{self, BoxStream},
 };
-use holdfast_storage::archive::{Archive, ArchiveError, ArchivedRecord};
+use holdfast_storage::{
+    Store,
+    archive::{Archive, ArchiveError, ArchivedRecord},
+    parked::{self, ParkedEntry},
+};
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
 use holdfast_wal::{TailStream, Wal, WalEntry, WalError};
 
@@ -105,17 +109,8 @@ impl Reader {
             return Ok(None);
         }
         let entry = loop {
-            if let Some(ArchivedRecord {
-                lsn,
-                epoch,
-                payload,
-            }) = self.ready.pop_front()
-            {
-                break WalEntry {
-                    lsn,
-                    epoch,
-                    payload,
-                };
+            if let Some(record) = self.ready.pop_front() {
+                break as_logged(record);
             }
             self.source = Some(match self.source.take() {
                 None => self.open().await?,
@@ -179,6 +174,23 @@ impl Reader {
             )),
             (_, error) => Err(error.into()),
         }
+    }
+}
+
+/// Records that a manifest has [parked](holdfast_storage::parked).
+///
+/// # Errors
+/// `Corrupt`, or the store is unreachable.
+pub async fn parked_records(store: &Store, entry: &ParkedEntry) -> Result<Vec<WalEntry>, Failure> {
+    let records = Box::pin(parked::read(store, entry)).await?;
+    Ok(records.into_iter().map(as_logged).collect())
+}
+
+fn as_logged(record: ArchivedRecord) -> WalEntry {
+    WalEntry {
+        lsn: record.lsn,
+        epoch: record.epoch,
+        payload: record.payload,
     }
 }
 

@@ -8,9 +8,11 @@
 //! |-----------|-----------------------------------------------------------------|
 //! | `rows`    | [`EncodedRows`]: rows with their bytes                          |
 //! | `encoded` | [`EncodedRecord`]: a record that only lacks its timestamp       |
+//! | `encrypted` | [`EncryptedRecord`]: what can be read without a key           |
 //! | `import`  | [`ImportRecord`]: a write whose rows are in segment files       |
 
 mod encoded;
+mod encrypted;
 mod import;
 mod rows;
 
@@ -26,6 +28,7 @@ use prost::Message;
 
 pub use self::{
     encoded::EncodedRecord,
+    encrypted::{EncryptedReceipt, EncryptedRecord},
     import::{ImportPart, ImportRecord},
     rows::{EncodedRows, rows_bytes},
 };
@@ -117,6 +120,12 @@ pub enum RecordError {
     /// The message is empty, or of a kind that this version does not know.
     #[error("a log record of an unknown kind")]
     UnknownKind,
+    /// The record has to be read as an [`EncryptedRecord`].
+    #[error("an encrypted log record where a plain one is expected")]
+    Encrypted,
+    /// An encrypted record was changed.
+    #[error("the log record is damaged")]
+    Damaged(#[from] holdfast_crypto::Damaged),
     /// A part's rows are not an Arrow stream.
     #[error("rows of part {part} are not an Arrow stream")]
     Rows {
@@ -147,9 +156,12 @@ impl Coded for RecordError {
         match self {
             // A kind that only newer versions write must not be skipped.
             Self::UnknownKind => Code::Unsupported,
-            Self::Message(_) | Self::Rows { .. } | Self::NotOneBatch { .. } | Self::Keys { .. } => {
-                Code::Corrupt
-            }
+            Self::Encrypted
+            | Self::Damaged(_)
+            | Self::Message(_)
+            | Self::Rows { .. }
+            | Self::NotOneBatch { .. }
+            | Self::Keys { .. } => Code::Corrupt,
         }
     }
 }
@@ -193,7 +205,18 @@ impl Record {
         }
     }
 
-    /// Decodes the payload of a log entry. The rows share memory with `payload` where they are
+    /// The timestamp of a payload, encrypted or not.
+    ///
+    /// # Errors
+    /// As [`Self::decode`].
+    pub fn timestamp_of(payload: Bytes) -> Result<Timestamp, RecordError> {
+        match EncryptedRecord::parse(&payload)? {
+            Some(encrypted) => Ok(encrypted.ts()),
+            None => Ok(Self::decode(payload)?.ts()),
+        }
+    }
+
+    /// Decodes a payload that is not encrypted. The rows share memory with `payload` where they are
     /// aligned in it.
     ///
     /// # Errors
@@ -203,6 +226,9 @@ impl Record {
         Ok(match body.ok_or(RecordError::UnknownKind)? {
             pb::record::Body::Write(write) => Self::Write(decode_write(write)?),
             pb::record::Body::Import(import) => Self::Import(ImportRecord::decode(import)?),
+            pb::record::Body::EncryptedWrite(_) | pb::record::Body::EncryptedImport(_) => {
+                return Err(RecordError::Encrypted);
+            }
             pb::record::Body::Truncate(pb::Truncate { ts, collection }) => Self::Truncate {
                 ts: Timestamp(ts),
                 collection: CollectionId(collection),
@@ -259,13 +285,17 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         ts: Timestamp(ts),
         collection: CollectionId(collection),
         request: client.zip(sequence),
-        receipt: receipt.map(|it| Receipt {
-            fingerprint: it.fingerprint,
-            first_key: it.first_key,
-            found: it.found,
-        }),
+        receipt: receipt.map(decode_receipt),
         parts: parts.collect::<Result<_, RecordError>>()?,
     })
+}
+
+fn decode_receipt(receipt: pb::Receipt) -> Receipt {
+    Receipt {
+        fingerprint: receipt.fingerprint,
+        first_key: receipt.first_key,
+        found: receipt.found,
+    }
 }
 
 fn decode_rows(part: usize, bytes: Bytes) -> Result<RecordBatch, RecordError> {

@@ -1,6 +1,7 @@
 //! The records of one channel after a reader's position.
 
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use holdfast_history::Decoder;
 use holdfast_node_api::stream_node::PositionsRequest;
 use holdfast_region::Region;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn};
@@ -163,7 +164,9 @@ impl Log {
     // `&mut`, because the stream of entries is not `Sync`.
     async fn decode(&mut self, region: &Region, entry: WalEntry) -> Result<Next, Failure> {
         let (channel, lsn, bytes) = (self.position.channel, entry.lsn, entry.payload.len());
-        let decode = move || holdfast_history::decode(ChannelId(channel), &entry);
+        let (keys, entries) = (region.store.keys(), std::slice::from_ref(&entry));
+        let decoder = Decoder::for_collections(keys, entries, &[self.collection]).await;
+        let decode = move || decoder.decode(ChannelId(channel), &entry);
         let record = region
             .proxy
             .pool()

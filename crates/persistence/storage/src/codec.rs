@@ -14,7 +14,7 @@ use prost::Message;
 
 use crate::{
     Bounds, DeleteLogEntry, Digest, FileEntry, IndexEntry, Manifest, ObjectInfo, ObjectPath,
-    Previous, SegmentEntry, StoredBounds, envelope, paths::ObjectName,
+    Previous, SegmentEntry, StoredBounds, envelope, parked::ParkedEntry, paths::ObjectName,
 };
 
 const MANIFEST_MAGIC: [u8; 4] = *b"HFMN";
@@ -43,7 +43,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
-        _ if manifest.is_encrypted() => ENCRYPTED_VERSION,
+        _ if manifest.is_encrypted() || !manifest.parked.is_empty() => ENCRYPTED_VERSION,
         _ if manifest.has_replacements() => REPLACING_VERSION,
         _ if manifest.has_mixed_segments() => MIXED_VERSION,
         true => FORMAT_VERSION,
@@ -133,6 +133,7 @@ fn manifest_to_wire(manifest: &Manifest) -> wire::Manifest {
         covers_ts,
         segments,
         delete_logs,
+        parked,
         truncated,
         complete_from,
         created,
@@ -147,6 +148,7 @@ fn manifest_to_wire(manifest: &Manifest) -> wire::Manifest {
         covers_ts: covers_ts.0,
         segments: segments.iter().map(segment_to_wire).collect(),
         delete_logs: delete_logs.iter().map(delete_log_to_wire).collect(),
+        parked: parked.iter().map(parked_to_wire).collect(),
         truncated: truncated.map(|ts| ts.0),
         complete_from: Some(complete_from.0),
         created: created.0,
@@ -169,6 +171,7 @@ fn manifest_from_wire(message: wire::Manifest) -> Result<Manifest, String> {
         covers_ts,
         segments,
         delete_logs,
+        parked,
         truncated,
         created,
         previous,
@@ -200,6 +203,7 @@ fn manifest_from_wire(message: wire::Manifest) -> Result<Manifest, String> {
         covers_ts: Timestamp(covers_ts),
         segments: all(segments, segment_from_wire)?,
         delete_logs: all(delete_logs, delete_log_from_wire)?,
+        parked: all(parked, parked_from_wire)?,
         truncated: truncated.map(Timestamp),
         complete_from: Timestamp(complete_from),
         created: Timestamp(created),
@@ -418,6 +422,22 @@ fn index_from_wire(message: wire::Index) -> Result<IndexEntry, String> {
         kind,
         build,
         object: object_from_wire(object)?,
+    })
+}
+
+fn parked_to_wire(entry: &ParkedEntry) -> wire::Parked {
+    wire::Parked {
+        object: Some(object_to_wire(&entry.object)),
+        last_lsn: entry.last_lsn.0,
+        imported: entry.imported.iter().map(object_to_wire).collect(),
+    }
+}
+
+fn parked_from_wire(message: wire::Parked) -> Result<ParkedEntry, String> {
+    Ok(ParkedEntry {
+        object: object_from_wire(message.object)?,
+        last_lsn: Lsn(message.last_lsn),
+        imported: all(message.imported, |it| object_from_wire(Some(it)))?,
     })
 }
 

@@ -16,8 +16,8 @@ use crate::{ObjectInfo, ObjectPath, SegmentEntry, codec, paths::ObjectName};
 /// The names have this epoch plus the position. No channel or worker reaches it, and the replays of
 /// the recovery window begin at twice as much.
 const IMPORT_EPOCHS: u64 = 1 << 62;
-/// The first byte of an import record: the tag of field 5 of `Record`.
-const IMPORT_TAG: u8 = 0x2a;
+/// The first byte of an import record: the tag of field 5 of `Record`, or of 7 if it is encrypted.
+const IMPORT_TAGS: [u8; 2] = [0x2a, 0x3a];
 
 /// The epoch in the names of files that are written for a record after this position.
 #[must_use]
@@ -73,7 +73,7 @@ pub fn decode(bytes: &Bytes) -> Result<SegmentEntry, Failure> {
 /// Whether this record of the log is an import.
 #[must_use]
 pub fn is_import(payload: &[u8]) -> bool {
-    payload.first() == Some(&IMPORT_TAG)
+    payload.first().is_some_and(|tag| IMPORT_TAGS.contains(tag))
 }
 
 /// The objects that a record of the log needs. Only an import has any.
@@ -86,10 +86,17 @@ pub fn objects(payload: &Bytes) -> Result<Vec<ObjectInfo>, Failure> {
         return Ok(objects);
     }
     let message = record::Record::decode(payload.clone()).map_err(|e| damaged(e.to_string()))?;
-    if let Some(record::record::Body::Import(import)) = message.body {
-        for segment in import.parts.iter().flat_map(|part| &part.segments) {
-            objects.extend(decode(segment)?.objects().cloned());
-        }
+    let segments = match message.body {
+        Some(record::record::Body::EncryptedImport(import)) => import.segments,
+        Some(record::record::Body::Import(import)) => import
+            .parts
+            .into_iter()
+            .flat_map(|it| it.segments)
+            .collect(),
+        _ => Vec::new(),
+    };
+    for segment in &segments {
+        objects.extend(decode(segment)?.objects().cloned());
     }
     Ok(objects)
 }

@@ -22,6 +22,7 @@
 //! | [`salvage`]    | records that only a former primary site had                                 |
 //! | [`staging`]    | what a site has received for seeding, until it is installed                 |
 //! | [`delete_log`] | the deletes of a range of the log, as an object                             |
+//! | [`parked`]     | records that left the log while their database was locked                   |
 //! | [`imported`]   | segments that a record of the log names, and how long they are kept         |
 //! | [`gc`]         | which objects are unreachable, and how they are deleted in two steps        |
 //! | `uncommitted`  | the objects of an attempt, which are deleted if it fails                    |
@@ -52,6 +53,7 @@ pub mod manifests;
 mod map;
 mod metrics;
 pub mod mirror;
+pub mod parked;
 pub mod paths;
 pub mod replica;
 pub mod salvage;

@@ -7,7 +7,7 @@ use holdfast_types::{
     ShardId, Timestamp,
 };
 
-use crate::{ObjectInfo, ObjectPath, paths};
+use crate::{ObjectInfo, ObjectPath, parked::ParkedEntry, paths};
 
 mod bounds;
 mod check;
@@ -33,6 +33,8 @@ pub struct Manifest {
     pub segments: Vec<SegmentEntry>,
     /// Deletes of rows in earlier segments, in log order.
     pub delete_logs: Vec<DeleteLogEntry>,
+    /// Records after `covers_lsn` that the log may not have any more, in log order.
+    pub parked: Vec<ParkedEntry>,
     /// Rows with this or an earlier timestamp are gone.
     pub truncated: Option<Timestamp>,
     /// Reads at this or a later timestamp find every row that they should. At an earlier one, rows
@@ -158,6 +160,7 @@ impl Manifest {
             covers_ts: at,
             segments,
             delete_logs: Vec::new(),
+            parked: Vec::new(),
             truncated: None,
             complete_from: at,
             created,
@@ -167,13 +170,20 @@ impl Manifest {
         Ok(Some(manifest))
     }
 
-    /// The objects that this version names: files, indexes and delete logs, but not the manifest
-    /// itself.
+    /// The objects that this version names: files, indexes, delete logs and parked records, but not
+    /// the manifest itself.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
         self.segments
             .iter()
             .flat_map(SegmentEntry::objects)
             .chain(self.delete_logs.iter().map(|d| &d.object))
+            .chain(self.parked.iter().flat_map(ParkedEntry::objects))
+    }
+
+    /// The position up to which it replaces the log: all records are flushed or parked.
+    #[must_use]
+    pub fn last_lsn(&self) -> Lsn {
+        self.parked.last().map_or(self.covers_lsn, |it| it.last_lsn)
     }
 
     /// The paths of [`Self::objects`].

@@ -17,6 +17,7 @@ use crate::{
     DeleteLogEntry, Manifest, ObjectInfo, ObjectPath, Previous, SegmentEntry, StorageError, Store,
     codec::{self, Pointer},
     mirror::{Mirror, Position},
+    parked::ParkedEntry,
     paths,
 };
 
@@ -54,6 +55,8 @@ pub struct NextManifest {
     pub segments: Vec<SegmentEntry>,
     /// See [`Manifest::delete_logs`].
     pub delete_logs: Vec<DeleteLogEntry>,
+    /// See [`Manifest::parked`].
+    pub parked: Vec<ParkedEntry>,
     /// See [`Manifest::truncated`].
     pub truncated: Option<Timestamp>,
     /// See [`Manifest::complete_from`]. Must not be below that of the base.
@@ -72,6 +75,7 @@ impl NextManifest {
             covers_ts: Timestamp::ZERO,
             segments: Vec::new(),
             delete_logs: Vec::new(),
+            parked: Vec::new(),
             truncated: None,
             complete_from: Timestamp::ZERO,
             created,
@@ -89,6 +93,7 @@ impl Manifest {
             covers_ts: self.covers_ts,
             segments: self.segments.clone(),
             delete_logs: self.delete_logs.clone(),
+            parked: self.parked.clone(),
             truncated: self.truncated,
             complete_from: self.complete_from,
             created,
@@ -601,6 +606,7 @@ fn successor(
         covers_ts,
         segments,
         delete_logs,
+        parked,
         truncated,
         complete_from,
         created,
@@ -638,6 +644,7 @@ fn successor(
         covers_ts,
         segments,
         delete_logs,
+        parked,
         truncated,
         complete_from,
         created,

@@ -18,9 +18,10 @@ use std::{
     time::Duration,
 };
 
+use holdfast_history::{Decoded, Decoder, parked_records};
 use holdfast_meta::Catalog;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Shutdown};
-use holdfast_storage::Manifests;
+use holdfast_storage::{Manifest, Manifests};
 use holdfast_types::{ChannelId, Code, Failure, Lsn, ShardId};
 use holdfast_wal::{Wal, WalEntry, WalError, record::Record};
 use parking_lot::Mutex;
@@ -61,6 +62,8 @@ struct State {
     /// The log lost records before this node read them: this is the last such record.
     skipped: Lsn,
     shards: BTreeMap<ShardId, Weak<ServedShard>>,
+    /// The attached shards that have missed a record for lack of its key, and why.
+    locked: BTreeMap<ShardId, Failure>,
     /// Reaches up to `taken`.
     index: LogIndex,
 }
@@ -148,7 +151,9 @@ impl Follower {
         let Some(from) = missed.await? else {
             return Ok(CaughtUp::NewerManifest);
         };
-        Ok(match self.state.lock().caught_up(shard, from, upto) {
+        let state = self.state.lock();
+        state.check_unlocked(shard.id)?;
+        Ok(match state.caught_up(shard, from, upto) {
             true => CaughtUp::From(from),
             false => CaughtUp::NewerManifest,
         })
@@ -165,6 +170,7 @@ impl Follower {
         let covers = view.covers();
         let missed = self.deliver_missed(shard, covers, covers, upto, None);
         let from = missed.await?;
+        self.state.lock().check_unlocked(shard.id)?;
         Ok(from.is_some_and(|from| shard.extend_deletes(view.generation, from)))
     }
 
@@ -186,11 +192,14 @@ impl Follower {
                 ReadOutcome::All => break,
                 ReadOutcome::Trimmed { first } => {
                     // Manifests cover what was trimmed. If this manifest is still the newest,
-                    // nothing that was trimmed concerned this shard.
+                    // only its parked records were trimmed of this shard.
                     if first > covers.next() {
                         let newest = self.manifests.current(shard.id).await?;
-                        if newest.map_or(Lsn(0), |m| m.covers_lsn) > covers {
-                            return Ok(None);
+                        if let Some(newest) = newest {
+                            if newest.covers_lsn > covers {
+                                return Ok(None);
+                            }
+                            Box::pin(self.deliver_parked(shard, &newest)).await?;
                         }
                     }
                     from = covers.min(Lsn(first.0 - 1));
@@ -199,6 +208,24 @@ impl Follower {
             }
         }
         Ok(Some(from))
+    }
+
+    async fn deliver_parked(
+        self: &Arc<Self>,
+        shard: &Arc<ServedShard>,
+        manifest: &Manifest,
+    ) -> Result<(), Failure> {
+        let lacking = Lacking {
+            shard: Arc::clone(shard),
+            next: manifest.covers_lsn.next(),
+            upto: manifest.last_lsn(),
+        };
+        let to = Receivers::Lacking(Arc::new([(shard.id, lacking)].into()));
+        for entry in &manifest.parked {
+            let entries = parked_records(self.manifests.store(), entry).await?;
+            self.deliver_chunk(entries, &to).await?;
+        }
+        Ok(())
     }
 
     /// Delivers to the shard what it lacks, together with all other shards that lack something at
@@ -314,7 +341,8 @@ impl Follower {
             let bytes = entries.iter().map(|entry| entry.payload.len() as u64).sum();
             let in_use = self.budget.charge(MemoryKind::Wal, bytes);
             let (follower, to) = (Arc::clone(self), to.clone());
-            let applied = move || follower.apply(entries, first, last, &to);
+            let decoder = Decoder::for_all(self.manifests.store().keys(), &entries).await;
+            let applied = move || follower.apply(&decoder, &entries, first, last, &to);
             self.pool.run(applied).await??;
             drop(in_use);
         }
@@ -328,20 +356,30 @@ impl Follower {
     /// Applies the records from `first` to `last`.
     fn apply(
         &self,
-        entries: Vec<WalEntry>,
+        decoder: &Decoder,
+        entries: &[WalEntry],
         first: Lsn,
         last: Lsn,
         to: &Receivers,
     ) -> Result<(), Failure> {
-        let entries = entries.into_iter().filter(|entry| !entry.is_lost());
-        let records: Result<Vec<(Lsn, Record)>, _> = entries
-            .map(|entry| Ok::<_, Failure>((entry.lsn, Record::decode(entry.payload)?)))
-            .collect();
-        let records = records?;
+        let (mut records, mut locked) = (Vec::with_capacity(entries.len()), Vec::new());
+        for entry in entries.iter().filter(|entry| !entry.is_lost()) {
+            match decoder.read(self.channel, entry)? {
+                Decoded::Record(record) => records.push((entry.lsn, record)),
+                Decoded::Locked(record, why) => {
+                    locked.extend(record.shards().map(|id| (id, entry.lsn, why.clone())));
+                }
+            }
+        }
+        // Under one lock, so that no shard is attached in between and misses a record unnoticed.
+        let mut state = self.state.lock();
+        for (shard, lsn, why) in locked {
+            state.skip_locked(shard, lsn, why);
+        }
         let shards = match to {
-            Receivers::Attached => self.state.lock().take(&records, last),
+            Receivers::Attached => state.take(&records, last),
             Receivers::Lagging(all) => {
-                self.state.lock().index.add(&records);
+                state.index.add(&records);
                 // Some shards get a few records more than they lack.
                 records::named(&records, all, |lacking| {
                     let overlaps = lacking.next <= last && first <= lacking.upto;
@@ -349,6 +387,7 @@ impl Follower {
                 })
             }
         };
+        drop(state);
         if shards.is_empty() {
             return Ok(());
         }
@@ -383,11 +422,13 @@ impl State {
             taken: position,
             skipped: Lsn(0),
             shards: BTreeMap::new(),
+            locked: BTreeMap::new(),
             index: LogIndex::after(position),
         }
     }
 
     fn attach(&mut self, shard: &Arc<ServedShard>) -> Lsn {
+        self.locked.remove(&shard.id);
         let before = self.shards.insert(shard.id, Arc::downgrade(shard));
         // If the collection was released and loaded again, reads of the old shard may still run.
         if let Some(before) = before.and_then(|before| before.upgrade())
@@ -405,7 +446,22 @@ impl State {
         let own = |attached: &Weak<ServedShard>| std::ptr::eq(attached.as_ptr(), shard);
         if self.shards.get(&shard.id).is_some_and(own) {
             self.shards.remove(&shard.id);
+            self.locked.remove(&shard.id);
         }
+    }
+
+    /// Leaves out a record whose key is not available. Its shard has to be loaded again.
+    fn skip_locked(&mut self, id: ShardId, lsn: Lsn, why: Failure) {
+        self.index.add_position(id, lsn);
+        if let Some(shard) = self.shards.get(&id).and_then(Weak::upgrade) {
+            self.locked.insert(id, why);
+            shard.applied.lost();
+            shard.reload.notify_one();
+        }
+    }
+
+    fn check_unlocked(&self, shard: ShardId) -> Result<(), Failure> {
+        self.locked.get(&shard).cloned().map_or(Ok(()), Err)
     }
 
     /// Chooses the receivers of records, which end at `last`.

@@ -83,7 +83,8 @@ impl LogIndex {
         }
     }
 
-    fn add_position(&mut self, shard: ShardId, lsn: Lsn) {
+    /// Adds a record that changes this shard.
+    pub(crate) fn add_position(&mut self, shard: ShardId, lsn: Lsn) {
         if self.shards.len() >= SHARDS_MAX {
             self.forget_older_half();
         }

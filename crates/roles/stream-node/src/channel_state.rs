@@ -9,6 +9,7 @@
 //! | `applying`  | how records are applied to the shards, in log order  |
 //! | `imports`   | records whose rows are in the object store           |
 //! | `loading`   | building the state from manifests and the checkpoint |
+//! | `locking`   | shards whose keys go away and come back              |
 //! | `log_bytes` | how much of the log lies after a position            |
 //! | `requests`  | answers to recent requests                           |
 //! | `upkeep`    | which shards need maintenance, and what it does      |
@@ -16,6 +17,7 @@
 mod applying;
 mod imports;
 mod loading;
+mod locking;
 mod log_bytes;
 mod requests;
 mod upkeep;
@@ -35,9 +37,13 @@ use holdfast_wal::TailStream;
 use parking_lot::RwLock;
 
 pub(crate) use self::{applying::RowKeys, loading::Loaded, upkeep::ChangedShards};
-pub(crate) use self::{applying::row_keys, log_bytes::LogBytes};
+pub(crate) use self::{
+    applying::row_keys,
+    locking::{ShardRecords, Unlocker},
+    log_bytes::LogBytes,
+};
 use self::{
-    requests::{RecentRequests, RequestId},
+    requests::{KeptReceipt, RecentRequests, RequestId},
     upkeep::Upkeep,
 };
 use crate::{damage::Damage, node::Node, shard::Shard};
@@ -53,7 +59,7 @@ pub(crate) struct ChannelState {
     log_bytes: Mutex<LogBytes>,
     requests: Mutex<RecentRequests>,
     /// Those with an idempotency key.
-    receipts: parking_lot::Mutex<RecentRequests<LoggedWrite>>,
+    receipts: parking_lot::Mutex<RecentRequests<(Timestamp, KeptReceipt)>>,
     /// The highest timestamp in the log so far.
     last_ts: AtomicU64,
 }
@@ -98,12 +104,22 @@ impl ChannelState {
     /// The timestamp of a request that is in the log already.
     pub(crate) fn answer(&self, request: RequestId) -> Option<Timestamp> {
         let answer = self.requests().answer(request);
-        answer.or_else(|| Some(self.logged_write(request)?.ts))
+        answer.or_else(|| Some(self.receipts.lock().answer(request)?.0))
     }
 
     /// The write with an idempotency key that is in the log under this id.
-    pub(crate) fn logged_write(&self, request: RequestId) -> Option<LoggedWrite> {
-        self.receipts.lock().answer(request)
+    pub(crate) async fn logged_write(
+        &self,
+        request: RequestId,
+    ) -> Result<Option<LoggedWrite>, Failure> {
+        let Some((ts, kept)) = self.receipts.lock().answer(request) else {
+            return Ok(None);
+        };
+        let receipt = match kept {
+            KeptReceipt::Plain(receipt) => receipt,
+            KeptReceipt::Encrypted(it) => it.decrypt(&self.node.keys().key(it.key).await?)?,
+        };
+        Ok(Some(LoggedWrite { ts, receipt }))
     }
 
     /// The position up to which the log is not needed to recognise repeated requests.

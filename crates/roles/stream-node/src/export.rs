@@ -63,9 +63,7 @@ impl Flusher {
             let why = format!("shard {}: {what}, so it can't be read at {at}", shard.id);
             Failure::new(Code::Conflict, why)
         };
-        let unflushed = shard
-            .unflushed_at(at)
-            .map_err(|truncated| gone(format!("rows were removed up to {truncated}")))?;
+        let unflushed = shard.unflushed_at(at)?;
         let base = match unflushed.version {
             ManifestVersion(0) => None,
             version => Some(self.manifests().load(shard.id, version).await?),

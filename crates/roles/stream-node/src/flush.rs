@@ -9,6 +9,7 @@
 mod deletes;
 mod early;
 mod imports;
+mod parking;
 mod partition_keys;
 mod recent;
 mod segments;
@@ -83,7 +84,8 @@ impl Flusher {
         learnt
     }
 
-    /// Flushes one shard, and returns the segments that became durable.
+    /// Flushes one shard, and returns the segments that became durable. The records of a locked shard
+    /// are parked instead.
     pub(crate) async fn flush(&self, shard: &Shard) -> Result<Flushed, Failure> {
         self.flush_without(shard, Timestamp::ZERO).await
     }
@@ -109,6 +111,10 @@ impl Flusher {
         if shard.first_unflushed().is_none() {
             return Ok(nothing);
         }
+        self.channel.state.lock_if_revoked(shard);
+        if shard.is_locked() {
+            return Box::pin(self.park(shard)).await.map(|()| nothing);
+        }
         if let Err(failure) = self.channel.end_segments(shard.id).await {
             if matches!(failure.code, Code::NotOwner | Code::NotPrimary) {
                 return Err(failure);
@@ -123,7 +129,7 @@ impl Flusher {
             shard.end_segments_here();
         }
         let Some(cut) = shard.cut() else {
-            return Ok(nothing);
+            return shard.check_unlocked().map(|()| nothing);
         };
         let started = self.clock().monotonic();
         let oldest_read = self.oldest_read(shard.id, &cut, dead_before).await;
@@ -341,7 +347,10 @@ impl Flusher {
     /// One round of maintenance.
     pub(crate) async fn maintain(&self) {
         let channel = &self.channel;
-        let exists = |id| channel.state.shard(id).is_some();
+        // The files of a locked database are closed too.
+        let exists = |id: ShardId| {
+            channel.state.shard(id).is_some() && channel.node.keys().check(id.collection).is_ok()
+        };
         self.recent.expire(self.clock().monotonic(), exists);
         if channel.is_followed() {
             // No flush does it here.
@@ -381,6 +390,7 @@ pub(crate) async fn learn(
             Err(LoadError::NotRetained { .. }) if !steps.is_empty() => break,
             other => other?,
         };
+        shard.learn_parked(&manifest);
         steps.push((manifest.version, manifest.covers_lsn));
         if manifest.covers_lsn <= covered {
             break;
@@ -414,6 +424,7 @@ fn next_manifest(
     }
     next.segments.extend_from_slice(&stored.entries);
     next.complete_from = next.complete_from.max(stored.complete_from);
+    next.parked.retain(|entry| entry.last_lsn > cut.lsn);
     next.epoch = epoch;
     next.covers_lsn = cut.lsn;
     next.covers_ts = next.covers_ts.max(cut.ts);

@@ -13,7 +13,7 @@ use holdfast_wal::{TailStream, WalEntry, WalError};
 use tokio::time::MissedTickBehavior;
 
 use crate::{
-    channel_state::{ChannelState, Loaded, StateAt},
+    channel_state::{ChannelState, Loaded, StateAt, Unlocker},
     checkpoint::Checkpoint,
     flush,
     node::Node,
@@ -65,6 +65,7 @@ pub(crate) async fn follow(
         }
     };
     let mut repaired = Box::pin(state.damage.repaired(&node.components.manifests));
+    let mut unlocker = Unlocker::default();
     let mut tick = tokio::time::interval(node.options.maintenance_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -111,6 +112,11 @@ pub(crate) async fn follow(
             _ = tick.tick() => {
                 state.run_maintenance(position);
                 state.forget_dropped_partitions()?;
+                tokio::select! {
+                    biased;
+                    () = &mut stop => break,
+                    () = unlocker.run(&state, position) => {}
+                }
             }
             chunk = entries.next(), if has_free_memory(node) => {
                 let chunk = chunk.ok_or_else(|| closed("log"))?;

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_crypto::Keys;
 use holdfast_meta::{Catalog, MetaStore, keys};
 use holdfast_runtime::{Clock, Hlc};
 use holdfast_storage::Store;
@@ -60,6 +61,11 @@ impl Node {
             guard: OnceLock::new(),
             components: components.clone(),
         })
+    }
+
+    /// The keys of encrypted databases.
+    pub(crate) fn keys(&self) -> &Keys {
+        self.components.store.keys()
     }
 
     /// What this site is for a channel at present.

@@ -22,13 +22,17 @@ use crate::{
     guard::WriteGuard,
     node::Node,
     options::Options,
-    shard::{MemorySegment, TooOld},
+    shard::{MemorySegment, Shard, TooOld},
     supervisor::{ChannelStatus, ChannelSupervisor, OwnedChannel, Status, Target},
     take_over::take_over,
 };
 
 /// How long a call waits while channels are opened for another role of this site.
 const ROLE_CHANGE_MAX: Duration = Duration::from_secs(10);
+
+/// How long a call waits while a shard is replayed whose key is back, and how often it looks.
+const UNLOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+const UNLOCK_POLL: Duration = Duration::from_millis(50);
 
 /// What a stream-node is built from.
 #[derive(Clone)]
@@ -253,14 +257,18 @@ impl StreamNodeService {
         are_decided
     }
 
-    /// The shards whose manifests can't be read, and why.
+    /// The shards whose manifests or parked records can't be read, and why.
     #[must_use]
     pub fn damaged(&self) -> Vec<(ShardId, Failure)> {
         let owned = self.owned();
         let damaged = owned
             .iter()
             .flat_map(|owned| owned.channel.state.damage.list());
-        damaged.collect()
+        let locked = owned.iter().flat_map(|owned| owned.channel.state.locked());
+        let locked = locked.filter_map(|shard| Some((shard.id, shard.check_unlocked().err()?)));
+        damaged
+            .chain(locked.filter(|(_, why)| why.code == Code::Corrupt))
+            .collect()
     }
 
     /// The collection from the catalog of this node. If that does not have it, or has it in a form
@@ -283,7 +291,31 @@ impl StreamNodeService {
             Some(meta) => Some(meta),
             None => Box::pin(catalog.latest(collection)).await?,
         };
-        meta.ok_or_else(|| collection_not_found(collection))
+        let meta = meta.ok_or_else(|| collection_not_found(collection))?;
+        if !matches!(self.node.keys().write_key_id(collection), Ok(None)) {
+            for (id, channel) in meta.shard_ids().zip(&meta.shards) {
+                let owned = owned.iter().find(|it| it.channel.id == *channel);
+                if let Some(shard) = owned.and_then(|it| it.channel.state.shard(id))
+                    && shard.is_locked()
+                {
+                    Box::pin(self.until_unlocked(&shard)).await?;
+                }
+            }
+        }
+        Ok(meta)
+    }
+
+    /// Refuses a locked shard: at once without its key, and otherwise if its replay fails or is long.
+    async fn until_unlocked(&self, shard: &Shard) -> Result<(), Failure> {
+        let deadline = tokio::time::Instant::now() + UNLOCK_WAIT_MAX;
+        while let Err(why) = shard.check_unlocked() {
+            self.node.keys().check(shard.id.collection)?;
+            if why.code == Code::Corrupt || tokio::time::Instant::now() >= deadline {
+                return Err(why);
+            }
+            tokio::time::sleep(UNLOCK_POLL).await;
+        }
+        Ok(())
     }
 
     fn owned_channel(&self, id: ChannelId) -> Result<Arc<OwnedChannel>, Failure> {
@@ -376,6 +408,7 @@ impl StreamNodeService {
             let Some(shard) = state.shard(id) else {
                 continue;
             };
+            let is_owner = owned.is_some();
             if let Some(owned) = owned.filter(|_| part.version > shard.versions().1) {
                 // Another process committed this version, or this node did and has not recorded it
                 // yet. Find out which segments in memory it contains.
@@ -398,6 +431,9 @@ impl StreamNodeService {
                             part.version
                         ),
                     ),
+                    // The read starts over, or goes to the owner, which may have the key.
+                    TooOld::Locked if is_owner => (Code::Conflict, "it was just locked".to_owned()),
+                    TooOld::Locked => (Code::NotOwner, "it is locked on this node".to_owned()),
                     TooOld::Truncated(ts) => (
                         Code::SnapshotTooOld,
                         format!("rows from before the truncation at {ts} were deleted"),

@@ -16,7 +16,9 @@
 //! the log up to a segment's last record contains its rows, in that segment or in one that it was
 //! merged into.
 
+mod change;
 mod import;
+mod locking;
 mod point;
 mod segment;
 
@@ -29,15 +31,15 @@ use std::{
     time::Duration,
 };
 
-use arrow_array::RecordBatch;
-use holdfast_runtime::Reservation;
 use holdfast_types::{
-    Code, CollectionSchema, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId, ShardId,
-    Timestamp,
+    Code, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId, ShardId, Timestamp,
 };
 use parking_lot::{RwLock, RwLockWriteGuard};
 
-pub(crate) use self::segment::{DeletedKeys, MemorySegment, write_bytes};
+pub(crate) use self::{
+    change::{Change, PartChange},
+    segment::{DeletedKeys, MemorySegment, write_bytes},
+};
 use crate::{channel_state::ChangedShards, export::LastCount};
 
 /// A segment that takes no more rows.
@@ -116,9 +118,20 @@ struct State {
     commits: VecDeque<(Duration, Lsn)>,
     /// Up to here the log has been unnecessary for the linger time.
     unneeded: Lsn,
+    /// Why memory lacks the records after `covers`, if it does.
+    locked: Option<Failure>,
+    /// Records up to here were parked in a manifest.
+    parked: Lsn,
 }
 
 impl State {
+    /// Notes a record that is not flushed.
+    fn advance(&mut self, lsn: Lsn, ts: Timestamp) {
+        self.first_unflushed.get_or_insert(lsn);
+        self.last_lsn = self.last_lsn.max(lsn);
+        self.last_ts = self.last_ts.max(ts);
+    }
+
     /// Ends the growing segments: the next flush makes everything up to here durable.
     fn end(&mut self, lsn: Lsn, ts: Timestamp) {
         if self.first_unflushed.is_none() {
@@ -162,6 +175,8 @@ pub(crate) enum TooOld {
     Version(ManifestVersion),
     /// Rows from before this truncation were dropped.
     Truncated(Timestamp),
+    /// All rows were dropped with the key of their database.
+    Locked,
 }
 
 impl Shard {
@@ -200,6 +215,8 @@ impl Shard {
                 newest: version,
                 commits: VecDeque::new(),
                 unneeded: Lsn(0),
+                locked: None,
+                parked: Lsn(0),
             }),
             needed: AtomicU64::new(0),
             flushing: tokio::sync::Mutex::new(()),
@@ -241,6 +258,10 @@ impl Shard {
         }
         if parts.iter().all(PartChange::only_ends_segments) {
             state.end(lsn, ts);
+            return Ok(());
+        }
+        if state.locked.is_some() {
+            state.advance(lsn, ts);
             return Ok(());
         }
         for part in parts {
@@ -294,9 +315,7 @@ impl Shard {
             segment.rows.append(&batch, ts, lsn)?;
             segment.account(memory);
         }
-        state.first_unflushed.get_or_insert(lsn);
-        state.last_lsn = state.last_lsn.max(lsn);
-        state.last_ts = state.last_ts.max(ts);
+        state.advance(lsn, ts);
         Ok(())
     }
 
@@ -314,9 +333,7 @@ impl Shard {
         }
         state.deletes.clear();
         state.truncated = Some((lsn, ts));
-        state.first_unflushed.get_or_insert(lsn);
-        state.last_lsn = state.last_lsn.max(lsn);
-        state.last_ts = state.last_ts.max(ts);
+        state.advance(lsn, ts);
     }
 
     /// Forgets the rows in memory of a partition that is dropped. Older rows that they had
@@ -388,7 +405,7 @@ impl Shard {
     pub(crate) fn trimmable(&self, applied: Lsn, now: Duration, linger: Duration) -> Lsn {
         let mut state = self.state.write();
         let free = state
-            .first_unflushed
+            .first_in_log()
             .map_or(applied, |first| Lsn(first.0 - 1));
         while let Some(&(at, covers)) = state.commits.front()
             && now.saturating_sub(at) >= linger
@@ -419,6 +436,9 @@ impl Shard {
         now: Duration,
     ) -> Result<Vec<Arc<MemorySegment>>, TooOld> {
         let state = self.state.read();
+        if state.locked.is_some() {
+            return Err(TooOld::Locked);
+        }
         if version < state.oldest {
             return Err(TooOld::Version(state.oldest));
         }
@@ -444,13 +464,18 @@ impl Shard {
     /// What a read at `at` needs besides the newest manifest.
     ///
     /// # Errors
-    /// The timestamp of a truncation after `at`: deletes from before it are not kept.
-    pub(crate) fn unflushed_at(&self, at: Timestamp) -> Result<Unflushed, Timestamp> {
+    /// It is locked; or `Conflict` after a later truncation, before which deletes are not kept.
+    pub(crate) fn unflushed_at(&self, at: Timestamp) -> Result<Unflushed, Failure> {
         let state = self.state.read();
+        state.check_unlocked()?;
         let truncated = state.truncated.map(|(_, ts)| ts);
         let last = truncated.max(state.forgotten_truncation);
         if let Some(later) = last.filter(|&ts| ts > at) {
-            return Err(later);
+            let why = format!(
+                "shard {}: rows were removed up to {later}, so it can't be read at {at}",
+                self.id
+            );
+            return Err(Failure::new(Code::Conflict, why));
         }
         let frozen = state.frozen.iter().filter(|f| f.is_unflushed());
         let segments = state.growing.values().chain(frozen.map(|f| &f.segment));
@@ -489,9 +514,10 @@ impl Shard {
     }
 
     /// What must be flushed: everything up to where segments were last ended. `None` if there is
-    /// nothing.
+    /// nothing, or if it is locked.
     pub(crate) fn cut(&self) -> Option<Cut> {
         let state = self.state.read();
+        state.check_unlocked().ok()?;
         let (lsn, ts) = state.ended.filter(|(lsn, _)| *lsn > state.covers)?;
         let segments = state
             .frozen
@@ -550,11 +576,11 @@ impl Shard {
         if covers <= state.covers {
             return Ok(());
         }
-        if covers > state.last_lsn {
+        if covers > state.last_lsn || state.locked.is_some() {
             // Memory lacks the records that only this version has, so older versions can't be
             // completed.
             state.oldest = state.oldest.max(version);
-            state.last_lsn = covers;
+            state.last_lsn = state.last_lsn.max(covers);
         }
         if state.commits.is_empty() {
             // Until its first record that was not flushed, the shard needed nothing of the log.
@@ -642,35 +668,6 @@ impl Shard {
             true
         });
         (state.oldest, state.forgotten_truncation) = (oldest, forgotten_truncation);
-    }
-}
-
-/// What one record does to one shard.
-#[derive(Debug)]
-pub(crate) struct Change<'a> {
-    pub(crate) lsn: Lsn,
-    pub(crate) ts: Timestamp,
-    pub(crate) schema: &'a Arc<CollectionSchema>,
-    pub(crate) parts: Vec<PartChange>,
-}
-
-/// What one record does to one partition of a shard; deletes reach all of the shard.
-#[derive(Debug)]
-pub(crate) struct PartChange {
-    pub(crate) partition: PartitionId,
-    /// Rows and their primary keys.
-    pub(crate) rows: Option<(RecordBatch, PkList)>,
-    /// Whether the partition still exists.
-    pub(crate) keep_rows: bool,
-    pub(crate) deletes: Option<PkList>,
-    /// The memory that rows and deletes will hold.
-    pub(crate) memory: Reservation,
-}
-
-impl PartChange {
-    /// Whether this part only ends the growing segments.
-    fn only_ends_segments(&self) -> bool {
-        self.rows.is_none() && self.deletes.is_none()
     }
 }
 

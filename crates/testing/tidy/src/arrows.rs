@@ -44,7 +44,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("storage-s3", "runtime"),
     // A separate crate, so that only the binary must build the etcd client.
     ("meta-etcd", "types runtime meta"),
-    ("wal", "types disk proto runtime"),
+    ("wal", "crypto types disk proto runtime"),
     // The journal of a log-node: the records of `wal-protocol`, on a disk.
     ("journal", "types disk wal-protocol"),
     // Sealed segments of the quorum log in object storage; `journal` for the format.
@@ -91,8 +91,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // Shared by the nodes that have segments: the rows that a read sees at a manifest version.
     ("scan", "types expr index segment runtime meta storage"),
     // Shared by all that replay records, so that they reach the same rows.
-    ("history", "types segment runtime meta wal storage scan"),
-    ("stream-node", "types expr index segment runtime proto meta members wal storage node-api \
+    ("history", "crypto types segment runtime meta wal storage scan"),
+    ("stream-node", "crypto types expr index segment runtime proto meta members wal storage node-api \
         scan history"),
     ("query-node", "types expr index segment runtime proto meta members wal storage node-api \
         scan history"),
@@ -117,7 +117,7 @@ pub const ARROWS: &[(&str, &str)] = &[
         node-rpc log-node row-files runtime"),
     // Operations: what the command line, the HTTP endpoints and a console share.
     ("stores", "*"),
-    ("region", "*"),
+    ("region", "crypto *"),
     ("settings", "*"),
     ("recovery", "*"),
     // The change stream. Not in the proxy, because it reads the log and the object store.

@@ -1,14 +1,18 @@
 //! A record that is ready for the log, except for its timestamp.
 
 use bytes::Bytes;
+use holdfast_crypto::DataKey;
 use holdfast_proto::persisted::record as pb;
-use holdfast_types::{CollectionId, PkList, Timestamp};
+use holdfast_types::{CollectionId, FieldId, PkList, Timestamp};
 use prost::Message;
 
-use super::{ImportRecord, Receipt, WritePart};
+use super::{
+    ImportRecord, Receipt, WritePart,
+    encrypted::{self, TimestampSigner},
+};
 
 /// Stands for the timestamp until it is known. It must not be 0, which protobuf leaves out.
-const NO_TIMESTAMP: u64 = u64::MAX;
+pub(super) const NO_TIMESTAMP: u64 = u64::MAX;
 
 /// An encoded record without its timestamp.
 ///
@@ -19,6 +23,10 @@ pub struct EncodedRecord {
     bytes: Vec<u8>,
     /// Where the eight bytes of the timestamp are.
     timestamp_at: usize,
+    /// Of a write: the number of its rows, and of the keys in parts without rows.
+    counts: (u64, u64),
+    /// Only if it is encrypted.
+    signer: Option<Box<TimestampSigner>>,
 }
 
 impl EncodedRecord {
@@ -42,6 +50,13 @@ impl EncodedRecord {
         receipt: Option<Receipt>,
         parts: &[WritePart],
     ) -> Self {
+        let mut counts = (0, 0);
+        for part in parts {
+            match &part.rows {
+                Some(rows) => counts.0 += rows.num_rows() as u64,
+                None => counts.1 += part.deletes.as_ref().map_or(0, PkList::len) as u64,
+            }
+        }
         let parts = parts.iter().map(|part| pb::Part {
             shard: part.shard,
             partition: part.partition.0,
@@ -52,7 +67,7 @@ impl EncodedRecord {
             deletes: part.deletes.as_ref().map(encode_keys),
             delete_partition: None,
         });
-        Self::new(pb::record::Body::Write(pb::Write {
+        let record = Self::new(pb::record::Body::Write(pb::Write {
             ts: NO_TIMESTAMP,
             collection: collection.0,
             client: request.map(|(client, _)| client),
@@ -63,7 +78,8 @@ impl EncodedRecord {
                 first_key: it.first_key,
                 found: it.found,
             }),
-        }))
+        }));
+        Self { counts, ..record }
     }
 
     /// The record of an import, whose own timestamp does not count.
@@ -93,6 +109,19 @@ impl EncodedRecord {
         }))
     }
 
+    /// The same write or import, encrypted if there is a key. `next_field` is that of its collection.
+    #[must_use]
+    pub fn encrypted(self, key: Option<&DataKey>, next_field: FieldId) -> Self {
+        let Some(key) = key else {
+            return self;
+        };
+        let (body, signer) = encrypted::encrypt(key, &self.bytes.into(), self.counts, next_field);
+        Self {
+            signer: Some(Box::new(signer)),
+            ..Self::new(body)
+        }
+    }
+
     fn new(body: pb::record::Body) -> Self {
         let bytes = pb::Record { body: Some(body) }.encode_to_vec();
         // The tag of the body, its length in seven bits a byte, the tag of its first field, which
@@ -107,6 +136,8 @@ impl EncodedRecord {
         Self {
             bytes,
             timestamp_at,
+            counts: (0, 0),
+            signer: None,
         }
     }
 
@@ -121,6 +152,11 @@ impl EncodedRecord {
     #[must_use]
     pub fn with_timestamp(mut self, ts: Timestamp) -> Bytes {
         self.bytes[self.timestamp_at..][..size_of::<u64>()].copy_from_slice(&ts.0.to_le_bytes());
+        if let Some(signer) = &self.signer {
+            // The next field, after its tag and its length.
+            let (at, tag) = (self.timestamp_at + size_of::<u64>() + 2, signer.tag(ts));
+            self.bytes[at..][..tag.len()].copy_from_slice(&tag);
+        }
         self.bytes.into()
     }
 }

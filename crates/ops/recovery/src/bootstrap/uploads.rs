@@ -7,7 +7,6 @@ use holdfast_log_store::{LogStore, LogStoreError};
 use holdfast_storage::mirror::bootstrap::Recovered;
 use holdfast_stream_node::LogContents;
 use holdfast_types::ChannelId;
-use holdfast_wal::record::Record;
 use holdfast_wal_protocol::bootstrap::UploadedSegment;
 
 /// Reads a segment. `None` if one of its objects is missing or damaged.
@@ -28,10 +27,7 @@ pub(super) async fn read(
             }
             for entry in entries {
                 next = entry.lsn.next();
-                // The next owner of the log reports a record that it can't decode.
-                if let Ok(record) = Record::decode(entry.payload) {
-                    contents.note(entry.lsn, &record, &catalog, recovered);
-                }
+                contents.note(entry.lsn, entry.payload, &catalog, recovered);
             }
         }
     };

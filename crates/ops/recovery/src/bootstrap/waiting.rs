@@ -97,7 +97,7 @@ fn last_timestamps(journal: &Journal) -> BTreeMap<ChannelId, Timestamp> {
         let written = segments.filter(|(_, held)| held.certain >= held.first);
         let (segment, held) = written.max_by_key(|(_, held)| held.certain)?;
         let entry = reader.read(log, segment, held.certain, 1).ok()?.pop()?;
-        Some((log, Record::decode(entry.payload).ok()?.ts()))
+        Some((log, Record::timestamp_of(entry.payload).ok()?))
     });
     last.collect()
 }

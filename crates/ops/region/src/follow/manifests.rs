@@ -178,7 +178,7 @@ impl Follower {
         let (shard, snapshot) = (manifest.shard, self.region.catalog.snapshot());
         let meta = snapshot.collection_in_any_state(shard.collection);
         match meta.and_then(|meta| meta.shards.get(shard.index as usize)) {
-            Some(channel) => progress.end(*channel) >= manifest.covers_lsn,
+            Some(channel) => progress.end(*channel) >= manifest.last_lsn(),
             // A restore stores the definition last.
             None => progress.closed() > manifest.created.max(manifest.covers_ts),
         }

@@ -11,7 +11,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_history::Change;
+use holdfast_crypto::WrappedKeyring;
+use holdfast_history::{Change, Decoder};
 use holdfast_meta::{CollectionMeta, Txn, topology::Topology};
 use holdfast_node_api::write::WriteRequest;
 use holdfast_proto::{
@@ -139,6 +140,11 @@ impl Replay<'_> {
                 continue;
             }
             let placing = async {
+                if !salvaged.keyring.is_empty() {
+                    let keys = region.store.keys();
+                    keys.add_wrapped(&WrappedKeyring(salvaged.keyring.to_vec()))?;
+                    keys.check(old.id)?;
+                }
                 let imports = Imports::of(old.id, &summary.imports, &jobs)?;
                 let target = region.target_of(summary, salvaged, self.overwrites, &mut report);
                 Ok::<_, Failure>((Box::pin(target).await?, imports))
@@ -179,8 +185,12 @@ impl Replay<'_> {
     async fn read_file(&self, file: u32) -> Result<(ChannelId, Vec<Record>), Failure> {
         let file = decode_records(&self.region.file(self.found, file).await?).map_err(damaged)?;
         let mut records = Vec::with_capacity(file.records.len());
+        let (keys, wanted) = (
+            self.region.store.keys(),
+            Vec::from_iter(self.collections.keys().copied()),
+        );
         for record in file.records {
-            records.push(Record::decode(record.payload)?);
+            records.push(Decoder::decode_one(keys, &record.payload, &wanted).await?);
         }
         Ok((file.channel, records))
     }
@@ -210,9 +220,9 @@ impl Replay<'_> {
             // If the record is gone, the rows of the primary tell nearly the same.
             if *fork > Lsn(0)
                 && let Ok(payloads) = self.history(*channel, *fork, *fork).await
-                && let Some(Ok(record)) = payloads.into_iter().next().map(Record::decode)
+                && let Some(Ok(ts)) = payloads.into_iter().next().map(Record::timestamp_of)
             {
-                shared.insert(*channel, Change::of(&record).ts);
+                shared.insert(*channel, ts);
             }
         }
         let forked = Timestamp(self.found.summary.forked);
@@ -322,9 +332,11 @@ impl Replay<'_> {
     async fn read_log(&mut self, channel: ChannelId) -> Result<(), Failure> {
         let point = self.region.acknowledged(channel).await?;
         let mut next = self.read.get(&channel).map_or(Lsn(0), |it| it.0).next();
+        let wanted = Vec::from_iter(self.collections.values().map(|it| it.target.meta.id));
         while next <= point.lsn {
             for payload in self.history(channel, next, point.lsn).await? {
-                let record = Record::decode(payload)?;
+                let record =
+                    Decoder::decode_one(self.region.store.keys(), &payload, &wanted).await?;
                 let change = Change::of(&record);
                 for pending in self.collections.values_mut() {
                     if pending.target.meta.id == change.collection {

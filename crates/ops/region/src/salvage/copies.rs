@@ -25,7 +25,7 @@ impl Saver<'_> {
                     }
                     // A log is trimmed only as far as its records are flushed.
                     let manifest = self.region.manifests.current(shard).await?;
-                    if self.has_hole || manifest.is_some_and(|it| it.covers_lsn.0 > log.fork) {
+                    if self.has_hole || manifest.is_some_and(|it| it.last_lsn().0 > log.fork) {
                         found.push(meta.id);
                     }
                 }
@@ -61,7 +61,7 @@ impl Saver<'_> {
                     .parts_of_stored(meta, page.partition, values)
                     .await?;
                 let record = EncodedRecord::write(meta.id, None, &parts);
-                self.push(channel, record.with_timestamp(ts)).await?;
+                self.push_new(channel, meta, record, ts).await?;
             }
             self.entry(meta).rows += page.written.len() as u64;
         }

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
-use holdfast_history::{Change, Rows};
+use holdfast_history::{Change, Decoder, Rows};
 use holdfast_meta::{
     CatalogSnapshot, CollectionMeta, FormatLevel, Work, collection_to_bytes, database_to_bytes,
     topology::{Fork, Group, Topology},
@@ -18,12 +18,15 @@ use holdfast_storage::{
         ArchivedRecord,
         codec::{RecordFile, encode_records},
     },
+    imported::is_import,
     salvage::Salvages,
 };
-use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp};
 use holdfast_wal::{
     WalError,
-    record::{EncodedRecord, EncodedRows, ImportRecord, Record, WritePart, rows_bytes},
+    record::{
+        EncodedRecord, EncodedRows, EncryptedRecord, ImportRecord, Record, WritePart, rows_bytes,
+    },
 };
 
 use super::{BATCH_BYTES, database_of, decode, encode, missing_records};
@@ -153,6 +156,16 @@ impl Saver<'_> {
         let is_redefined = self
             .list_definitions(topology, group, diverged.revision)
             .await?;
+        // The new primary may never have heard of a keyring, or of its last key.
+        let keys = region.store.keys();
+        for (id, saved) in &mut self.collections {
+            if self.snapshot.collection(*id).is_some()
+                && let Some(key) = keys.write_key_id(*id)?
+                && let Some(wrapped) = keys.wrapped(key.keyring)
+            {
+                saved.keyring = wrapped.0.into();
+            }
+        }
         let mut summary = self.summary;
         summary.collections = self.collections.into_values().collect();
         summary.existing = self.snapshot.collections().map(|it| it.id.0).collect();
@@ -266,7 +279,22 @@ impl Saver<'_> {
 
     /// False if the rows of the record are gone.
     async fn add(&mut self, channel: ChannelId, payload: Bytes) -> Result<bool, Failure> {
-        let record = Record::decode(payload.clone())?;
+        let mut wanted = None;
+        if let Some(record) = EncryptedRecord::parse(&payload)?
+            && let Some(meta) = self.snapshot.collection(record.collection()).cloned()
+            && record.shards().next().is_some()
+        {
+            // Without a key, so that a locked database does not keep this site fenced.
+            if !self.whole.contains(&meta.id) && !is_import(&payload) {
+                let (entry, (rows, deletes)) = (self.entry(&meta), record.counts());
+                entry.rows += rows;
+                entry.deletes += deletes;
+                return self.push(channel, payload).await.map(|()| true);
+            }
+            wanted = Some(meta.id);
+        }
+        let keys = self.region.store.keys();
+        let record = Decoder::decode_one(keys, &payload, wanted.as_slice()).await?;
         let change = Change::of(&record);
         // The rows of a collection that was dropped afterwards are not wanted.
         let meta = self.snapshot.collection(change.collection).cloned();
@@ -303,7 +331,7 @@ impl Saver<'_> {
             self.push(channel, payload).await?;
         } else if !deletes.is_empty() {
             let record = EncodedRecord::write(meta.id, None, &deletes);
-            self.push(channel, record.with_timestamp(change.ts)).await?;
+            self.push_new(channel, &meta, record, change.ts).await?;
         }
         Ok(true)
     }
@@ -337,7 +365,7 @@ impl Saver<'_> {
                         deletes: None,
                     };
                     let record = EncodedRecord::write(meta.id, import.request, &[write]);
-                    self.push(channel, record.with_timestamp(import.ts)).await?;
+                    self.push_new(channel, meta, record, import.ts).await?;
                 }
                 self.entry(meta).rows += count as u64;
             }
@@ -360,7 +388,20 @@ impl Saver<'_> {
             })
     }
 
-    pub(super) async fn push(&mut self, channel: ChannelId, payload: Bytes) -> Result<(), Failure> {
+    /// Saves a record that no log has, encrypted like those of its collection.
+    pub(super) async fn push_new(
+        &mut self,
+        channel: ChannelId,
+        meta: &CollectionMeta,
+        record: EncodedRecord,
+        ts: Timestamp,
+    ) -> Result<(), Failure> {
+        let key = self.region.store.keys().write_key(meta.database).await?;
+        let record = record.encrypted(key.as_ref(), meta.next_field_id);
+        self.push(channel, record.with_timestamp(ts)).await
+    }
+
+    async fn push(&mut self, channel: ChannelId, payload: Bytes) -> Result<(), Failure> {
         self.bytes += payload.len();
         self.records.push(ArchivedRecord {
             lsn: Lsn(self.records.len() as u64 + 1),

@@ -218,6 +218,7 @@ fn header(payload: &Bytes) -> Option<(CollectionId, Timestamp)> {
     let (collection, ts) = match pb::Record::decode(payload.clone()).ok()?.body? {
         Body::Write(it) => (it.collection, it.ts),
         Body::Import(it) => (it.collection, it.ts),
+        Body::EncryptedWrite(it) | Body::EncryptedImport(it) => (it.collection, it.ts),
         Body::Truncate(it) => (it.collection, it.ts),
         Body::DropPartition(it) => (it.collection, it.ts),
         Body::DropCollection(it) => (it.collection, it.ts),

@@ -316,6 +316,7 @@ impl World {
                 covers_ts: Timestamp(0),
                 segments: segments.clone(),
                 delete_logs: Vec::new(),
+                parked: Vec::new(),
                 truncated: None,
                 complete_from: Timestamp::ZERO,
                 created,

@@ -41,6 +41,16 @@ impl Manifest {
             self.check_segment(segment)
                 .map_err(|problem| format!("segment {}: {problem}", segment.id))?;
         }
+        let mut reached = self.covers_lsn;
+        for entry in &self.parked {
+            entry.objects().try_for_each(|it| self.own(&it.path))?;
+            if std::mem::replace(&mut reached, entry.last_lsn) >= entry.last_lsn {
+                return Err(format!(
+                    "parked records {} are out of order",
+                    entry.object.path
+                ));
+            }
+        }
         self.check_delete_logs()
     }
 

@@ -70,6 +70,7 @@ pub(crate) fn branch(parent: &Manifest, collection: i64) -> Manifest {
         version: ManifestVersion(1),
         segments,
         delete_logs: Vec::new(),
+        parked: Vec::new(),
         previous: None,
         ..parent.clone()
     }
@@ -102,6 +103,7 @@ pub(crate) fn manifest() -> Manifest {
         covers_lsn: Lsn(20),
         covers_ts: Timestamp(250),
         segments: vec![full, segment(43)],
+        parked: Vec::new(),
         delete_logs: vec![DeleteLogEntry {
             object: object(paths::delete_log(SHARD, Lsn(11), Lsn(20), Epoch(3), 0)),
             first_lsn: Lsn(11),

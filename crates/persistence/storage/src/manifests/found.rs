@@ -22,6 +22,7 @@ use crate::{
     codec::{self, Pointer},
     manifests::LoadError,
     mirror::bootstrap::write,
+    parked::ParkedEntry,
     paths::{FOLDERS, ObjectName},
 };
 
@@ -317,14 +318,14 @@ async fn find_shard(
         }
         let best = candidates.into_iter().max_by_key(|candidate| {
             let manifest = candidate.manifest.as_ref();
-            let rank = manifest.map(|m| (m.covers_lsn, m.truncated, m.epoch, m.created));
+            let rank = manifest.map(|m| (m.last_lsn(), m.truncated, m.epoch, m.created));
             (candidate.problem.is_none(), candidate.has_rows, rank)
         });
         let Some(best) = best else { continue };
         let shard = found.get_or_insert_with(|| FoundShard {
             newest: best.pointer.clone(),
             problem: best.problem.clone(),
-            covers_lsn: best.manifest.as_ref().map(|manifest| manifest.covers_lsn),
+            covers_lsn: best.manifest.as_ref().map(Manifest::last_lsn),
             state: None,
             first: None,
             whole: ManifestVersion(0),
@@ -333,8 +334,8 @@ async fn find_shard(
             continue;
         };
         let is_there = |object: &ObjectInfo| check_object(object, objects).is_ok();
-        let covered = shard.state.as_ref().map(|state| state.covers_lsn);
-        if best.has_rows && covered < Some(manifest.covers_lsn) {
+        let covered = shard.state.as_ref().map(Manifest::last_lsn);
+        if best.has_rows && covered < Some(manifest.last_lsn()) {
             for segment in &mut manifest.segments {
                 segment.indexes.retain(|index| is_there(&index.object));
             }
@@ -399,6 +400,7 @@ async fn load(
             let rows = files
                 .map(|file| &file.object)
                 .chain(deletes)
+                .chain(read.parked.iter().flat_map(ParkedEntry::objects))
                 .try_for_each(check);
             candidate.has_rows = rows.is_ok();
             let all = rows.and_then(|()| read.objects().try_for_each(check));

@@ -76,6 +76,7 @@ fn adding(id: i64, before: Option<&Manifest>) -> NextManifest {
             covers_ts: Timestamp(0),
             segments: Vec::new(),
             delete_logs: Vec::new(),
+            parked: Vec::new(),
             truncated: None,
             complete_from: Timestamp::ZERO,
             created: Timestamp::from_unix_ms(1_000),

@@ -99,7 +99,7 @@ impl Recovered {
     pub fn flushed(&self, shard: ShardId) -> Lsn {
         let found = self.found.shards.get(&shard);
         let state = found.and_then(|found| found.state.as_ref());
-        state.map_or(Lsn(0), |state| state.covers_lsn)
+        state.map_or(Lsn(0), crate::Manifest::last_lsn)
     }
 
     /// The archive of a channel as it was left.
@@ -252,7 +252,7 @@ impl Mirror {
                 let covered = covered.entry(*channel).or_default();
                 covered.lsn = covered.lsn.max(found.covers_lsn.unwrap_or(Lsn(0)));
                 if let Some(state) = &found.state {
-                    covered.lsn = covered.lsn.max(state.covers_lsn);
+                    covered.lsn = covered.lsn.max(state.last_lsn());
                     covered.ts = covered.ts.max(state.covers_ts);
                 }
             }

@@ -338,10 +338,10 @@ impl Session<'_> {
         let manifest = self.parts.manifests.manifest(object).await;
         if previous.as_ref() == Some(&object.path) {
             return match manifest {
-                Ok(manifest) => Ok(manifest.covers_lsn),
+                Ok(manifest) => Ok(manifest.last_lsn()),
                 // The first store may have lost it.
                 Err(error) => match self.read_manifest(&object.path).await? {
-                    Some(copy) => Ok(copy.covers_lsn),
+                    Some(copy) => Ok(copy.last_lsn()),
                     None => Err(error.into()),
                 },
             };
@@ -359,7 +359,7 @@ impl Session<'_> {
             self.second.put_named(note.as_str(), Bytes::new()).await?;
         }
         self.copy_objects(std::slice::from_ref(object)).await?;
-        Ok(manifest.covers_lsn)
+        Ok(manifest.last_lsn())
     }
 
     /// Copies those of the objects that are not there.

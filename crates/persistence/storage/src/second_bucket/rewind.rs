@@ -120,7 +120,7 @@ impl Session<'_> {
                         (Some(_), Some(now)) if now.manifest.path == object.path => false,
                         (Some(fork), Some(now)) if version < now.version => {
                             let manifest = self.read_manifest(&object.path).await?;
-                            manifest.is_none_or(|it| it.covers_lsn > fork)
+                            manifest.is_none_or(|it| it.last_lsn() > fork)
                         }
                         (Some(_), _) => true,
                     }

@@ -136,6 +136,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         covers_ts: Timestamp(covers),
         segments: vec![segment],
         delete_logs: next.delete_logs,
+        parked: next.parked,
         truncated: None,
         complete_from: Timestamp::ZERO,
         created: Timestamp(1),

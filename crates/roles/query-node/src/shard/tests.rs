@@ -25,6 +25,7 @@ fn manifest(shard: &ServedShard, version: u64, covers: u64) -> Option<Arc<Manife
         covers_ts: Timestamp(covers),
         segments: Vec::new(),
         delete_logs: Vec::new(),
+        parked: Vec::new(),
         truncated: None,
         complete_from: Timestamp::ZERO,
         created: Timestamp(covers),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet, btree_map::Entry};
 
-use holdfast_history::{Change, decode};
+use holdfast_history::{Change, Decoder};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_storage::history::Subject;
@@ -189,8 +189,10 @@ impl RestoreService {
             .records(channel, vec![(meta.id, keys.position)], end.ts)
             .await?;
         while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
+            let decoder =
+                Decoder::for_collections(self.parts.store.keys(), &batch, &[meta.id]).await;
             for entry in &batch {
-                let record = decode(channel, entry)?;
+                let record = decoder.decode(channel, entry)?;
                 let change = Change::of(&record);
                 if change.collection == meta.id && change.ts >= keys.id.first {
                     keys.note(&change, primary)?;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_history::{Change, decode};
+use holdfast_history::{Change, Decoder};
 use holdfast_meta::{CollectionMeta, differences};
 use holdfast_storage::history::{Entry, Kind, Subject};
 use holdfast_types::{
@@ -292,8 +292,10 @@ impl RestoreService {
                 .records(channel, vec![(meta.id, base.checkpoint(channel))], until)
                 .await?;
             'channel: while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
+                let decoder =
+                    Decoder::for_collections(self.parts.store.keys(), &batch, &[meta.id]).await;
                 for entry in &batch {
-                    match decode(channel, entry)? {
+                    match decoder.decode(channel, entry)? {
                         record if record.ts() > until => break 'channel,
                         record if record.ts() < since => {}
                         record => found.note(meta, &Change::of(&record)),

@@ -6,15 +6,15 @@
 mod shard;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::ExportedCollection;
-use holdfast_history::{Change, Rows, decode, imported_rows};
+use holdfast_history::{Change, Decoder, Rows, imported_rows, parked_records};
 use holdfast_meta::CollectionMeta;
-use holdfast_runtime::{CpuPool, MemoryKind};
+use holdfast_runtime::{CpuPool, MemoryKind, Reservation};
 use holdfast_storage::{
     Manifest, StorageError,
     gc::Pin,
@@ -162,54 +162,94 @@ impl RestoreService {
         mut shards: Shards,
         output: &mut Output<'_>,
     ) -> Result<Shards, Failure> {
+        for its in shards.values_mut() {
+            for shard in std::mem::take(its) {
+                its.push(self.replay_parked(channel, shard, output).await?);
+            }
+        }
         let wanted = shards
             .iter()
             .filter_map(|(id, its)| Some((*id, its.iter().map(ShardReplay::after).min()?)))
             .collect();
-        let until = shards.values().flatten().map(ShardReplay::at).max();
-        let until = until.unwrap_or_default();
-        let budget = &self.parts.budget;
-        let mut memory = budget.charge(MemoryKind::Build, 0);
+        let until = latest(&shards);
+        let mut memory = self.parts.budget.charge(MemoryKind::Build, 0);
         let mut records = self.records(channel, wanted, until).await?;
-        // The rows of an import are not in its record, so they are limited by taking one at a time.
-        let mut waiting: VecDeque<Vec<WalEntry>> = VecDeque::new();
-        loop {
-            let Some(batch) = waiting.pop_front() else {
-                let Some(all) = records.next_batch().await.map_err(gap_as_damage)? else {
-                    break;
-                };
-                let runs = all.chunk_by(|a, b| !is_import(&a.payload) && !is_import(&b.payload));
-                waiting.extend(runs.map(<[_]>::to_vec));
-                continue;
-            };
-            self.fetch_import(channel, &batch[0], &mut shards, output.pool)
-                .await?;
-            let applied = output.pool.run(move || {
-                let is_done = apply(&mut shards, channel, batch, until)?;
-                Ok::<_, Failure>((shards, is_done))
-            });
-            let is_done;
-            (shards, is_done) = applied.await??;
-            loop {
-                memory.resize(shards.values().flatten().map(ShardReplay::bytes).sum());
-                let largest = shards.values_mut().flatten().max_by_key(|s| s.bytes());
-                match largest {
-                    Some(shard) if memory.bytes() > budget.total() / BUDGET_DIVISOR => {
-                        shard.write(output).await?;
-                    }
-                    _ => break,
-                }
-            }
-            if is_done {
+        while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
+            let replaying = self.replay_batch(channel, &batch, &mut shards, &mut memory, output);
+            if Box::pin(replaying).await? {
                 break;
             }
         }
         Ok(shards)
     }
 
+    /// Applies the records that the manifest of a shard's base has parked.
+    async fn replay_parked(
+        &self,
+        channel: ChannelId,
+        mut shard: ShardReplay,
+        output: &mut Output<'_>,
+    ) -> Result<ShardReplay, Failure> {
+        let parked = std::mem::take(&mut shard.parked);
+        // Alone, because another shard would see only those of its records that it shares.
+        let mut alone = Shards::from([(shard.id.collection, vec![shard])]);
+        let mut memory = self.parts.budget.charge(MemoryKind::Build, 0);
+        for entry in &parked {
+            let batch = parked_records(&self.parts.store, entry).await?;
+            Box::pin(self.replay_batch(channel, &batch, &mut alone, &mut memory, output)).await?;
+        }
+        let mut shard = alone.into_values().flatten().next().expect("it has one");
+        shard.skip_to_checkpoint();
+        Ok(shard)
+    }
+
+    /// Applies consecutive records. Returns whether one was later than all shards need.
+    async fn replay_batch(
+        &self,
+        channel: ChannelId,
+        batch: &[WalEntry],
+        shards: &mut Shards,
+        memory: &mut Reservation,
+        output: &mut Output<'_>,
+    ) -> Result<bool, Failure> {
+        let (until, wanted) = (latest(shards), Vec::from_iter(shards.keys().copied()));
+        // The rows of an import are not in its record, so they are limited by taking one at a time.
+        let runs: Vec<Vec<WalEntry>> = batch
+            .chunk_by(|a, b| !is_import(&a.payload) && !is_import(&b.payload))
+            .map(<[_]>::to_vec)
+            .collect();
+        for run in runs {
+            let decoder = Decoder::for_collections(self.parts.store.keys(), &run, &wanted).await;
+            self.fetch_import(&decoder, channel, &run[0], shards, output.pool)
+                .await?;
+            let mut taken = std::mem::take(shards);
+            let applied = output.pool.run(move || {
+                let is_done = apply(&decoder, &mut taken, channel, run, until)?;
+                Ok::<_, Failure>((taken, is_done))
+            });
+            let is_done;
+            (*shards, is_done) = applied.await??;
+            loop {
+                memory.resize(shards.values().flatten().map(ShardReplay::bytes).sum());
+                let largest = shards.values_mut().flatten().max_by_key(|s| s.bytes());
+                match largest {
+                    Some(shard) if memory.bytes() > self.parts.budget.total() / BUDGET_DIVISOR => {
+                        shard.write(output).await?;
+                    }
+                    _ => break,
+                }
+            }
+            if is_done {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// If the record is an import, hands its rows to the shards that need them.
     async fn fetch_import(
         &self,
+        decoder: &Decoder,
         channel: ChannelId,
         entry: &WalEntry,
         shards: &mut Shards,
@@ -218,7 +258,7 @@ impl RestoreService {
         if !is_import(&entry.payload) {
             return Ok(());
         }
-        let record = decode(channel, entry)?;
+        let record = decoder.decode(channel, entry)?;
         let change = Change::of(&record);
         for shard in shards.get_mut(&change.collection).into_iter().flatten() {
             for part in &change.parts {
@@ -236,8 +276,15 @@ impl RestoreService {
     }
 }
 
+/// The last timestamp that one of the shards needs.
+fn latest(shards: &Shards) -> Timestamp {
+    let all = shards.values().flatten().map(ShardReplay::at);
+    all.max().unwrap_or_default()
+}
+
 /// Applies records up to `until`. Returns whether there was a later one.
 fn apply(
+    decoder: &Decoder,
     shards: &mut Shards,
     channel: ChannelId,
     batch: Vec<WalEntry>,
@@ -246,7 +293,7 @@ fn apply(
     for mut entry in batch {
         // A copy, so that a few rows do not keep a whole file in memory.
         entry.payload = entry.payload.to_vec().into();
-        let record = decode(channel, &entry)?;
+        let record = decoder.decode(channel, &entry)?;
         let change = Change::of(&record);
         if change.ts > until {
             return Ok(true);

@@ -113,7 +113,7 @@ fn flush_mark(channel: &Channel, archived: Lsn) -> Option<FlushMark> {
         placed.filter_map(|(shard, on)| (*on == channel.id).then_some(shard))
     });
     let shards = shards.map(|id| {
-        let covers = channel.state.shard(id).map(|shard| shard.covers());
+        let covers = channel.state.shard(id).map(|shard| shard.stored_upto());
         (id, covers.unwrap_or_default().min(lsn))
     });
     Some(FlushMark {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures::{
     StreamExt, TryStreamExt, future,
     stream::{self, BoxStream},
@@ -19,7 +20,7 @@ use holdfast_storage::{
 use holdfast_types::{
     ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp,
 };
-use holdfast_wal::{EncodedRecord, Record};
+use holdfast_wal::{EncodedRecord, Record, record::EncryptedRecord};
 
 /// Maximum number of empty records that fill a log up to the position that manifests cover.
 const PADDING_MAX: u64 = 10_000_000;
@@ -217,11 +218,7 @@ impl Run {
             };
             for ArchivedRecord { lsn, payload, .. } in records {
                 run.last = lsn;
-                match Record::decode(payload) {
-                    Ok(record) => run.contents.note(lsn, &record, &catalog, recovered),
-                    // The next owner of the log reports it.
-                    Err(_) => run.contents.need(lsn),
-                }
+                run.contents.note(lsn, payload, &catalog, recovered);
             }
         }
     }
@@ -240,15 +237,22 @@ pub struct LogContents {
 }
 
 impl LogContents {
-    /// Takes the next record into account. `catalog` is that of `recovered`.
+    /// Takes the next record into account, without a key. `catalog` is that of `recovered`.
     pub fn note(
         &mut self,
         lsn: Lsn,
-        record: &Record,
+        payload: Bytes,
         catalog: &CatalogSnapshot,
         recovered: &Recovered,
     ) {
-        let change = Change::of(record);
+        if let Ok(Some(record)) = EncryptedRecord::parse(&payload) {
+            return self.note_encrypted(lsn, &record, catalog, recovered);
+        }
+        let Ok(record) = Record::decode(payload) else {
+            // The next owner of the log reports it.
+            return self.need(lsn);
+        };
+        let change = Change::of(&record);
         self.last_ts = self.last_ts.max(change.ts);
         let Some(meta) = catalog.collection(change.collection) else {
             return;
@@ -259,6 +263,28 @@ impl LogContents {
             self.need(lsn);
             if !change.is_known_to(meta) {
                 self.undefined.entry(meta.id).or_insert(change.ts);
+            }
+        }
+    }
+
+    fn note_encrypted(
+        &mut self,
+        lsn: Lsn,
+        record: &EncryptedRecord,
+        catalog: &CatalogSnapshot,
+        recovered: &Recovered,
+    ) {
+        self.last_ts = self.last_ts.max(record.ts());
+        if let Some(meta) = catalog.collection(record.collection())
+            && record.shards().any(|shard| lsn > recovered.flushed(shard))
+        {
+            self.need(lsn);
+            let lacks_fields = record.next_field() > meta.next_field_id;
+            if record
+                .partitions()
+                .any(|id| lacks_fields || meta.partition_by_id(id).is_none())
+            {
+                self.undefined.entry(meta.id).or_insert(record.ts());
             }
         }
     }

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use holdfast_crypto::DataKey;
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::{Receipt, WriteAck, WritePart, WriteRequest};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_types::{
-    Code, Coded, CollectionId, Failure, FieldId, PartitionId, PkList, ShardId, Timestamp,
-};
+use holdfast_types::{Code, Coded, CollectionId, Failure, PartitionId, PkList, ShardId, Timestamp};
 use holdfast_wal::record::{EncodedRecord, ImportRecord, Record, WriteRecord};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -51,20 +51,23 @@ impl PreparedRecord {
         }
     }
 
-    /// The record of a write. Its rows are logged as the proxy has encoded them.
+    /// The record of a write. Its rows are logged as the proxy has encoded them, and encrypted if
+    /// there is a key.
     fn write(
-        collection: CollectionId,
+        meta: &CollectionMeta,
         request: Option<(u64, u64)>,
         receipt: Option<Receipt>,
         mut parts: Vec<WritePart>,
-        primary: FieldId,
+        key: Option<&DataKey>,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, Failure> {
+        let (collection, primary) = (meta.id, meta.schema.primary().id);
         if receipt.is_some() {
             // In the log, an empty part would end the growing segments.
             parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
         }
         let encoded = EncodedRecord::write_with_receipt(collection, request, receipt, &parts);
+        let encoded = encoded.encrypted(key, meta.next_field_id);
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection,
@@ -127,20 +130,22 @@ impl Channel {
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
         let budget = &node.components.budget;
+        // First, so that a write that waits for its key holds nothing that others need.
+        let key = node.keys().write_key(request.collection).await?;
         let memory = self
             .reserve(bytes, request.parts.iter().all(|part| part.rows.is_none()))
             .await?;
         let permit = self.permit(bytes).await?;
-        let primary = self.check_partitions(&request)?;
+        let meta = self.check_partitions(&request)?;
         let WriteRequest {
-            collection,
+            collection: _,
             unchanged_since,
             request,
             parts,
         } = request;
         let owned_budget = Arc::clone(budget);
         let prepare = move || {
-            PreparedRecord::write(collection, request, receipt, parts, primary, &owned_budget)
+            PreparedRecord::write(&meta, request, receipt, parts, key.as_ref(), &owned_budget)
         };
         let prepared = match bytes <= SMALL_WRITE_BYTES {
             true => prepare(),
@@ -185,12 +190,17 @@ impl Channel {
     /// its rows.
     pub(crate) async fn append_import(
         self: &Arc<Self>,
+        meta: &CollectionMeta,
         import: ImportRecord,
         memory: Reservation,
     ) -> Result<WriteAck, Failure> {
         let budget = Arc::clone(&self.node.components.budget);
+        let (key, next_field) = (
+            self.node.keys().write_key(meta.id).await?,
+            meta.next_field_id,
+        );
         let preparing = self.node.components.pool.run(move || {
-            let encoded = EncodedRecord::import(&import);
+            let encoded = EncodedRecord::import(&import).encrypted(key.as_ref(), next_field);
             let keys = import.parts.iter().map(|p| Some(p.keys.clone())).collect();
             PreparedRecord::new(Record::Import(import), keys, encoded, &budget)
         });
@@ -205,13 +215,16 @@ impl Channel {
         .await
     }
 
-    /// Refuses rows for a partition that does not exist. Returns the field of the primary key.
-    pub(crate) fn check_partitions(&self, request: &WriteRequest) -> Result<FieldId, Failure> {
+    /// Refuses rows for a partition that does not exist. Returns the collection.
+    pub(crate) fn check_partitions(
+        &self,
+        request: &WriteRequest,
+    ) -> Result<Arc<CollectionMeta>, Failure> {
         let snapshot = self.node.components.catalog.snapshot();
         let meta = snapshot.require_collection(request.collection)?;
         let mut with_rows = request.parts.iter().filter(|p| p.rows.is_some());
         match with_rows.find(|part| meta.partition_by_id(part.partition).is_none()) {
-            None => Ok(meta.schema.primary().id),
+            None => Ok(Arc::clone(meta)),
             Some(part) => Err(Failure::new(
                 Code::PartitionNotFound,
                 format!("partition not found[partition={}]", part.partition),

@@ -6,9 +6,8 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use holdfast_history::{decode, primary_keys};
+use holdfast_history::{Decoded, Decoder, primary_keys};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta};
-use holdfast_node_api::write::LoggedWrite;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_types::{CollectionId, Failure, FieldId, Lsn, PkList, SegmentId, ShardId, Timestamp};
 use holdfast_wal::{
@@ -16,7 +15,7 @@ use holdfast_wal::{
     record::{Record, WritePart, WriteRecord},
 };
 
-use super::ChannelState;
+use super::{ChannelState, KeptReceipt};
 use crate::shard::{Change, PartChange, Shard, write_bytes};
 
 /// The primary keys of the rows of each part of a record; `None` for a part without rows.
@@ -26,7 +25,7 @@ pub(crate) type RowKeys = Vec<Option<PkList>>;
 type HeldPart = (WritePart<RecordBatch>, Option<PkList>, Reservation);
 
 /// Records, and the collections that may have changed since the catalog snapshot of this node.
-type Decoded = (Vec<(Lsn, Record)>, BTreeSet<CollectionId>);
+type Batch = (Vec<(Lsn, Decoded)>, BTreeSet<CollectionId>);
 
 impl ChannelState {
     /// Applies consecutive records that another process logged, or an earlier run of this one. This
@@ -39,9 +38,19 @@ impl ChannelState {
     /// # Cancel safety
     /// Not cancel safe: the records may or may not be applied.
     pub(crate) async fn replay(self: &Arc<Self>, entries: Vec<WalEntry>) -> Result<(), Failure> {
+        self.replay_for(None, entries).await
+    }
+
+    /// The same, if `only` is given, for the parts in the shard with that index.
+    pub(super) async fn replay_for(
+        self: &Arc<Self>,
+        only: Option<u32>,
+        entries: Vec<WalEntry>,
+    ) -> Result<(), Failure> {
+        let decoder = Decoder::for_all(self.node.keys(), &entries).await;
         let state = Arc::clone(self);
         let pool = &self.node.components.pool;
-        let (mut records, changed) = pool.run(move || state.decode(entries)).await??;
+        let (mut records, changed) = pool.run(move || state.decode(&decoder, entries)).await??;
         for collection in changed {
             // After this the catalog's snapshot is newer than the record. A collection that is not
             // in it was dropped.
@@ -49,7 +58,14 @@ impl ChannelState {
         }
         let mut wanted = 0;
         for (lsn, record) in &mut records {
-            if let Record::Import(import) = record {
+            if let Decoded::Record(Record::Write(write)) = record {
+                write
+                    .parts
+                    .retain(|part| only.is_none_or(|it| it == part.shard));
+            } else if let Decoded::Record(Record::Import(import)) = record {
+                import
+                    .parts
+                    .retain(|part| only.is_none_or(|it| it == part.shard));
                 self.fetch_rows(*lsn, import).await?;
                 wanted += import.parts.len();
             }
@@ -58,18 +74,27 @@ impl ChannelState {
         let mut growing = HashSet::new();
         for (_, record) in &records {
             match record {
-                Record::Write(write) if write.parts.iter().any(|part| part.rows.is_some()) => {
+                Decoded::Record(Record::Write(write))
+                    if write.parts.iter().any(|part| part.rows.is_some()) =>
+                {
                     let parts = write.parts.iter().filter(|part| part.rows.is_some());
                     let segments = parts.map(|p| (write.collection, p.shard, p.partition));
                     wanted += segments.filter(|segment| growing.insert(*segment)).count();
                 }
-                _ => growing.clear(),
+                Decoded::Locked(..) => {}
+                Decoded::Record(_) => growing.clear(),
             }
         }
         let catalog = self.node.components.catalog.snapshot();
         let ids = self.node.segment_ids.take(wanted).await?;
         self.compute(ids, move |state, ids| {
             records.into_iter().try_for_each(|(lsn, record)| {
+                let record = match record {
+                    Decoded::Record(record) => record,
+                    Decoded::Locked(record, why) => {
+                        return state.skip(&catalog, lsn, &record, &why);
+                    }
+                };
                 state.note_request(lsn, &record);
                 let primary = match &record {
                     Record::Write(write) => match catalog.collection(write.collection) {
@@ -87,7 +112,7 @@ impl ChannelState {
     }
 
     /// Decodes the records, and shows the clock all their timestamps.
-    fn decode(&self, entries: Vec<WalEntry>) -> Result<Decoded, Failure> {
+    fn decode(&self, decoder: &Decoder, entries: Vec<WalEntry>) -> Result<Batch, Failure> {
         let catalog = self.node.components.catalog.snapshot();
         let mut records = Vec::with_capacity(entries.len());
         let mut changed = BTreeSet::new();
@@ -96,14 +121,24 @@ impl ChannelState {
         let left = entries.into_iter().filter(|entry| !entry.is_lost());
         for entry in left {
             self.logged(entry.lsn, entry.payload.len() as u64);
-            let record = decode(self.id, &entry)?;
+            let record = match decoder.read(self.id, &entry)? {
+                Decoded::Record(record) => record,
+                Decoded::Locked(record, why) => {
+                    self.observe(record.ts());
+                    if catalog.collection(record.collection()).is_none() {
+                        changed.insert(record.collection());
+                    }
+                    records.push((entry.lsn, Decoded::Locked(record, why)));
+                    continue;
+                }
+            };
             let change = holdfast_history::Change::of(&record);
             self.observe(change.ts);
             let meta = catalog.collection(change.collection);
             if !meta.map_or(change.parts.is_empty(), |meta| change.is_known_to(meta)) {
                 changed.insert(change.collection);
             }
-            records.push((entry.lsn, record));
+            records.push((entry.lsn, Decoded::Record(record)));
         }
         Ok((records, changed))
     }
@@ -174,7 +209,7 @@ impl ChannelState {
             {
                 self.receipts
                     .lock()
-                    .note(request, lsn, LoggedWrite { ts, receipt }, now);
+                    .note(request, lsn, (ts, KeptReceipt::Plain(receipt)), now);
             } else {
                 self.requests().note(request, lsn, ts, now);
             }

@@ -27,7 +27,11 @@ impl ChannelState {
                 collection: import.collection,
                 index: part.shard,
             };
-            if self.damage.has(id) || self.shard(id).is_some_and(|shard| shard.covers() >= lsn) {
+            if self.damage.has(id)
+                || self
+                    .shard(id)
+                    .is_some_and(|shard| shard.covers() >= lsn || shard.is_locked())
+            {
                 continue;
             }
             // An older definition could lack fields that the rows have.
@@ -56,6 +60,7 @@ impl ChannelState {
                     self.shards.write().remove(&id);
                     self.changed.add(id);
                 }
+                Err(failure) if failure.code == Code::Locked => shard.lock(failure),
                 // The local disk is full, or a file was lost while it was read.
                 Err(failure) if matches!(failure.code, Code::QuotaExceeded | Code::Conflict) => {
                     return Err(Failure::new(Code::Unavailable, failure.message));

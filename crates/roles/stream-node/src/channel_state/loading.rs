@@ -70,24 +70,30 @@ impl Loaded {
 }
 
 impl ChannelState {
-    /// The shards on this channel that have a manifest. Those whose manifest can't be read are
-    /// recorded as damaged.
-    async fn from_manifests(id: ChannelId, node: &Arc<Node>) -> Result<Arc<Self>, Failure> {
+    /// A state without shards.
+    pub(super) fn empty(id: ChannelId, node: &Arc<Node>) -> Self {
         let catalog = node.components.catalog.snapshot();
-        let state = Self {
+        Self {
             id,
             node: Arc::clone(node),
             shards: RwLock::default(),
             damage: Damage::default(),
             changed: ChangedShards::default(),
-            upkeep: parking_lot::Mutex::new(Upkeep::new(Arc::clone(&catalog))),
+            upkeep: parking_lot::Mutex::new(Upkeep::new(catalog)),
             log_bytes: Mutex::new(LogBytes::default()),
             requests: Mutex::new(RecentRequests::new(&node.components.budget)),
             receipts: parking_lot::Mutex::new(RecentRequests::with_receipts(
                 &node.components.budget,
             )),
             last_ts: AtomicU64::new(0),
-        };
+        }
+    }
+
+    /// The shards on this channel that have a manifest. Those whose manifest can't be read are
+    /// recorded as damaged.
+    async fn from_manifests(id: ChannelId, node: &Arc<Node>) -> Result<Arc<Self>, Failure> {
+        let state = Self::empty(id, node);
+        let catalog = node.components.catalog.snapshot();
         let mut placed: Vec<ShardId> = Vec::new();
         for meta in catalog.collections_with_hidden() {
             node.hlc.observe(meta.updated);
@@ -122,13 +128,9 @@ impl ChannelState {
         Ok(current.map(|manifest| {
             self.observe(manifest.covers_ts);
             self.node.hlc.observe(manifest.created);
-            Shard::new(
-                id,
-                manifest.version,
-                manifest.covers_lsn,
-                manifest.covers_ts,
-                &self.changed,
-            )
+            let shard = Shard::flushed_in(&manifest, &self.changed);
+            shard.learn_parked(&manifest);
+            shard
         }))
     }
 
@@ -140,7 +142,9 @@ impl ChannelState {
     /// The log ends at `last`, and a later record was flushed.
     fn check_log_end(&self, last: Lsn, replay_after: Lsn) -> Result<(), Failure> {
         let shards = self.shards.read();
-        let beyond = shards.iter().map(|(id, shard)| (shard.covers(), Some(id)));
+        let beyond = shards
+            .iter()
+            .map(|(id, shard)| (shard.stored_upto(), Some(id)));
         let beyond = beyond.chain([(replay_after, None)]);
         let Some((flushed, shard)) = beyond.max().filter(|&(flushed, _)| flushed > last) else {
             return Ok(());

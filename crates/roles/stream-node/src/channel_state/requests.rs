@@ -14,9 +14,9 @@ use std::{
     time::Duration,
 };
 
-use holdfast_node_api::write::LoggedWrite;
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{Lsn, Timestamp};
+use holdfast_wal::record::{EncryptedReceipt, Receipt};
 
 use super::LogBytes;
 
@@ -41,6 +41,14 @@ const ANSWERS_MAX: usize = 2 << 20;
 /// Bytes per answer: in the map, with its share of free entries, and in the queue.
 const ANSWER_BYTES: usize = 80;
 
+/// The receipt of a write with an idempotency key.
+#[derive(Clone, Debug)]
+pub(crate) enum KeptReceipt {
+    Plain(Receipt),
+    /// Its database was locked when the record was read.
+    Encrypted(Box<EncryptedReceipt>),
+}
+
 /// What requests were acknowledged with.
 #[derive(Debug)]
 pub(crate) struct RecentRequests<A = Timestamp> {
@@ -61,13 +69,13 @@ impl RecentRequests {
     }
 }
 
-impl RecentRequests<LoggedWrite> {
+impl RecentRequests<(Timestamp, KeptReceipt)> {
     pub(crate) fn with_receipts(budget: &Arc<MemoryBudget>) -> Self {
         Self::keeping(REMEMBER, RECEIPT_LOG_BYTES, budget)
     }
 }
 
-impl<A: Copy> RecentRequests<A> {
+impl<A: Clone> RecentRequests<A> {
     fn keeping(retry_max: Duration, log_bytes_max: u64, budget: &Arc<MemoryBudget>) -> Self {
         Self {
             retry_max,
@@ -114,7 +122,7 @@ impl<A: Copy> RecentRequests<A> {
 
     /// The answer to a request that is in the log, whether it was acknowledged or not.
     pub(crate) fn answer(&self, request: RequestId) -> Option<A> {
-        self.answers.get(&request).copied()
+        self.answers.get(&request).cloned()
     }
 
     /// Stops keeping the log for the requests up to `upto`. Their answers stay in memory.
@@ -165,7 +173,7 @@ mod tests {
     #[test]
     fn the_log_is_kept_ten_minutes_for_an_idempotency_key() {
         let mut writes = RecentRequests::with_receipts(&MemoryBudget::new(1 << 30));
-        let receipt = holdfast_node_api::write::Receipt {
+        let receipt = Receipt {
             fingerprint: 1,
             first_key: 2,
             found: 3,
@@ -173,7 +181,7 @@ mod tests {
         writes.note(
             (1, 1),
             Lsn(1),
-            LoggedWrite { ts: at(0), receipt },
+            (at(0), KeptReceipt::Plain(receipt)),
             after(100),
         );
         assert_eq!(writes.first_retryable(after(700)), Some(Lsn(1)));

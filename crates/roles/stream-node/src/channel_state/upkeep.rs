@@ -49,6 +49,8 @@ pub(super) struct Upkeep {
     large: BTreeSet<ShardId>,
     /// Shards that keep rows, or records of the log, for a limited time.
     lingering: BTreeSet<ShardId>,
+    /// Shards that wait for their keys.
+    locked: BTreeSet<ShardId>,
     /// Shards that may have rows of dropped partitions.
     partitions_changed: BTreeSet<ShardId>,
 }
@@ -62,13 +64,14 @@ impl Upkeep {
             full: BTreeSet::new(),
             large: BTreeSet::new(),
             lingering: BTreeSet::new(),
+            locked: BTreeSet::new(),
             partitions_changed: BTreeSet::new(),
         }
     }
 
     /// Records what a shard needs; `None` if it does not exist any more.
     fn note(&mut self, id: ShardId, shard: Option<&Shard>, options: &Options) {
-        let first = shard.and_then(Shard::first_unflushed);
+        let first = shard.and_then(Shard::first_in_log);
         let before = match first {
             Some(lsn) => self.unflushed.insert(id, lsn),
             None => self.unflushed.remove(&id),
@@ -81,11 +84,13 @@ impl Upkeep {
         }
         let bytes = shard.map_or(0, Shard::unflushed_bytes);
         let is_full = bytes >= options.segment_bytes_max
+            || shard.is_some_and(Shard::can_flush_parked)
             || shard.map_or(0, Shard::dead_bytes) >= DEAD_BYTES_MAX.max(bytes / 4 * 3);
         for (set, belongs) in [
             (&mut self.full, is_full),
             (&mut self.large, bytes >= options.early_flush_bytes),
             (&mut self.lingering, shard.is_some_and(Shard::lingers)),
+            (&mut self.locked, shard.is_some_and(Shard::is_locked)),
             (&mut self.partitions_changed, shard.is_some()),
         ] {
             if belongs {
@@ -149,6 +154,7 @@ impl ChannelState {
     /// the position up to which the log is applied. Returns the position up to which no shard needs
     /// the log.
     pub(crate) fn run_maintenance(&self, applied: Lsn) -> Lsn {
+        self.lock_revoked();
         let node = &self.node;
         let (now, linger) = (node.components.clock.monotonic(), node.options.linger);
         let wall_ms = node.components.clock.unix_ms();
@@ -224,6 +230,27 @@ impl ChannelState {
     /// The shards whose new rows take enough memory for an early flush.
     pub(crate) fn large(&self) -> BTreeSet<ShardId> {
         self.upkeep().large.clone()
+    }
+
+    /// The shards that are locked.
+    pub(crate) fn locked(&self) -> Vec<Arc<Shard>> {
+        let upkeep = self.upkeep();
+        upkeep
+            .locked
+            .iter()
+            .filter_map(|id| self.shard(*id))
+            .collect()
+    }
+
+    /// The shards that may have rows or keys in memory. Some come twice.
+    pub(super) fn in_memory(&self) -> Vec<Arc<Shard>> {
+        let upkeep = self.upkeep();
+        let ids = upkeep
+            .unflushed
+            .keys()
+            .chain(&upkeep.lingering)
+            .chain(&upkeep.full);
+        ids.filter_map(|id| self.shard(*id)).collect()
     }
 
     /// The shards with a record at or before `lsn` that is not flushed.

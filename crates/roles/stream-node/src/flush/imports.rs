@@ -85,7 +85,7 @@ impl Flusher {
             request: request.request,
             parts,
         };
-        let appending = Box::pin(channel.append_import(import, memory));
+        let appending = Box::pin(channel.append_import(meta, import, memory));
         let ack = attempt.log(appending).await?;
         drop(no_flush_meanwhile);
         let took = self.clock().monotonic().saturating_sub(started);

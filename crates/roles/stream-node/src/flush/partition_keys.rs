@@ -54,8 +54,7 @@ impl Flusher {
         if let Some(current) = self.manifests().current(shard.id).await? {
             self.learn(shard, current.version).await?;
         }
-        let unflushed = shard.unflushed_at(Timestamp::MAX);
-        let unflushed = unflushed.map_err(|_| Failure::internal("a truncation after all time"))?;
+        let unflushed = shard.unflushed_at(Timestamp::MAX)?;
         let pool = &self.channel.node.components.pool;
         let (keys, segments) = (Arc::clone(keys), unflushed.segments);
         let in_memory = pool.run(move || {

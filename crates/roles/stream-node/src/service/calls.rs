@@ -149,7 +149,10 @@ impl StreamNode for StreamNodeService {
             let owned = self.owned_channel(id)?;
             let applied = owned.channel.applied().ts;
             let done = match owned.channel.state.shard(ShardId { collection, index }) {
-                Some(shard) => owned.flusher.flush(&shard).await?,
+                Some(shard) => {
+                    let done = owned.flusher.flush(&shard).await?;
+                    shard.check_unlocked().map(|()| done)?
+                }
                 None => Flushed {
                     segments: Vec::new(),
                     ts: applied,

@@ -67,7 +67,8 @@ impl StreamNodeService {
         let meta = self.meta(write.collection, |_| true).await?;
         let owned = self.channel_of(&meta, first.shard)?;
         self.write_rows(write, Some(receipt)).await?;
-        owned.channel.state.logged_write(request).ok_or_else(|| {
+        let logged = owned.channel.state.logged_write(request).await?;
+        logged.ok_or_else(|| {
             Failure::new(
                 Code::OutcomeUnknown,
                 "the channel was opened again during the write",
@@ -88,7 +89,7 @@ impl StreamNodeService {
         self.read_point(shards, Guarantee::Strong).await?;
         let owned = self.channel_of(&meta, shard.index)?;
         let channel = &owned.channel;
-        let logged = channel.state.logged_write(request);
+        let logged = channel.state.logged_write(request).await?;
         let Some(logged) = logged.filter(|it| it.ts <= channel.applied().ts) else {
             return Ok(None);
         };

@@ -30,6 +30,10 @@ impl Shard {
         if lsn <= state.covers {
             return Ok(());
         }
+        if state.locked.is_some() {
+            state.advance(lsn, ts);
+            return Ok(());
+        }
         for part in parts {
             let ImportPart {
                 shard,
@@ -59,9 +63,7 @@ impl Shard {
             segment.account(held);
             state.frozen.push(Frozen::new(Arc::new(segment)));
         }
-        state.first_unflushed.get_or_insert(lsn);
-        state.last_lsn = state.last_lsn.max(lsn);
-        state.last_ts = state.last_ts.max(ts);
+        state.advance(lsn, ts);
         Ok(())
     }
 }

@@ -15,8 +15,11 @@ impl ChannelState {
                 let flushed_in = state.frozen.iter().try_fold(state.oldest, |all, frozen| {
                     Some(all.max(frozen.flushed_in?.0))
                 });
-                // A read from before a forgotten truncation must come here, to be refused.
-                let is_flushed = state.growing.is_empty() && state.forgotten_truncation <= Some(at);
+                // A read of a locked shard, or from before a forgotten truncation, must come here to
+                // be refused.
+                let is_flushed = state.locked.is_none()
+                    && state.growing.is_empty()
+                    && state.forgotten_truncation <= Some(at);
                 (
                     state.oldest,
                     state.newest,

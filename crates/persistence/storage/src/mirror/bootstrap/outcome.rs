@@ -289,6 +289,7 @@ impl Recovered {
             covers_ts: Timestamp::ZERO,
             segments: Vec::new(),
             delete_logs: Vec::new(),
+            parked: Vec::new(),
             truncated: None,
             complete_from: Timestamp::ZERO,
             created: Timestamp::ZERO,

@@ -12,6 +12,7 @@ use holdfast_segment::{GrowingSegment, PastDeletes, SealedRows, SegmentFile};
 use holdfast_storage::{
     DeleteLogEntry, FileEntry, Manifest, SegmentEntry, delete_log,
     gc::{Pin, Pins},
+    parked::ParkedEntry,
     paths,
 };
 use holdfast_types::{
@@ -43,6 +44,10 @@ pub(super) struct ShardReplay {
     at: Timestamp,
     /// Records up to this one are applied.
     applied: Lsn,
+    /// The records that come before those of the log.
+    pub(super) parked: Vec<ParkedEntry>,
+    /// Up to here its base needs nothing of the log.
+    checkpoint: Lsn,
     segments: Vec<SegmentEntry>,
     /// Deletes that the files of `segments` lack: as objects, and in memory.
     delete_logs: Vec<DeleteLogEntry>,
@@ -74,7 +79,9 @@ impl ShardReplay {
             id,
             meta,
             at: target.at,
-            applied: manifest.map_or(checkpoint, |m| m.covers_lsn.max(checkpoint)),
+            applied: manifest.map_or(Lsn(0), |m| m.covers_lsn),
+            parked: manifest.map(|m| m.parked.clone()).unwrap_or_default(),
+            checkpoint,
             segments,
             delete_logs: manifest.map(|m| m.delete_logs.clone()).unwrap_or_default(),
             deletes: Deletes::new(),
@@ -83,6 +90,11 @@ impl ShardReplay {
             growing: BTreeMap::new(),
             imported: BTreeMap::new(),
         }
+    }
+
+    /// Continues after the checkpoint of its base, once the parked records are applied.
+    pub(super) fn skip_to_checkpoint(&mut self) {
+        self.applied = self.applied.max(self.checkpoint);
     }
 
     /// The position after which it needs records.

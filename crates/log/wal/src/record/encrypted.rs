@@ -1,0 +1,235 @@
+//! Records of encrypted databases. `docs/formats/wal.md` describes the bytes.
+//!
+//! Databases share channels, so each record is encrypted by itself. What is needed to order, copy
+//! and park it stays readable, and is authenticated when the record is decrypted.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_crypto::{DataKey, HEADER_BYTES, Header, KeyId, TAG_BYTES};
+use holdfast_proto::persisted::record::{self as pb, record::Body};
+use holdfast_types::{CollectionId, FieldId, PartitionId, ShardId, Timestamp};
+use prost::Message;
+
+use super::{Receipt, Record, RecordError, decode_receipt, encoded::NO_TIMESTAMP, without_changes};
+
+/// The first byte of an encrypted write and of an encrypted import: fields 6 and 7 of `Record`.
+const TAGS: [u8; 2] = [0x32, 0x3a];
+
+/// A write or an import that is not decrypted.
+#[derive(Clone, Debug)]
+pub struct EncryptedRecord {
+    key: KeyId,
+    message: Box<pb::Encrypted>,
+}
+
+/// The receipt of an [`EncryptedRecord`]. It is small, so it can wait in memory for its key.
+#[derive(Clone, Debug)]
+pub struct EncryptedReceipt {
+    /// The key that decrypts it.
+    pub key: KeyId,
+    associated: Vec<u8>,
+    ciphertext: Vec<u8>,
+}
+
+/// Binds a timestamp to one encrypted record, at a cost that does not depend on its size.
+#[derive(Clone, Debug)]
+pub(super) struct TimestampSigner {
+    key: DataKey,
+    ciphertext_header: Vec<u8>,
+}
+
+impl TimestampSigner {
+    pub(super) fn tag(&self, ts: Timestamp) -> Vec<u8> {
+        let associated = associated_with_timestamp(ts, &self.ciphertext_header);
+        self.key.encrypt(&associated, &[])
+    }
+}
+
+/// Encrypts a write or an import that this process has encoded.
+pub(super) fn encrypt(
+    key: &DataKey,
+    plain: &Bytes,
+    (rows, deletes): (u64, u64),
+    next_field: FieldId,
+) -> (Body, TimestampSigner) {
+    let mut message = pb::Encrypted {
+        ts: NO_TIMESTAMP,
+        ts_tag: Bytes::from_static(&[0; HEADER_BYTES + TAG_BYTES]),
+        next_field: next_field.0,
+        rows,
+        deletes,
+        ..pb::Encrypted::default()
+    };
+    let (mut shards, mut partitions) = (BTreeSet::new(), BTreeSet::new());
+    let body = pb::Record::decode(plain.clone())
+        .ok()
+        .and_then(|it| it.body);
+    let kind: fn(pb::Encrypted) -> Body = match body {
+        Some(Body::Write(write)) => {
+            message.collection = write.collection;
+            (message.client, message.sequence) = (write.client, write.sequence);
+            for part in &write.parts {
+                shards.insert(part.shard);
+                partitions.extend((!part.rows.is_empty()).then_some(part.partition));
+            }
+            if let Some(receipt) = write.receipt {
+                let associated = associated_with_receipt(&message);
+                message.receipt = key.encrypt(&associated, &receipt.encode_to_vec()).into();
+            }
+            Body::EncryptedWrite
+        }
+        Some(Body::Import(import)) => {
+            message.collection = import.collection;
+            (message.client, message.sequence) = (import.client, import.sequence);
+            for part in import.parts {
+                shards.insert(part.shard);
+                partitions.insert(part.partition);
+                message.segments.extend(part.segments);
+            }
+            Body::EncryptedImport
+        }
+        _ => unreachable!("only writes and imports are encrypted, and only once"),
+    };
+    message.shards.extend(shards);
+    message.partitions.extend(partitions);
+    message.record = key.encrypt(&associated_with_record(&message), plain).into();
+    let signer = TimestampSigner {
+        key: key.clone(),
+        ciphertext_header: message.record[..HEADER_BYTES].to_vec(),
+    };
+    (kind(message), signer)
+}
+
+fn associated_with_record(message: &pb::Encrypted) -> Vec<u8> {
+    let readable = pb::Encrypted {
+        ts: 0,
+        ts_tag: Bytes::new(),
+        record: Bytes::new(),
+        ..message.clone()
+    };
+    [&b"record"[..], &readable.encode_to_vec()].concat()
+}
+
+fn associated_with_timestamp(ts: Timestamp, ciphertext_header: &[u8]) -> Vec<u8> {
+    [&b"timestamp"[..], &ts.0.to_le_bytes(), ciphertext_header].concat()
+}
+
+fn associated_with_receipt(message: &pb::Encrypted) -> Vec<u8> {
+    let (client, sequence) = (message.client(), message.sequence());
+    [
+        &b"receipt"[..],
+        &client.to_le_bytes(),
+        &sequence.to_le_bytes(),
+    ]
+    .concat()
+}
+
+impl EncryptedRecord {
+    /// `None` for a payload that is not encrypted, of which only the first byte is read.
+    ///
+    /// # Errors
+    /// It is damaged. Malicious bytes cause an error, not a panic.
+    pub fn parse(payload: &Bytes) -> Result<Option<Self>, RecordError> {
+        if !payload.first().is_some_and(|tag| TAGS.contains(tag)) {
+            return Ok(None);
+        }
+        let Some(Body::EncryptedWrite(message) | Body::EncryptedImport(message)) =
+            pb::Record::decode(payload.clone())?.body
+        else {
+            return Err(RecordError::UnknownKind);
+        };
+        Ok(Some(Self {
+            key: Header::parse(&message.record)?.key,
+            message: Box::new(message),
+        }))
+    }
+
+    /// Decrypts it with [`Self::key`].
+    ///
+    /// # Errors
+    /// Any part of it was changed.
+    pub fn decrypt(&self, key: &DataKey) -> Result<Record, RecordError> {
+        let message = &*self.message;
+        let associated = associated_with_timestamp(self.ts(), &message.record[..HEADER_BYTES]);
+        key.decrypt(&associated, &message.ts_tag)?;
+        let plain = key.decrypt(&associated_with_record(message), &message.record)?;
+        let mut record = Record::decode(plain.into())?;
+        record.set_ts(self.ts());
+        Ok(record)
+    }
+
+    /// The key that decrypts it.
+    #[must_use]
+    pub fn key(&self) -> KeyId {
+        self.key
+    }
+
+    /// Its timestamp.
+    #[must_use]
+    pub fn ts(&self) -> Timestamp {
+        Timestamp(self.message.ts)
+    }
+
+    /// Its collection.
+    #[must_use]
+    pub fn collection(&self) -> CollectionId {
+        CollectionId(self.message.collection)
+    }
+
+    /// See [`Record::request`].
+    #[must_use]
+    pub fn request(&self) -> Option<(u64, u64)> {
+        self.message.client.zip(self.message.sequence)
+    }
+
+    /// The shards that it changes.
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> {
+        let (collection, indexes) = (self.collection(), self.message.shards.iter());
+        indexes.map(move |&index| ShardId { collection, index })
+    }
+
+    /// The partitions that get rows.
+    pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.message.partitions.iter().copied().map(PartitionId)
+    }
+
+    /// Its rows have no field with this id or a higher one.
+    #[must_use]
+    pub fn next_field(&self) -> FieldId {
+        FieldId(self.message.next_field)
+    }
+
+    /// Of a write: the number of its rows, and of the keys in parts without rows.
+    #[must_use]
+    pub fn counts(&self) -> (u64, u64) {
+        (self.message.rows, self.message.deletes)
+    }
+
+    /// Its receipt, if it has one.
+    #[must_use]
+    pub fn receipt(&self) -> Option<EncryptedReceipt> {
+        (!self.message.receipt.is_empty()).then(|| EncryptedReceipt {
+            key: self.key,
+            associated: associated_with_receipt(&self.message),
+            ciphertext: self.message.receipt.to_vec(),
+        })
+    }
+
+    /// What it means for all other collections: a timestamp, and no change.
+    #[must_use]
+    pub fn for_other_collections(&self) -> Record {
+        without_changes(self.ts(), self.collection())
+    }
+}
+
+impl EncryptedReceipt {
+    /// Decrypts it.
+    ///
+    /// # Errors
+    /// It was changed.
+    pub fn decrypt(&self, key: &DataKey) -> Result<Receipt, RecordError> {
+        let plain = key.decrypt(&self.associated, &self.ciphertext)?;
+        Ok(decode_receipt(pb::Receipt::decode(&plain[..])?))
+    }
+}
