@@ -249,11 +249,12 @@ def test_changes_fail_while_the_standby_is_away_if_the_operator_says_so(start_re
         regions.add_standby()
         east.wait_for("primary", 4 * TIMEOUT, is_synchronous=True)
         west.kill9()
+        assert rows(east) == {1: "alone"}
         with pytest.raises(Refused, match="holdfast region remove"):
             put(east, [2], "unconfirmed")
         with pytest.raises(Refused, match="holdfast region remove"):
             call(east, "partitions/create", collectionName="books", partitionName="more")
-        assert rows(east)[1] == "alone"
+        assert call(east, "entities/query", collectionName="books", filter="id == 1", consistencyLevel="Bounded")
         east.region("remove", "west")
         wait_until("it acknowledges alone", lambda: succeeds(lambda: put(east, [3], "alone")), TIMEOUT)
         assert not east.state()["protection"]["is_synchronous"]

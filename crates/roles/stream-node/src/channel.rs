@@ -46,6 +46,7 @@ use crate::{
     channel_state::{ChannelState, StateAt},
     checkpoint::{Checkpoint, CheckpointPosition},
     claim::Claim,
+    guard::Confirmed,
     node::Node,
     recent_keys::RecentKeys,
     watermark::Watermark,
@@ -107,6 +108,7 @@ pub(crate) struct Channel {
     inflight: Arc<Semaphore>,
     applied: watch::Sender<Applied>,
     attempts: AtomicU32,
+    pub(crate) confirmed: Confirmed,
     pub(crate) symptoms: Symptoms,
 }
 
@@ -177,6 +179,7 @@ impl Channel {
                 sequence: 0,
             }),
             attempts: AtomicU32::new(0),
+            confirmed: Confirmed::default(),
             symptoms: Symptoms::default(),
         });
         let applier = match role.is_home {

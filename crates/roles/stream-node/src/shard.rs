@@ -99,6 +99,8 @@ pub(crate) struct Unflushed {
 struct State {
     covers: Lsn,
     last_lsn: Lsn,
+    /// No later record has changed a row.
+    last_change: Lsn,
     last_ts: Timestamp,
     first_unflushed: Option<Lsn>,
     /// Position and timestamp at which the growing segments were last ended.
@@ -128,6 +130,7 @@ impl State {
     /// Notes a record that is not flushed.
     fn advance(&mut self, lsn: Lsn, ts: Timestamp) {
         self.first_unflushed.get_or_insert(lsn);
+        self.last_change = self.last_change.max(lsn);
         self.last_lsn = self.last_lsn.max(lsn);
         self.last_ts = self.last_ts.max(ts);
     }
@@ -202,6 +205,7 @@ impl Shard {
             state: RwLock::new(State {
                 covers,
                 last_lsn: covers,
+                last_change: covers,
                 last_ts: covers_ts,
                 first_unflushed: None,
                 ended: None,
@@ -581,6 +585,7 @@ impl Shard {
             // completed.
             state.oldest = state.oldest.max(version);
             state.last_lsn = state.last_lsn.max(covers);
+            state.last_change = state.last_change.max(covers);
         }
         if state.commits.is_empty() {
             // Until its first record that was not flushed, the shard needed nothing of the log.
@@ -619,6 +624,12 @@ impl Shard {
     /// The last record that has changed or flushed it.
     pub(crate) fn last_lsn(&self) -> Lsn {
         self.state.read().last_lsn
+    }
+
+    /// A position after which no record has changed a row.
+    pub(crate) fn last_change(&self) -> Lsn {
+        let state = self.state.read();
+        state.last_change.max(state.parked)
     }
 
     /// Whether a read needed flushed or truncated rows less than `linger` ago. Query-nodes may not

@@ -94,6 +94,7 @@ impl OwnedChannel {
         drop(shutdown.spawn(Arc::clone(&flusher).run_maintenance(stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).watch_manifests(stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).run_unlocking(stop.clone())));
+        drop(shutdown.spawn(Arc::clone(&channel).confirm_inherited(stop.clone())));
         let archiver = Archiver::new(&channel);
         if let Some(archiver) = &archiver {
             drop(shutdown.spawn(Arc::clone(archiver).run(stop.clone())));

@@ -238,6 +238,13 @@ impl WriteGuard for Fence {
         self.wait_for_permit(name, term, &wanted).await
     }
 
+    fn is_synchronous(&self, channel: ChannelId) -> bool {
+        self.policy.is_synchronous()
+            || self
+                .topology()
+                .is_some_and(|it| it.group_of(channel).failover.is_synchronous)
+    }
+
     async fn send_ahead(&self, channel: ChannelId, segments: &[Bytes]) {
         self.prefetch(channel, segments).await;
     }

@@ -100,6 +100,11 @@ impl Channel {
         self.following.is_some()
     }
 
+    /// The term in which it was opened.
+    pub(crate) fn term(&self) -> u64 {
+        self.role.term
+    }
+
     /// Whether this site has another role for the channel than when it was opened.
     pub(crate) fn is_outdated(&self) -> bool {
         self.node.site_role(self.id) != self.role

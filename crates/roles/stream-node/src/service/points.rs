@@ -1,6 +1,6 @@
 //! One point to read at, over the channels of a collection that this node owns.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
@@ -51,11 +51,28 @@ impl StreamNodeService {
                 owned.channel.close_timestamp(ts).await?;
             }
         }
+        let strong_at = match guarantee {
+            Guarantee::Strong => Some(ts),
+            // The second round of a Strong read over several owners.
+            Guarantee::Issued(ts) => Some(ts),
+            Guarantee::AtLeast(_) | Guarantee::Exactly(_) => None,
+        };
+        let mut unconfirmed = BTreeMap::new();
         let mut shard_points = Vec::with_capacity(meta.shards.len());
         for (index, id) in Self::requested(meta, shards) {
             let channel = &self.owned_channel(id)?.channel;
             let shard = ShardId { collection, index };
             shard_points.push(channel.state.shard_point(shard, channel.applied().lsn, ts));
+            if strong_at.is_some_and(|ts| channel.may_show_unconfirmed(shard, ts)) {
+                unconfirmed.insert(id, Arc::clone(channel));
+            }
+        }
+        if !unconfirmed.is_empty() {
+            let confirming: Vec<_> = unconfirmed
+                .values()
+                .map(|it| it.confirm_applied())
+                .collect();
+            try_join_all(confirming).await?;
         }
         Ok(ReadPoint {
             ts,

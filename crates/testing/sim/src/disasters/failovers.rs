@@ -104,7 +104,7 @@ impl Outage {
 }
 
 /// Gives sites that have just met a few seconds to get the protection that their settings ask for.
-async fn wait_for_partner(cx: &Context) {
+pub(super) async fn wait_for_partner(cx: &Context) {
     let is_protected = async || {
         let protection = &cx.groups_at(cx.primary()).await?[0].protection;
         ensure!(

@@ -10,6 +10,14 @@ use crate::{Context, Done, Layout, Scenario, Shape::Folder, model::View, now};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(
+        a_strong_read_shows_nothing_that_a_failover_takes_back,
+        || {
+            let mut layout = Layout::of(&[Folder, Folder]);
+            layout.settings.set("region.synchronous", "wait");
+            layout
+        }
+    ),
+    scenario!(
         a_first_flush_that_a_failover_loses_drops_no_collection,
         || Layout::of(&[Folder, Folder])
     ),
@@ -32,6 +40,31 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         }
     }),
 ];
+
+async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> Done {
+    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    super::failovers::wait_for_partner(&cx).await;
+    let mut client = cx.client_at(0)?;
+    let idle = client.create_table("default").await?;
+    client.write(&idle).await?;
+    client.flush(&idle).await?;
+    client.patience = Duration::from_secs(1);
+    let apart = async {
+        ensure!(
+            client.write_keys(&table, &[1]).await.is_err(),
+            "it was acknowledged"
+        );
+        let read = client.check_table(&table).await;
+        ensure!(
+            read.is_err(),
+            "a Strong read has seen a write that only one site has"
+        );
+        client.check_table(&idle).await
+    };
+    cx.cut(&east.machines(), &west.machines(), apart).await?;
+    cx.retry(PATIENCE, async || client.check_table(&table).await)
+        .await
+}
 
 async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {
     let backup = [
