@@ -9,17 +9,22 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
+use holdfast_crypto::FixedKeys;
+use holdfast_storage::{archive::ArchivedRecord, parked};
 use holdfast_types::{
     ChannelId, CollectionId, DataType, Epoch, Lsn, PartitionId, PkList, Timestamp,
 };
 use holdfast_wal::{
     AppendError, EncodedRecord, EncodedRows, LocalWal, Record, Wal, WalError, WritePart,
     local::Options,
-    record::{ImportPart, ImportRecord},
+    record::{EncryptedRecord, ImportPart, ImportRecord},
 };
 use tempfile::TempDir;
 
-use crate::{checksums, edits, sample, stored::block_on};
+use crate::{
+    checksums, edits, sample,
+    stored::{ENVELOPE_BYTES, block_on},
+};
 
 static RECORD: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let schema = sample::schema(DataType::Int64);
@@ -58,8 +63,34 @@ static IMPORT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     record.with_timestamp(Timestamp(1 << 40)).to_vec()
 });
 
+/// Stored, because each encryption gives other bytes.
+const ENCRYPTED: &[u8] = include_bytes!("../../crates/log/wal/src/record/encrypted.golden");
+
+/// Decrypts a record, and decodes an object in which it is parked. No edit changes what a record means.
+fn encrypted_record(input: &[u8]) {
+    let key = FixedKeys::data_key(1);
+    let decrypt = |bytes: Bytes| {
+        let record = EncryptedRecord::parse(&bytes).ok()??;
+        drop(record.receipt().map(|receipt| receipt.decrypt(&key)));
+        record.decrypt(&key).ok()
+    };
+    if let Some(record) = decrypt(edits::file(ENCRYPTED, input, |_| {}).into()) {
+        assert_eq!(Some(record), decrypt(ENCRYPTED.into()));
+    }
+    let object = parked::encode(&[ArchivedRecord {
+        lsn: Lsn(5),
+        epoch: Epoch(2),
+        payload: ENCRYPTED.into(),
+    }]);
+    let edited = edits::file(&object[ENVELOPE_BYTES..], input, |_| {});
+    if let Ok(records) = parked::decode(&checksums::envelope(*b"HFPK", &edited).into()) {
+        assert_eq!(parked::decode(&parked::encode(&records)), Ok(records));
+    }
+}
+
 /// Decodes a record. Every row of an accepted record can be read, and encoded again.
 pub fn record(input: &[u8]) {
+    encrypted_record(input);
     let import = Bytes::from(edits::file(&IMPORT, input, |_| {}));
     drop(holdfast_storage::imported::objects(&import));
     drop(Record::decode(import));

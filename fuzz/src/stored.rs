@@ -29,7 +29,7 @@ const SHARD: ShardId = ShardId {
     collection: CollectionId(7),
     index: 1,
 };
-const ENVELOPE_BYTES: usize = 20;
+pub(crate) const ENVELOPE_BYTES: usize = 20;
 const ENCRYPTED_MANIFEST: &[u8] =
     include_bytes!("../../crates/persistence/storage/src/codec/golden/manifest-5.bin");
 

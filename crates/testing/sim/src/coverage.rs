@@ -6,7 +6,7 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 use rand::{SeedableRng, rngs::StdRng};
 
-use crate::{History, Kind, Layout, Operation, Record, disasters};
+use crate::{Encryption, History, Kind, Layout, Operation, Record, disasters};
 
 /// Work that servers do by themselves, and the log line that shows it.
 const BACKGROUND_WORK: &[(&str, &str)] = &[
@@ -17,6 +17,8 @@ const BACKGROUND_WORK: &[(&str, &str)] = &[
     ("garbage collection", "unreachable objects deleted"),
     ("take-over", "taking over"),
     ("change of coordinator", "is no longer active"),
+    ("parking", "parked the records of a locked shard"),
+    ("unlocking", "the shard is unlocked"),
     ("upload of the log", "uploaded a log segment"),
     ("interrupted commit", "a commit was interrupted"),
 ];
@@ -176,7 +178,9 @@ impl Coverage {
     /// The pairs that have a layout in common.
     fn pairs(&self) -> Vec<([&'static Operation; 2], u64)> {
         let rng = &mut StdRng::seed_from_u64(0);
-        let layouts: Vec<Layout> = (0..500).map(|_| Layout::draw(rng)).collect();
+        let layouts: Vec<Layout> = (0..500)
+            .map(|seed| Layout::draw(rng, Encryption::of_seed(seed)))
+            .collect();
         let mut pairs = Vec::new();
         for a in Operation::all() {
             for b in Operation::all().filter(|b| a.name < b.name) {

@@ -9,6 +9,7 @@
 //! | `undo`, `repeats`      | undoing a delete; writes that are sent again with the same key   |
 //! | `backups`, `snapshots` | backups and their schedules; Milvus's snapshots                  |
 //! | `maintenance`          | jobs, channels, and draining nodes                               |
+//! | `keys`                 | encryption, rotation, revocation, and rows that are readable     |
 //! | `objects`              | a folder or a bucket, and which of its objects are needed        |
 //! | `damage`               | damaged objects and their repair                                 |
 //! | `bootstrap`            | new servers from copies, and lost metadata                       |
@@ -21,6 +22,7 @@ mod backups;
 mod bootstrap;
 mod damage;
 mod failovers;
+mod keys;
 mod maintenance;
 mod moments;
 mod objects;
@@ -47,11 +49,12 @@ use tokio::{
 };
 
 use crate::{
-    Client, Context, Done, Invariant, Operation, Output,
+    Client, Context, Done, Encryption, Invariant, Operation, Output,
     model::{Contents, Spec, Table},
     rows,
 };
 
+pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 
 pub(crate) const OPERATIONS: &[&[Operation]] = &[
@@ -59,6 +62,7 @@ pub(crate) const OPERATIONS: &[&[Operation]] = &[
     bootstrap::OPERATIONS,
     damage::OPERATIONS,
     failovers::OPERATIONS,
+    keys::OPERATIONS,
     maintenance::OPERATIONS,
     past::OPERATIONS,
     regions::OPERATIONS,
@@ -113,6 +117,9 @@ pub(crate) struct State {
 pub(crate) async fn start(cx: &Context) -> Done {
     spawn_local(moments::record(cx.clone()));
     spawn_local(objects::watch_deletions(cx.clone()));
+    if cx.layout.encryption == Encryption::Always {
+        spawn_local(keys::watch_files(cx.clone()));
+    }
     if cx.layout.has_regions() {
         for site in cx.sites() {
             spawn_local(survey::watch(cx.clone(), site.index));
@@ -151,6 +158,7 @@ pub(crate) async fn check(cx: &Context) -> Done {
     if cx.layout.second_bucket {
         bootstrap::check_second_buckets(cx).await?;
     }
+    cx.require(Invariant::Secrecy, keys::check_files(cx))?;
     let proofs = cx.retry(RECOVERY_TIME, async || {
         objects::check_proofs_of_drops(cx).await
     });

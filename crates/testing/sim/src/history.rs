@@ -31,6 +31,8 @@ pub enum Invariant {
     Once,
     /// After the faults, everything works again.
     Liveness,
+    /// Outside the caches, an encrypted server stores no readable row.
+    Secrecy,
     /// Nothing panics.
     NoPanic,
 }

@@ -24,6 +24,28 @@ impl Shape {
     }
 }
 
+/// Which databases are encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    /// None.
+    Off,
+    /// All, from the start.
+    Always,
+    /// Those that an operation encrypts.
+    Later,
+}
+
+impl Encryption {
+    /// That of a seed. It takes no random number, so all other seeds keep their plans.
+    pub fn of_seed(seed: u64) -> Self {
+        match seed % 14 {
+            0 | 6 | 7 => Self::Always,
+            13 => Self::Later,
+            _ => Self::Off,
+        }
+    }
+}
+
 /// Settings by their dotted keys.
 #[derive(Clone, Debug, Default)]
 pub struct Settings(BTreeMap<String, serde_json::Value>);
@@ -124,6 +146,8 @@ pub struct Layout {
     pub second_bucket: bool,
     /// Whether clients must log in.
     pub logins: bool,
+    /// Which databases are encrypted.
+    pub encryption: Encryption,
     /// The cores of each machine.
     pub cores: usize,
     /// The settings of all servers.
@@ -147,6 +171,7 @@ impl Layout {
             witness: false,
             second_bucket: false,
             logins: false,
+            encryption: Encryption::Off,
             cores: 1,
             settings: first(CHOICES),
             cluster_settings: first(CLUSTER_CHOICES),
@@ -154,7 +179,7 @@ impl Layout {
     }
 
     /// Draws one. Those that cost less CPU time are more likely.
-    pub fn draw(rng: &mut StdRng) -> Self {
+    pub fn draw(rng: &mut StdRng, encryption: Encryption) -> Self {
         use Shape::{Bucket, Combined, Folder, Separate};
         let mut single = || pick(rng, &[Folder, Bucket]);
         let (a, b, c) = (single(), single(), single());
@@ -169,6 +194,7 @@ impl Layout {
         };
         layout.settings.draw(rng, CHOICES);
         layout.cluster_settings.draw(rng, CLUSTER_CHOICES);
+        layout.encryption = encryption;
         layout.cores = pick(rng, &[1, 1, 2]);
         layout.second_bucket = rng.random_bool(0.3);
         layout.logins = rng.random_bool(0.25);
@@ -178,6 +204,11 @@ impl Layout {
             layout.witness = mode != "wait" && rng.random_bool(0.5);
         }
         layout
+    }
+
+    /// Whether the servers have root keys.
+    pub fn has_keys(&self) -> bool {
+        self.encryption != Encryption::Off
     }
 
     /// Whether there are several sites.
@@ -205,6 +236,8 @@ impl fmt::Display for Layout {
             (self.witness, "witness"),
             (self.second_bucket, "second bucket"),
             (self.logins, "logins"),
+            (self.encryption == Encryption::Always, "encrypted"),
+            (self.encryption == Encryption::Later, "encrypted later"),
         ];
         let mut chosen = options.iter().filter(|(is_on, _)| *is_on);
         chosen.try_for_each(|(_, name)| write!(f, ", {name}"))

@@ -48,7 +48,7 @@ pub use client::{CallError, Client, DENIED};
 pub use history::{History, Invariant, Record, Violation};
 pub use holdfast_proto::milvus::common::ConsistencyLevel;
 pub use holdfast_sim_os::now;
-pub use layout::{Layout, Settings, Shape};
+pub use layout::{Encryption, Layout, Settings, Shape};
 pub use node::{Node, STANDALONE};
 pub use operation::{Body, Context, Done, Kind, Operation};
 pub use plan::{Plan, Step};

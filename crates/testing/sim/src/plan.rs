@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{Kind, Layout, Operation};
+use crate::{Encryption, Kind, Layout, Operation};
 
 /// One operation of a plan. It begins at its time, whether or not earlier ones have ended.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ impl Plan {
     /// The plan of a seed.
     pub fn draw(seed: u64) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
-        let layout = Layout::draw(rng);
+        let layout = Layout::draw(rng, Encryption::of_seed(seed));
         let seconds = rng.random_range(8..20);
         // A fault excuses a refused command, so some plans have many commands and few faults.
         let counts = if seed % 4 == 3 {

@@ -154,6 +154,30 @@ impl Row {
     }
 }
 
+/// Whether these bytes have the text of a row with a small key: two numbers that are aligned right in
+/// 9 and 11 characters.
+pub(crate) fn has_text(bytes: &[u8]) -> bool {
+    let is_number = |field: &[u8]| {
+        let digits = &field[field.iter().take_while(|byte| **byte == b' ').count()..];
+        field.starts_with(b"    ") && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
+    };
+    let is_text = |text: &[u8]| is_number(&text[..9]) && is_number(&text[9..]);
+    // It begins with four spaces, so it is enough to look at every fourth byte.
+    let mut at = 0;
+    while at < bytes.len() {
+        if bytes[at] == b' '
+            && bytes[at.saturating_sub(3)..]
+                .windows(20)
+                .take(4)
+                .any(is_text)
+        {
+            return true;
+        }
+        at += 4;
+    }
+    false
+}
+
 /// The columns of a write, whose rows all have the same fields.
 pub(crate) fn to_columns(rows: &[Row], spec: Spec) -> Vec<FieldData> {
     let numbers = |name: &str, value: &dyn Fn(&Row) -> i64| {

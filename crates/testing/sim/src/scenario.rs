@@ -38,6 +38,7 @@ impl Scenario {
             timers::SCENARIOS,
             found::SCENARIOS,
             disasters::SCENARIOS,
+            disasters::KEY_SCENARIOS,
         ]
         .into_iter()
         .flatten()

@@ -35,6 +35,7 @@ impl Site {
         let index = world.sites().len();
         let name = NAMES[index];
         let mut settings = world.settings();
+        settings.extend(&world.key_settings(name));
         let mut start_bucket = |suffix: &str, table: &str, key: &str, value: &str| {
             let bucket = Bucket::start(&format!("{name}-{suffix}"), MockS3::new());
             settings.extend(&bucket.settings(table, &world.credentials()));

@@ -115,6 +115,7 @@ impl World {
     pub fn settings(&self) -> Settings {
         let mut settings = self.layout.settings.clone();
         settings.set("import.location", self.import_dir().to_string_lossy());
+        settings.extend(&self.key_settings("operator"));
         if self.layout.logins {
             settings.set("auth.enabled", true);
             settings.set("auth.root_password", ROOT_LOGIN.trim_start_matches("root:"));

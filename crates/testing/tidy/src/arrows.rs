@@ -113,7 +113,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("testkit", "types expr index segment runtime proto meta wal storage node-api members \
         routing scan stream-node query-node worker"),
     // Fuzz targets for code that parses untrusted bytes.
-    ("fuzz", "geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
+    ("fuzz", "crypto geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
         node-rpc log-node row-files runtime"),
     // Operations: what the command line, the HTTP endpoints and a console share.
     ("stores", "*"),

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use arrow_array::{FixedSizeListArray, Float32Array, Int64Array, StringArray};
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{DataType, Field, Schema};
+use holdfast_crypto::FixedKeys;
+use holdfast_types::FieldId;
 use proptest::prelude::*;
 
 use super::*;
@@ -261,4 +263,46 @@ fn a_receipt_has_these_bytes() {
     let bytes = record.with_timestamp(TS);
     assert!(bytes.ends_with(&[0x32, 13, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 8, 0x18, 9]));
     assert!(matches!(Record::decode(bytes), Ok(Record::Write(it)) if it.receipt == receipt));
+}
+
+fn decrypt(payload: Bytes) -> Result<Record, RecordError> {
+    let record = EncryptedRecord::parse(&payload)?.ok_or(RecordError::UnknownKind)?;
+    record.decrypt(&FixedKeys::data_key(1))
+}
+
+#[test]
+fn an_encrypted_record_hides_its_rows_and_notices_any_change() {
+    let plain = EncodedRecord::write(CollectionId(5), REQUEST, &parts());
+    let encrypted = plain.encrypted(Some(&FixedKeys::data_key(1)), FieldId(103));
+    let payload = encrypted.with_timestamp(TS);
+    assert!(!payload.windows(5).any(|bytes| bytes == b"title"));
+    assert!(Record::decode(payload.clone()).is_err());
+    assert_eq!(Record::timestamp_of(payload.clone()).unwrap(), TS);
+    let outside = EncryptedRecord::parse(&payload).unwrap().unwrap();
+    assert_eq!((outside.counts(), outside.shards().count()), ((3, 2), 2));
+    assert_eq!(decrypt(payload.clone()).unwrap(), write(parts()));
+    for at in 0..payload.len() {
+        let mut changed = payload.to_vec();
+        changed[at] ^= 1;
+        assert!(decrypt(changed.into()).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn a_stored_encrypted_record_is_read() {
+    let golden = Bytes::from_static(include_bytes!("encrypted.golden"));
+    let receipt = Receipt {
+        fingerprint: 6,
+        first_key: 7,
+        found: 8,
+    };
+    let plain =
+        EncodedRecord::write_with_receipt(CollectionId(5), REQUEST, Some(receipt), &parts()[1..]);
+    let expect = Record::decode(plain.with_timestamp(TS)).unwrap();
+    assert_eq!(decrypt(golden.clone()).unwrap(), expect);
+    let kept = EncryptedRecord::parse(&golden).unwrap().unwrap().receipt();
+    assert_eq!(
+        kept.unwrap().decrypt(&FixedKeys::data_key(1)).unwrap(),
+        receipt
+    );
 }

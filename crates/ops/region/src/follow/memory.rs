@@ -61,7 +61,10 @@ impl Follower {
         });
         let (mut largest, mut most) = (None, FLUSH_BYTES_MIN);
         for meta in collections {
-            let fresh = region.streams.fresh_segments(meta.id.into()).await?;
+            let fresh = match region.streams.fresh_segments(meta.id.into()).await {
+                Err(failure) if failure.code == Code::Locked => continue,
+                fresh => fresh?,
+            };
             let bytes = fresh.iter().map(|segment| segment.bytes).sum();
             if bytes >= most {
                 (largest, most) = (Some(meta), bytes);

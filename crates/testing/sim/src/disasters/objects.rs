@@ -203,6 +203,7 @@ impl Objects {
             .map(|file| file.object);
         files
             .chain(manifest.delete_logs.into_iter().map(|log| log.object))
+            .chain(manifest.parked.into_iter().map(|parked| parked.object))
             .flatten()
             .map(|object| object.path)
             .collect()
