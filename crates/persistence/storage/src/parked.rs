@@ -13,6 +13,8 @@ use crate::{ObjectInfo, StorageError, Store, archive::ArchivedRecord, envelope, 
 
 const MAGIC: [u8; 4] = *b"HFPK";
 const FORMAT_VERSION: u32 = 1;
+/// Attempts in the names of these objects begin here, above those of delete logs.
+const FIRST_ATTEMPT: u32 = 1 << 31;
 
 /// One object of parked records, as a manifest lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,12 @@ impl ParkedEntry {
     pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
         std::iter::once(&self.object).chain(&self.imported)
     }
+}
+
+/// Whether an object has parked records. It is not encrypted as a whole, because they are.
+#[must_use]
+pub fn is_parked(object: &ObjectInfo) -> bool {
+    matches!(object.path.name(), paths::ObjectName::DeleteLog { attempt, .. } if attempt >= FIRST_ATTEMPT)
 }
 
 /// Encodes records as they are stored.
@@ -81,7 +89,7 @@ pub async fn write(
         files.extend(imported::objects(&record.payload)?);
     }
     let first = records.first().map_or(last_lsn, |record| record.lsn);
-    let path = paths::delete_log(shard, first, last_lsn, epoch, attempt);
+    let path = paths::delete_log(shard, first, last_lsn, epoch, FIRST_ATTEMPT | attempt);
     Ok(ParkedEntry {
         object: store.put_with(None, &path, encode(records)).await?,
         last_lsn,

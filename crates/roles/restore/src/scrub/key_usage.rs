@@ -18,6 +18,9 @@ struct Counts(BTreeMap<(DatabaseId, Option<KeyId>, String), (u64, u64)>);
 
 impl Counts {
     fn add(&mut self, database: DatabaseId, object: &ObjectInfo, place: &str) {
+        if holdfast_storage::parked::is_parked(object) {
+            return;
+        }
         if matches!(
             object.path.name(),
             ObjectName::SegmentFile { .. }
