@@ -274,6 +274,22 @@ groups:
           summary: "{{ $value }} stored objects are damaged or missing, and {{ $labels.instance }} has not repaired them."
           runbook: docs/operations/runbook.md#a-file-is-damaged
 
+      - alert: HoldfastDatabaseLocked
+        expr: max by (instance) (holdfast_databases_locked) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} lacks the keys of {{ $value }} databases, and refuses their calls."
+          runbook: docs/operations/runbook.md#a-database-is-locked
+
+      - alert: HoldfastKeyServiceUnreachable
+        expr: max by (instance) (holdfast_databases_key_unreachable) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} can't reach the root keys of {{ $value }} databases, and will lock them."
+          runbook: docs/operations/runbook.md#a-database-is-locked
+
       - alert: HoldfastScrubOverdue
         expr: max by (instance) (holdfast_scrub_overdue_seconds) > 86400
         for: 1h

@@ -15,6 +15,7 @@
 //! | [`node`]      | `node_request`, `log_node`                                                   |
 //! | [`import`]    | `import_text`, `import_numpy`, `import_parquet`                              |
 //! | [`schedule`]  | `schedule_text`                                                              |
+//! | [`keyring`]   | `keyring_decode`                                                             |
 //! | [`geometry`]  | `geometry_forms`, `index_rtree`                                              |
 //! | [`edits`]     | an input as a file: raw, or a valid file with changes                        |
 //! | [`checksums`] | making the checksums of a changed file right, so that deeper code is reached |
@@ -29,6 +30,7 @@ pub mod geometry;
 pub mod import;
 pub mod index;
 pub mod journal;
+pub mod keyring;
 pub mod log;
 pub mod node;
 mod ranged;

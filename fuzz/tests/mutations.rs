@@ -256,5 +256,6 @@ targets! {
     index_rtree: Form::Bytes, fuzz::geometry::rtree;
     node_request: Form::Bytes, fuzz::node::request;
     log_node: Form::Bytes, fuzz::node::log_node;
+    keyring_decode: Form::Bytes, fuzz::keyring::decode;
     schedule_text: Form::Text, fuzz::schedule::texts;
 }

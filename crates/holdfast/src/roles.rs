@@ -10,6 +10,7 @@ use holdfast_access::Gate;
 use holdfast_admin::{AdminService, report::Reporter};
 use holdfast_admission::audit::AuditLog;
 use holdfast_coordinator::CoordinatorService;
+use holdfast_keys::{KeyService, encrypt_new_server};
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_meta::{Catalog, Channels, MetaStore, claim_from};
 use holdfast_models::ModelServers;
@@ -108,6 +109,18 @@ impl Process<'_> {
         Ok(Catalog::open(Arc::clone(&self.meta), now).await?)
     }
 
+    /// Unwraps the keyrings of the catalog, for all that use `store`.
+    pub(crate) async fn open_keys(
+        &self,
+        catalog: &Arc<Catalog>,
+        store: &Store,
+    ) -> anyhow::Result<()> {
+        let (options, clock) = (&self.config.encryption, self.clock.clone());
+        let keys = KeyService::attach(options, store.keys(), catalog, clock, self.shutdown)?;
+        keys.follow(catalog).await;
+        Ok(())
+    }
+
     /// Follows the channels, and reserves the log's buffers for each before it appears. They
     /// fill up and stay full, so the reservation is permanent. `size` limits the buffers of new
     /// channels to their share among so many, and returns what one takes.
@@ -144,6 +157,7 @@ impl Process<'_> {
             mut channels,
         } = backends;
         self.fence.start(&catalog, shutdown).await?;
+        Box::pin(encrypt_new_server(&catalog)).await?;
         let clock: Arc<dyn Clock> = self.clock.clone();
         let threads = match config.cpu_threads {
             0 => machine::cores(),

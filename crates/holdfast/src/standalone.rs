@@ -167,6 +167,7 @@ async fn open(
     let (dir, options) = (data.wal(), config.wal.clone());
     let wal = Arc::new(tokio::task::spawn_blocking(move || LocalWal::open(dir, options)).await??);
     let catalog = process.open_catalog().await?;
+    process.open_keys(&catalog, &store).await?;
     process.seed(&catalog, &store, &*wal, None).await?;
     add_wanted_channels(&*process.meta, config.channels).await?;
     let (log, options, total) = (Arc::clone(&wal), config.wal.clone(), budget.total());

@@ -205,6 +205,7 @@ impl Node {
         timekeeping::keep(process.clock.clone(), data.clock(), Some(peers), shutdown).await;
         let problem = &process.endpoints.metadata_problem;
         let store = metadata.open_store(config, data, problem).await?;
+        process.open_keys(&catalog, &store).await?;
         let components = holdfast_quorum_wal::Components {
             meta: Arc::clone(meta),
             connect: Arc::new(TcpConnect::new(connector.clone())),

@@ -31,6 +31,9 @@ pub struct SiteStatus {
     /// Why it does not answer.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
+    /// The databases whose keyrings it can't unwrap, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub key_problems: Vec<String>,
     /// The other sites.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<SiteStatus>,
@@ -98,10 +101,12 @@ impl Region {
     /// # Errors
     /// The metadata store fails.
     pub async fn status(&self, is_local: bool) -> Result<SiteStatus, Failure> {
+        let key_problems = self.key_problems().await;
         let Some(topology) = self.catalog.snapshot().topology().cloned() else {
             return Ok(SiteStatus {
                 site: self.options.name.clone(),
                 address: self.address.clone(),
+                key_problems,
                 ..SiteStatus::default()
             });
         };
@@ -118,8 +123,19 @@ impl Region {
             address: me.address,
             groups,
             problem: String::new(),
+            key_problems,
             others,
         })
+    }
+
+    async fn key_problems(&self) -> Vec<String> {
+        let (snapshot, mut problems) = (self.catalog.snapshot(), Vec::new());
+        for database in snapshot.databases() {
+            let health = self.catalog.keyring_health(database.id).await;
+            let problem = health.and_then(|it| it.problem);
+            problems.extend(problem.map(|it| format!("database {}: {it}", database.name)));
+        }
+        problems
     }
 
     async fn status_of(&self, site: &Site) -> SiteStatus {
@@ -134,17 +150,20 @@ impl Region {
             serde_json::from_str::<SiteStatus>(&answer.get_ref().json)
                 .map_err(|error| Failure::invalid(format!("its answer is not understood: {error}")))
         };
-        let (groups, problem) = match timeout(ANSWER_MAX, asking).await {
-            Ok(Ok(status)) => (status.groups, String::new()),
-            Ok(Err(failure)) => (Vec::new(), failure.message),
-            Err(_) => (Vec::new(), format!("{} does not answer", site.address)),
+        let (theirs, problem) = match timeout(ANSWER_MAX, asking).await {
+            Ok(Ok(status)) => (status, String::new()),
+            Ok(Err(failure)) => (SiteStatus::default(), failure.message),
+            Err(_) => (
+                SiteStatus::default(),
+                format!("{} does not answer", site.address),
+            ),
         };
         SiteStatus {
             site: site.name.clone(),
             address: site.address.clone(),
-            groups,
             problem,
             others: Vec::new(),
+            ..theirs
         }
     }
 

@@ -160,6 +160,8 @@ pub struct Config {
     pub peer_tls: holdfast_tls::PeerOptions,
     /// Logins.
     pub auth: holdfast_access::Options,
+    /// Encryption at rest.
+    pub encryption: holdfast_keys::Options,
     /// The audit log.
     pub audit: holdfast_admission::audit::file::Options,
     /// Log lines.
@@ -232,6 +234,7 @@ impl Default for Config {
             tls: holdfast_tls::Options::default(),
             peer_tls: holdfast_tls::PeerOptions::default(),
             auth: holdfast_access::Options::default(),
+            encryption: holdfast_keys::Options::default(),
             audit: holdfast_admission::audit::file::Options::default(),
             log: Log::default(),
             trace: Trace::default(),
@@ -389,6 +392,8 @@ impl Config {
             !self.second_bucket.is_on() || self.stream_node.archive,
             "second_bucket.location: it gets its writes from the archive, and stream_node.archive is false"
         );
+        let data = [&*self.data_dir, &*self.store.path];
+        table("encryption", self.encryption.validate(&data))?;
         table("region", self.region.validate())?;
         table("recovery", self.recovery.validate())?;
         table("models", self.models.validate())?;

@@ -5,7 +5,7 @@ mod gcs;
 
 use std::{collections::BTreeMap, fmt, fs};
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 
 use crate::{Options, Provider};
 
@@ -105,6 +105,19 @@ impl Credentials {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The source of credentials for another service of AWS. It renews those that expire.
+    ///
+    /// # Errors
+    /// Its HTTP client can't be made.
+    pub fn aws_provider(&self, region: &str) -> Result<AwsCredentialProvider, String> {
+        // The library makes one only for a bucket, which is never contacted.
+        let builder = AmazonS3Builder::new()
+            .with_bucket_name("unused")
+            .with_region(region);
+        let client = self.for_s3(builder).build().map_err(|it| it.to_string())?;
+        Ok(client.credentials().clone())
     }
 
     pub(crate) fn for_s3(&self, builder: AmazonS3Builder) -> AmazonS3Builder {

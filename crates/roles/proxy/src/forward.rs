@@ -142,11 +142,11 @@ pub(crate) async fn run<'h>(
                 Next::Answer(bytes) => return Ok(forwarded(proxy, bytes)),
             },
         };
-        if let denials @ [_, ..] = limits::denial_of(call) {
+        if !limits::denial_of(call).is_empty() {
             proxy
                 .admission
                 .limiter
-                .admit_definition(caller, denials, &request.subject())?;
+                .admit_definition(caller, call, &request.subject())?;
         }
         let database = request.subject().database(&proxy.snapshot(), caller);
         let answer = proxy.pool.serve(database.map(|id| id.0), handler(request));

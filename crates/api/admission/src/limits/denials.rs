@@ -1,4 +1,4 @@
-//! Which calls the properties `database.force.deny.*` refuse.
+//! Which calls the properties `database.force.deny.*` refuse, and a locked database.
 
 use holdfast_meta::{DatabaseMeta, limits::Denial};
 use holdfast_types::{Code, Failure};
@@ -43,7 +43,7 @@ impl Limiter {
     pub fn admit_definition(
         &self,
         caller: &Caller,
-        denials: &[Denial],
+        call: &str,
         target: &Target<'_>,
     ) -> Result<(), Failure> {
         let name = match target {
@@ -52,7 +52,7 @@ impl Limiter {
             }
             Target::Each(targets) => {
                 let mut targets = targets.iter();
-                return targets.try_for_each(|one| self.admit_definition(caller, denials, one));
+                return targets.try_for_each(|one| self.admit_definition(caller, call, one));
             }
             Target::Nothing
             | Target::Cluster
@@ -61,15 +61,29 @@ impl Limiter {
             | Target::Named(_) => return Ok(()),
         };
         let snapshot = self.snapshot();
-        match snapshot.database(name) {
-            Ok(database) => denials.iter().try_for_each(|d| check(self, database, *d)),
-            // The call says so in its own words.
-            Err(_) => Ok(()),
-        }
+        // If it does not exist, the call says so in its own words.
+        let Ok(database) = snapshot.database(name) else {
+            return Ok(());
+        };
+        // A database whose key is gone for good must still be removable.
+        let needs_key = !matches!(call, "DropCollection" | "ReleaseCollection");
+        let check = if needs_key { check } else { check_property };
+        denial_of(call)
+            .iter()
+            .try_for_each(|denial| check(self, database, *denial))
     }
 }
 
 pub(super) fn check(
+    limiter: &Limiter,
+    database: &DatabaseMeta,
+    denial: Denial,
+) -> Result<(), Failure> {
+    limiter.parts.catalog.check_unlocked(database.id)?;
+    check_property(limiter, database, denial)
+}
+
+fn check_property(
     limiter: &Limiter,
     database: &DatabaseMeta,
     denial: Denial,

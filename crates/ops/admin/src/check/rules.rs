@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_meta::{FormatLevel, topology::DEFAULT_GROUP};
-use holdfast_region::{GroupStatus, Role};
+use holdfast_region::{GroupStatus, Role, SiteStatus};
 use holdfast_settings::Kind;
 
 use super::{
@@ -65,7 +65,13 @@ fn advice(facts: &Facts) -> Vec<String> {
 fn gaps(tier: Tier, facts: &Facts) -> Vec<Gap> {
     match tier {
         Tier::Single => Vec::new(),
-        Tier::Backups => [logins(facts), mistakes(facts), backups(facts)].concat(),
+        Tier::Backups => [
+            logins(facts),
+            keys(&facts.site),
+            mistakes(facts),
+            backups(facts),
+        ]
+        .concat(),
         Tier::Bucket => bucket(facts),
         Tier::Zones if facts.config.kind == Kind::Standalone => vec![gap(
             "this is a standalone server",
@@ -99,6 +105,19 @@ fn logins(facts: &Facts) -> Vec<Gap> {
         ));
     }
     gaps
+}
+
+fn keys(site: &SiteStatus) -> Vec<Gap> {
+    let remedy = "give it one of the root keys, or add one that it has: holdfast keys rewrap DATABASE --key KEY,KEY";
+    let name = if site.groups.is_empty() {
+        "this server"
+    } else {
+        &site.site
+    };
+    let problems = site.key_problems.iter().take(NAMES_MAX);
+    problems
+        .map(|it| gap(format!("{name} can't unwrap the keyring of {it}"), remedy))
+        .collect()
 }
 
 fn mistakes(facts: &Facts) -> Vec<Gap> {
@@ -421,7 +440,7 @@ fn standby(facts: &Facts) -> Vec<Gap> {
             r#"start an empty cluster in another region with region.standby_of = "https://PROXY:19530""#,
         )];
     }
-    let mut gaps = Vec::new();
+    let mut gaps: Vec<Gap> = here.others.iter().flat_map(keys).collect();
     for group in &here.groups {
         let mut reasons = Vec::new();
         let mut is_followed = false;

@@ -13,9 +13,10 @@ use anyhow::{Context, ensure};
 use holdfast_access::Access;
 use holdfast_backup::{Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_coordinator::{restore_users, users_of};
+use holdfast_keys::{KeyService, encrypt_new_server};
 use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection, origin::Origin};
 use holdfast_quorum_wal::registry::cluster_id;
-use holdfast_runtime::{Clock, SystemClock};
+use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_settings::Config;
 use holdfast_storage::{Manifests, Mirror, Store, mirror::bootstrap::write};
 use holdfast_stores::{Claimant, DataDir, Locations};
@@ -185,6 +186,9 @@ async fn fill(
     // The clock that made the backup may be ahead of this one.
     let now = now.max(backup.ts.next());
     let catalog = Catalog::open(Arc::clone(&meta), now).await?;
+    let (clock, shutdown) = (Arc::new(SystemClock::new()), Shutdown::new());
+    let _stop_checking_keys = shutdown.token().drop_guard();
+    KeyService::attach(&config.encryption, store.keys(), &catalog, clock, &shutdown)?;
     let target = RestoreTarget {
         manifests: Arc::new(Manifests::new(meta, store)),
         catalog: Arc::clone(&catalog),
@@ -205,6 +209,7 @@ async fn fill(
             }
         };
     }
+    encrypt_new_server(&catalog).await?;
     let progress = Progress::new(None);
     let mut channels = (0..config.channels).map(ChannelId).cycle();
     let mut rows = 0;

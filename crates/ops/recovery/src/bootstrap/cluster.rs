@@ -108,6 +108,7 @@ pub async fn in_etcd(
     let recovered = mirror.bootstrap().await?;
     let mut recovered = recovered.context("the copy of the catalog has vanished")?;
     let mut ties = Ties::settle(&mut recovered, intent).await?;
+    let locked = holdfast_keys::locked_databases(&config.encryption, &recovered.catalog()).await?;
     let note = mirror.read_disks(recovered.mirrored.era).await?;
     let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
     // Before any process goes on: each looks for the folder when it starts.
@@ -161,7 +162,10 @@ pub async fn in_etcd(
     write(&etcd, keys).await.context("etcd")?;
     finish(&etcd).await?;
     Ok(InEtcd {
-        summary: Summary::new(&recovered, outcome),
+        summary: Summary {
+            locked,
+            ..Summary::new(&recovered, outcome)
+        },
         ties,
         log_nodes: disks.len(),
         given_up: (!inventory.suffices).then_some(inventory.missing.len()),

@@ -81,10 +81,9 @@ async fn fill(
     let mut recovered =
         recovered.context("the object store has no complete copy of the catalog")?;
     let ties = Ties::settle(&mut recovered, intent).await?;
-    Ok((
-        standalone::write(config, &data, &recovered, true).await?,
-        ties,
-    ))
+    let locked = holdfast_keys::locked_databases(&config.encryption, &recovered.catalog()).await?;
+    let summary = standalone::write(config, &data, &recovered, true).await?;
+    Ok((Summary { locked, ..summary }, ties))
 }
 
 /// The objects of a store that exists.

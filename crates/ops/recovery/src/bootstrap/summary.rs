@@ -21,6 +21,8 @@ pub struct Summary {
     pub has_hole: bool,
     /// See [`Outcome::shorter_window`].
     pub shorter_window: Option<Timestamp>,
+    /// One sentence for each database whose root key is missing or wrong.
+    pub locked: Vec<String>,
 }
 
 impl Summary {
@@ -32,13 +34,14 @@ impl Summary {
             has_gap: !outcome.gaps.is_empty(),
             has_hole: !outcome.holes.is_empty(),
             collections: outcome.collections,
+            locked: Vec::new(),
         }
     }
 
     /// Whether more is missing than the last writes, for a server with this recovery window.
     ///
     /// # Errors
-    /// The store lacks files, definitions, records or history.
+    /// The store lacks files, definitions, records or history, or a database is locked.
     pub fn verdict(&self, window: Duration) -> anyhow::Result<()> {
         let all = self.collections.iter();
         let damaged = all.filter(|(_, has)| matches!(has, Completeness::Damaged { .. }));
@@ -82,6 +85,11 @@ impl Summary {
         anyhow::ensure!(
             window.is_zero() || self.shorter_window.is_none_or(|begin| begin <= start),
             "the history lacks its beginning: all collections are served, but earlier moments are refused"
+        );
+        anyhow::ensure!(
+            self.locked.is_empty(),
+            "{}. The bootstrap is done and need not be repeated: give the server the right keys in [encryption]",
+            self.locked.join("; ")
         );
         Ok(())
     }

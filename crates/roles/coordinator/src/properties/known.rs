@@ -5,6 +5,7 @@
 //! are or when they are read, and change no answer. They are stored and shown. Unknown keys belong
 //! to the client.
 
+use holdfast_meta::keyring::{CIPHER_ENABLED, CIPHER_KEY};
 use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
 use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, HIGH_KEYS, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K,
@@ -55,7 +56,7 @@ use Support::{Applied, Stored, Unsupported};
 const LIMIT: Support = Applied(ValueKind::Limit);
 const SWITCH: Support = Applied(ValueKind::Bool);
 
-const ENCRYPTION: &str = "encryption of stored data";
+const ENCRYPTION: &str = "encryption of one collection instead of its database";
 const EXTERNAL: &str = "external collections";
 const NAMESPACES: &str = "namespaces";
 const POLICIES: &str = "row policies";
@@ -117,8 +118,8 @@ const COLLECTION: &[(&str, Support)] = &[
     ("namespace.sharding.enabled", Unsupported(NAMESPACES)),
     ("rls.enabled", Unsupported(POLICIES)),
     ("rls.force", Unsupported(POLICIES)),
-    ("cipher.enabled", Unsupported(ENCRYPTION)),
-    ("cipher.key", Unsupported(ENCRYPTION)),
+    (CIPHER_ENABLED, Unsupported(ENCRYPTION)),
+    (CIPHER_KEY, Unsupported(ENCRYPTION)),
     ("cipher.ezID", Unsupported(ENCRYPTION)),
 ];
 
@@ -142,9 +143,10 @@ const DATABASE: &[(&str, Support)] = &[
     (Denial::Index.key(), SWITCH),
     (Denial::Flush.key(), SWITCH),
     (Denial::Compaction.key(), SWITCH),
-    ("cipher.enabled", Unsupported(ENCRYPTION)),
-    ("cipher.key", Unsupported(ENCRYPTION)),
-    ("cipher.ezID", Unsupported(ENCRYPTION)),
+    (CIPHER_ENABLED, SWITCH),
+    // The catalog tries the keys.
+    (CIPHER_KEY, Applied(ValueKind::Any)),
+    ("cipher.ezID", Unsupported("a keyring that databases share")),
 ];
 
 /// Refuses an invalid or unsupported property of a collection.

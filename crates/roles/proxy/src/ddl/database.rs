@@ -1,6 +1,10 @@
 //! Databases: create, describe, list, alter, drop.
 
-use holdfast_meta::{NameOf, check_name};
+use holdfast_meta::{
+    NameOf, check_name,
+    keyring::{CIPHER_ENABLED, CIPHER_KEY},
+    property::is_on,
+};
 use holdfast_node_api::coordinator::Pair;
 use holdfast_proto::{
     kv::{self, Params},
@@ -15,17 +19,33 @@ use crate::{Proxy, session::Caller};
 /// Creates a database.
 pub(crate) async fn create(
     proxy: &Proxy,
-    _caller: &Caller,
+    caller: &Caller,
     request: milvus::CreateDatabaseRequest,
 ) -> Result<Status, Failure> {
     check_name(NameOf::Database, &request.db_name)?;
     Params::new("properties", &request.properties)?;
     let properties = Pair::list(kv::to_domain(&request.properties));
+    check_choice_of_key(proxy, caller, &properties)?;
     proxy
         .coordinator
         .create_database(&request.db_name, &properties)
         .await?;
     Ok(status::ok())
+}
+
+/// Anybody else could use the root key of another tenant, or opt out of the server's encryption.
+fn check_choice_of_key(proxy: &Proxy, caller: &Caller, set: &[Pair]) -> Result<(), Failure> {
+    let opts_out = |it: &Pair| {
+        it.key == CIPHER_ENABLED
+            && !is_on(&it.value)
+            && !proxy.catalog.default_root_keys().is_empty()
+    };
+    match set.iter().find(|it| it.key == CIPHER_KEY || opts_out(it)) {
+        Some(Pair { key, .. }) if !caller.is_admin() => Err(Failure::invalid(format!(
+            "property {key}: only a user with the role admin may choose how a database is encrypted"
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Drops an empty database. The request must name it: the connection's database is never used here.
@@ -62,11 +82,12 @@ pub(crate) async fn list(
 /// Changes a database's properties.
 pub(crate) async fn alter(
     proxy: &Proxy,
-    _caller: &Caller,
+    caller: &Caller,
     request: milvus::AlterDatabaseRequest,
 ) -> Result<Status, Failure> {
     check_name(NameOf::Database, &request.db_name)?;
     let change = change("properties", &request.properties, request.delete_keys)?;
+    check_choice_of_key(proxy, caller, &change.set)?;
     proxy
         .coordinator
         .alter_database(&request.db_name, &change)

@@ -1,0 +1,144 @@
+//! Root keys in the transit engine of Vault or OpenBao.
+
+use async_trait::async_trait;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use holdfast_crypto::{KeyringId, SecretKey};
+use http::{HeaderValue, StatusCode};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::{
+    Provider,
+    RootKeyError::{self, Denied, Outage},
+    json_client::{JsonClient, bytes_at, not_understood},
+};
+use crate::{VaultOptions, options::if_set};
+
+const NO_SUCH_KEY: &str = "Vault has no such key";
+
+pub(super) struct Vault {
+    options: VaultOptions,
+    client: JsonClient,
+}
+
+impl Vault {
+    pub(super) fn new(options: &VaultOptions) -> Result<Self, String> {
+        Ok(Self {
+            options: options.clone(),
+            client: JsonClient::new(if_set(&options.ca_file))?,
+        })
+    }
+
+    async fn call(&self, operation: &str, name: &str, body: Value) -> Result<Value, RootKeyError> {
+        let VaultOptions {
+            address,
+            mount,
+            namespace,
+            ..
+        } = &self.options;
+        let url = format!(
+            "{}/v1/{mount}/{operation}/{name}",
+            address.trim_end_matches('/')
+        );
+        let token = self.token().await?;
+        let mut request = self.client.post(&url).header("x-vault-token", token);
+        if !namespace.is_empty() {
+            request = request.header("x-vault-namespace", namespace);
+        }
+        let request = request.header("content-type", "application/json");
+        match self.client.send(request.body(body.to_string())).await? {
+            (StatusCode::OK, answer) => Ok(answer),
+            (status, answer) => Err(refusal(status, &answer)),
+        }
+    }
+
+    async fn token(&self) -> Result<HeaderValue, RootKeyError> {
+        let text = tokio::fs::read(&self.options.token_file)
+            .await
+            .map(Zeroizing::new);
+        let text = text.map_err(|error| Outage(format!("token_file can't be read: {error}")))?;
+        let token = HeaderValue::from_bytes(text.trim_ascii())
+            .ok()
+            .filter(|it| !it.is_empty());
+        let mut token = token.ok_or_else(|| Outage("token_file has no token".to_owned()))?;
+        token.set_sensitive(true);
+        Ok(token)
+    }
+}
+
+/// Only Vault itself denies: the error page of a load balancer has no list of errors.
+fn refusal(status: StatusCode, answer: &Value) -> RootKeyError {
+    let why = match (status.as_u16(), answer["errors"][0].as_str()) {
+        (400, Some(said)) if said.contains("key not found") => NO_SUCH_KEY,
+        (400, Some(said)) if said.contains("too old") => {
+            "Vault has retired this version of the key"
+        }
+        (400, Some(_)) => "Vault can't use it: it is the wrong key, or of an unsuitable type",
+        (403, Some(_)) => "Vault denies access: the token has expired, or its policy lacks the key",
+        (404, Some(_)) => "Vault has no transit engine at this mount",
+        _ => return Outage(format!("Vault answers {status}")),
+    };
+    Denied(why.to_owned())
+}
+
+#[async_trait]
+impl Provider for Vault {
+    async fn encrypt(
+        &self,
+        name: &str,
+        keyring: KeyringId,
+        key: &SecretKey,
+    ) -> Result<Vec<u8>, RootKeyError> {
+        // Given the right, Vault creates a key that is mistyped or was deleted when it encrypts.
+        match self.decrypt(name, keyring, b"vault:v1:AAAA").await {
+            Err(Denied(why)) if why == NO_SUCH_KEY => return Err(Denied(why)),
+            Err(outage @ Outage(_)) => return Err(outage),
+            Ok(_) | Err(Denied(_)) => {}
+        }
+        // Not every type of key takes associated data, so the id is a part of the plaintext.
+        let plain = Zeroizing::new([&keyring.0[..], key.expose()].concat());
+        let body = json!({ "plaintext": BASE64_STANDARD.encode(plain.as_slice()) });
+        let answer = self.call("encrypt", name, body).await?;
+        answer["data"]["ciphertext"]
+            .as_str()
+            .map(Vec::from)
+            .ok_or_else(not_understood)
+    }
+
+    async fn decrypt(
+        &self,
+        name: &str,
+        keyring: KeyringId,
+        ciphertext: &[u8],
+    ) -> Result<SecretKey, RootKeyError> {
+        let body = json!({ "ciphertext": String::from_utf8_lossy(ciphertext) });
+        let plain = bytes_at(self.call("decrypt", name, body).await?, "/data/plaintext")?;
+        let key = plain
+            .strip_prefix(&keyring.0[..])
+            .and_then(SecretKey::from_bytes);
+        key.ok_or_else(|| Denied("it has wrapped another keyring".to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_by_vault_itself_is_a_denial() {
+        let of_vault = json!({"errors": ["an echo of the request"]});
+        for (status, is_denial) in [
+            (400, true),
+            (403, true),
+            (429, false),
+            (500, false),
+            (503, false),
+        ] {
+            let status = StatusCode::from_u16(status).unwrap();
+            let error = refusal(status, &of_vault);
+            assert_eq!(matches!(error, Denied(_)), is_denial, "{status}");
+            assert!(!error.to_string().contains("echo"));
+            assert!(matches!(refusal(status, &Value::Null), Outage(_)));
+        }
+    }
+}

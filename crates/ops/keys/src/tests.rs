@@ -1,0 +1,160 @@
+//! The life of a keyring, with root keys in files.
+
+use std::{fs, path::Path, sync::Arc, time::Duration};
+
+use holdfast_crypto::{DataKey, Keys};
+use holdfast_meta::{Catalog, MemoryStore, keyring::CIPHER_KEY};
+use holdfast_runtime::{Shutdown, SystemClock};
+use holdfast_types::{Code, DatabaseId, Timestamp};
+
+use crate::{
+    KeyService, Options,
+    root_keys::{
+        RootKeyError::{Denied, Outage},
+        RootKeys,
+    },
+    state::KeyringState,
+};
+
+struct Server {
+    catalog: Arc<Catalog>,
+    keys: Keys,
+    shop: DatabaseId,
+}
+
+fn key_dir() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("a"), [1; 32]).unwrap();
+    fs::write(dir.path().join("b"), [2; 32]).unwrap();
+    dir
+}
+
+fn options(dir: &Path) -> Options {
+    Options {
+        key_dir: dir.to_owned(),
+        check_interval: Duration::from_millis(10),
+        ..Options::default()
+    }
+}
+
+fn properties(root_keys: &str) -> Vec<(String, String)> {
+    vec![(CIPHER_KEY.to_owned(), root_keys.to_owned())]
+}
+
+impl Server {
+    async fn start(dir: &Path, root_keys: &str) -> Self {
+        let catalog = Catalog::open(Arc::new(MemoryStore::new()), Timestamp(1))
+            .await
+            .unwrap();
+        let (keys, clock) = (Keys::default(), Arc::new(SystemClock::new()));
+        let service = KeyService::attach(&options(dir), &keys, &catalog, clock, &Shutdown::new());
+        service.unwrap().follow(&catalog).await;
+        let created = catalog.create_database("shop", properties(root_keys), Timestamp(2));
+        let shop = created.await.unwrap().id;
+        Self {
+            catalog,
+            keys,
+            shop,
+        }
+    }
+
+    async fn write_key(&self) -> DataKey {
+        self.keys.write_key(self.shop).await.unwrap().unwrap()
+    }
+
+    async fn until_locked(&self, count: usize) {
+        drop(self.keys.locked().wait_for(|it| it.len() == count).await);
+    }
+}
+
+#[tokio::test]
+async fn old_messages_survive_rotations_a_revocation_and_a_drop() {
+    let dir = key_dir();
+    let server = Server::start(dir.path(), "file/a").await;
+    let first = server.write_key().await;
+    let message = first.encrypt(b"", b"row");
+    server.catalog.rotate_data_key("shop").await.unwrap();
+    assert_ne!(server.write_key().await.id(), first.id());
+    let rewrapped = server
+        .catalog
+        .alter_database("shop", |_| Ok(properties("file/b")));
+    rewrapped.await.unwrap();
+
+    fs::remove_file(dir.path().join("b")).unwrap();
+    server.until_locked(1).await;
+    assert!(server.keys.cached_key(first.id()).is_none());
+    assert_eq!(
+        server.keys.decrypt(b"", &message).await.unwrap_err().code,
+        Code::Locked
+    );
+    assert!(server.catalog.drop_database("shop").await.unwrap());
+
+    fs::write(dir.path().join("b"), [2; 32]).unwrap();
+    server.until_locked(0).await;
+    assert_eq!(server.keys.decrypt(b"", &message).await.unwrap(), b"row");
+}
+
+#[tokio::test]
+async fn an_offline_key_opens_a_backup_with_later_data_keys() {
+    let (here, there) = (key_dir(), key_dir());
+    let server = Server::start(here.path(), "file/a,file/b").await;
+    fs::remove_file(here.path().join("b")).unwrap();
+    server.catalog.rotate_data_key("shop").await.unwrap();
+    let key = server.write_key().await;
+    let message = key.encrypt(b"", b"row");
+
+    fs::remove_file(there.path().join("a")).unwrap();
+    let other = Server::start(there.path(), "file/b").await;
+    assert_eq!(
+        other.keys.decrypt(b"", &message).await.unwrap_err().code,
+        Code::Locked
+    );
+    other
+        .keys
+        .add_wrapped(&server.keys.wrapped(key.id().keyring).unwrap())
+        .unwrap();
+    assert_eq!(other.keys.decrypt(b"", &message).await.unwrap(), b"row");
+}
+
+#[tokio::test]
+async fn a_confirmed_denial_locks_at_once_and_an_outage_after_its_grace() {
+    let dir = key_dir();
+    let server = Server::start(dir.path(), "file/a,file/b").await;
+    let keyring = Arc::clone(
+        server
+            .catalog
+            .snapshot()
+            .keyrings()
+            .of(server.shop)
+            .unwrap(),
+    );
+    let root_keys = RootKeys::new(&options(dir.path())).unwrap();
+    let works = root_keys.open(&keyring, None).await;
+    // One key is gone, and the other can't be read. The one that was in use decides.
+    fs::remove_file(dir.path().join("a")).unwrap();
+    fs::remove_file(dir.path().join("b")).unwrap();
+    fs::create_dir(dir.path().join("b")).unwrap();
+    let denied = root_keys.open(&keyring, Some("file/a")).await;
+    let down = root_keys.open(&keyring, Some("file/b")).await;
+    assert!(matches!((&denied, &down), (Err(Denied(_)), Err(Outage(_)))));
+
+    let mut state = KeyringState::default();
+    for (second, result, is_locked) in [
+        (0, &down, true),
+        (1, &works, false),
+        (2, &denied, false),
+        (3, &works, false),
+        (4, &denied, false),
+        (5, &denied, true),
+        (6, &down, true),
+        (7, &works, false),
+        (100, &down, false),
+        (159, &down, false),
+        (160, &down, true),
+        (161, &works, false),
+    ] {
+        let (now, grace) = (Duration::from_secs(second), Duration::from_secs(60));
+        state.observe(Arc::clone(&keyring), result.clone(), now, grace);
+        assert_eq!(state.is_locked(), is_locked, "at {second}");
+    }
+}
