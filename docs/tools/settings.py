@@ -42,25 +42,30 @@ TABLES = [
     Table("log", "ops/settings/src/telemetry.rs", "Log"),
     Table("trace", "ops/settings/src/telemetry.rs", "Trace"),
     Table("wal", "log/wal/src/local.rs", "Options", []),
-    Table("proxy", "roles/proxy/src/options.rs", "Options", ['proxy']),
-    Table("limits", "api/admission/src/limits/options.rs", "LimitOptions", ['proxy', 'coordinator']),
-    Table("limits.database", "api/admission/src/limits/options.rs", "DefaultLimits", ['proxy', 'coordinator']),
-    Table("limits.collection", "api/admission/src/limits/options.rs", "DefaultLimits", ['proxy', 'coordinator']),
-    Table("models", "api/models/src/options.rs", "Options", ['proxy', 'coordinator']),
-    Table("import", "api/row-files/src/options.rs", "Options", ['proxy', 'coordinator', 'worker']),
-    Table("coordinator", "roles/coordinator/src/options.rs", "Options", ['coordinator']),
-    Table("recovery", "roles/restore/src/window.rs", "RecoveryOptions", ['proxy', 'coordinator']),
-    Table("second_bucket", "ops/stores/src/second_bucket.rs", "SecondBucketConfig", ['coordinator']),
-    Table("scrub", "roles/restore/src/scrub/options.rs", "ScrubOptions", ['coordinator']),
-    Table("region", "cluster/sites/src/options.rs", "Options", ['proxy', 'coordinator', 'stream-node', 'query-node', 'worker']),
-    Table("stream_node", "roles/stream-node/src/options.rs", "Options", ['stream-node']),
-    Table("query_node", "roles/query-node/src/options.rs", "Options", ['query-node']),
-    Table("worker", "roles/worker/src/options.rs", "Options", ['coordinator', 'worker']),
-    Table("quorum_wal", "log/quorum-wal/src/options.rs", "Options", ['stream-node', 'query-node']),
-    Table("log_node", "roles/log-node/src/options.rs", "Options", ['log-node']),
-    Table("log_node.journal", "log/journal/src/options.rs", "Options", ['log-node']),
-    Table("log_maintenance", "roles/log-maintenance/src/options.rs", "Options", ['log-node']),
-    Table("log_objects", "log/log-store/src/options.rs", "Options", ['log-node']),
+    Table("proxy", "roles/proxy/src/options.rs", "Options", ["proxy"]),
+    Table("limits", "api/admission/src/limits/options.rs", "LimitOptions", ["proxy", "coordinator"]),
+    Table("limits.database", "api/admission/src/limits/options.rs", "DefaultLimits", ["proxy", "coordinator"]),
+    Table("limits.collection", "api/admission/src/limits/options.rs", "DefaultLimits", ["proxy", "coordinator"]),
+    Table("models", "api/models/src/options.rs", "Options", ["proxy", "coordinator"]),
+    Table("import", "api/row-files/src/options.rs", "Options", ["proxy", "coordinator", "worker"]),
+    Table("coordinator", "roles/coordinator/src/options.rs", "Options", ["coordinator"]),
+    Table("recovery", "roles/restore/src/window.rs", "RecoveryOptions", ["proxy", "coordinator"]),
+    Table("second_bucket", "ops/stores/src/second_bucket.rs", "SecondBucketConfig", ["coordinator"]),
+    Table("scrub", "roles/restore/src/scrub/options.rs", "ScrubOptions", ["coordinator"]),
+    Table(
+        "region",
+        "cluster/sites/src/options.rs",
+        "Options",
+        ["proxy", "coordinator", "stream-node", "query-node", "worker"],
+    ),
+    Table("stream_node", "roles/stream-node/src/options.rs", "Options", ["stream-node"]),
+    Table("query_node", "roles/query-node/src/options.rs", "Options", ["query-node"]),
+    Table("worker", "roles/worker/src/options.rs", "Options", ["coordinator", "worker"]),
+    Table("quorum_wal", "log/quorum-wal/src/options.rs", "Options", ["stream-node", "query-node"]),
+    Table("log_node", "roles/log-node/src/options.rs", "Options", ["log-node"]),
+    Table("log_node.journal", "log/journal/src/options.rs", "Options", ["log-node"]),
+    Table("log_maintenance", "roles/log-maintenance/src/options.rs", "Options", ["log-node"]),
+    Table("log_objects", "log/log-store/src/options.rs", "Options", ["log-node"]),
 ]
 
 #: The page shows these first.
@@ -210,7 +215,9 @@ def config_file(name: str, settings: list[Setting]) -> str:
         text += f"\n[{table}]" if table else ""
         for it in group:
             comment = textwrap.fill(it.meaning.replace("`", ""), 98, break_on_hyphens=False, break_long_words=False)
-            line = f"{it.field} = {json.dumps(given[it.key])}" if it.key in given else f"#{it.field} = {default_text(it)}"
+            line = (
+                f"{it.field} = {json.dumps(given[it.key])}" if it.key in given else f"#{it.field} = {default_text(it)}"
+            )
             text += f"\n{textwrap.indent(comment, '# ')}\n{line}\n"
     return text
 

@@ -225,7 +225,7 @@ static ARCHIVED: LazyLock<[([u8; 4], Vec<u8>); 2]> = LazyLock::new(|| {
     });
     let file = archive::RecordFile {
         channel: ChannelId(1),
-        era: 2,
+        timeline: 2,
         records: records.collect(),
     };
     let mark = FlushMark {

@@ -46,7 +46,7 @@ pub async fn check_disk(
     cluster: ClusterId,
     disk: &Identity,
 ) -> anyhow::Result<()> {
-    let file = open_last_change(config, disk, etcd.era()).await?;
+    let file = open_last_change(config, disk, etcd.timeline()).await?;
     // The etcd of another cluster is a different mistake, and the journal refuses it.
     if let Some(last) = file.last.filter(|_| disk.cluster == cluster) {
         last.compare(etcd, &format!("log-node {}", config.node))
@@ -67,7 +67,7 @@ pub async fn keep_on_disk(
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     compare_with_etcd(&etcd, &config.node, image).await;
-    let file = open_last_change(config, disk, etcd.era()).await?;
+    let file = open_last_change(config, disk, etcd.timeline()).await?;
     etcd.set_authoritative();
     drop(shutdown.spawn(file.keep(etcd, shutdown.clone())));
     Ok(())
@@ -76,9 +76,9 @@ pub async fn keep_on_disk(
 async fn open_last_change(
     config: &Config,
     disk: &Identity,
-    era: u64,
+    timeline: u64,
 ) -> anyhow::Result<LastChangeFile> {
-    let (dir, owner) = (config.data_dir.clone(), owner(disk.storage, era));
+    let (dir, owner) = (config.data_dir.clone(), owner(disk.storage, timeline));
     let opening = tokio::task::spawn_blocking(move || LastChangeFile::open(&dir, owner));
     opening
         .await?
@@ -118,11 +118,11 @@ pub(super) struct LastChange {
     pub(super) unix_ms: u64,
 }
 
-/// The owner of a record, with the era of the metadata: records of earlier eras are ignored.
-pub(super) fn owner(of: impl std::fmt::Display, era: u64) -> String {
-    match era {
+/// The owner of a record, with the timeline of the metadata: records of earlier timelines are ignored.
+pub(super) fn owner(of: impl std::fmt::Display, timeline: u64) -> String {
+    match timeline {
         0 => of.to_string(),
-        _ => format!("{of} {era}"),
+        _ => format!("{of} {timeline}"),
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn compare(
     else {
         return Ok(());
     };
-    let Some(seen) = LastChange::open(&owner(cluster, etcd.era()), &bytes) else {
+    let Some(seen) = LastChange::open(&owner(cluster, etcd.timeline()), &bytes) else {
         tracing::warn!(%name, "the object that records the last known change of etcd is damaged: it is ignored");
         return Ok(());
     };
@@ -81,7 +81,7 @@ pub(super) async fn keep_updated(
         let Some(mark) = etcd.last_change().filter(|mark| Some(mark) != put.as_ref()) else {
             continue;
         };
-        let owner = owner(cluster, etcd.era());
+        let owner = owner(cluster, etcd.timeline());
         match replace(&*bucket, &owner, &LastChange::now(mark.clone())).await {
             Ok(()) => put = Some(mark),
             Err(error) => {

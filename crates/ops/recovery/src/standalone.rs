@@ -69,13 +69,14 @@ pub async fn open(
         History::Lacks(mirrored) => {
             // `holdfast bootstrap` creates a second server over the same objects.
             ensure!(
-                !config.store.is_separate() || Position::of(&meta).await?.era == mirrored.era,
+                !config.store.is_separate()
+                    || Position::of(&meta).await?.timeline == mirrored.timeline,
                 "the metadata of this object store were bootstrapped since {} was written, so another server may use it: this one must not. If there is no other, delete that file, and the next start bootstraps it",
                 data.meta().display()
             );
             Some(format!(
-                "the metadata are older than the objects, which have schemas of revision {} of era {}",
-                mirrored.revision, mirrored.era
+                "the metadata are older than the objects, which have schemas of revision {} of timeline {}",
+                mirrored.revision, mirrored.timeline
             ))
         }
         // One process writes both, in order. So these metadata were last used with other objects.

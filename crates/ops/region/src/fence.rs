@@ -64,7 +64,7 @@ pub struct Fence {
 #[derive(Clone, Copy)]
 pub(crate) struct Started {
     /// Of the metadata. Processes restart when it changes.
-    pub(crate) era: u64,
+    pub(crate) timeline: u64,
     pub(crate) at: Timestamp,
 }
 
@@ -111,9 +111,9 @@ impl Fence {
         shutdown: &Shutdown,
     ) -> Result<(), Failure> {
         self.catalog.get_or_init(|| Arc::downgrade(catalog));
-        let era = Position::of(&*self.meta).await?.era;
+        let timeline = Position::of(&*self.meta).await?.timeline;
         let at = Timestamp::from_unix_ms(self.clock.unix_ms());
-        self.started.get_or_init(|| Started { era, at });
+        self.started.get_or_init(|| Started { timeline, at });
         let known = catalog.snapshot().topology().cloned();
         if let Some(topology) = known.filter(|it| it.groups.iter().any(|group| it.is_home(group))) {
             let asking =

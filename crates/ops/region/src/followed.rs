@@ -36,7 +36,7 @@ pub struct Followed {
     pub lacks_snapshots: bool,
     /// Whether a stream from the primary is open, however far behind it is.
     pub is_connected: bool,
-    /// The era and the revision at which the primary noted that it sent the last definition.
+    /// The timeline and the revision at which the primary noted that it sent the last definition.
     pub watermark: (u64, u64),
     /// Changes of definitions before this timestamp were missed, and could not be copied.
     pub missed_history: Timestamp,
@@ -63,7 +63,7 @@ impl Followed {
             lacks_window: self.lacks_window,
             lacks_snapshots: self.lacks_snapshots,
             is_connected: self.is_connected,
-            watermark_era: self.watermark.0,
+            watermark_timeline: self.watermark.0,
             watermark_revision: self.watermark.1,
             missed_history: self.missed_history.0,
         };
@@ -91,7 +91,7 @@ impl Followed {
             lacks_window: wire.lacks_window,
             lacks_snapshots: wire.lacks_snapshots,
             is_connected: wire.is_connected,
-            watermark: (wire.watermark_era, wire.watermark_revision),
+            watermark: (wire.watermark_timeline, wire.watermark_revision),
             missed_history: Timestamp(wire.missed_history),
         })
     }
@@ -111,12 +111,12 @@ impl Followed {
 
     /// Tells the primary of a term what this site has. Revisions of another term mean nothing to it.
     pub(crate) fn request(&self, term: u64, after: Vec<ReplicatedEnd>) -> FollowRequest {
-        let (is_of_term, (era, revision)) = (self.term == term, self.watermark);
+        let (is_of_term, (timeline, revision)) = (self.term == term, self.watermark);
         FollowRequest {
             after,
             revision: if is_of_term { self.revision } else { 0 },
             closed: self.closed.0,
-            watermark: is_of_term.then_some(DefinitionsWatermark { era, revision }),
+            watermark: is_of_term.then_some(DefinitionsWatermark { timeline, revision }),
             ..FollowRequest::default()
         }
     }

@@ -68,9 +68,9 @@ impl Region {
         channel: ChannelId,
         from: Lsn,
     ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
-        let (era, store) = (self.fence.started()?.era, Arc::clone(&self.store));
+        let (timeline, store) = (self.fence.started()?.timeline, Arc::clone(&self.store));
         let reader = Reader::new(&self.wal, channel, from, async move {
-            let archive = Archive::new(store, era, channel);
+            let archive = Archive::new(store, timeline, channel);
             Ok(match only {
                 Some(id) => archive.for_collections([(id, Lsn(from.0.saturating_sub(1)))]),
                 None => archive,

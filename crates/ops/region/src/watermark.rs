@@ -25,7 +25,7 @@ pub(crate) struct Watermark {
     region: Region,
     group: String,
     key: String,
-    era: u64,
+    timeline: u64,
 }
 
 impl Watermark {
@@ -34,17 +34,17 @@ impl Watermark {
             region: region.clone(),
             group: group.name.clone(),
             key: format!("coordinator/sent/{}/{}", group.name, site.0),
-            era: region.fence.started()?.era,
+            timeline: region.fence.started()?.timeline,
         })
     }
 
-    /// Refuses a site that has a later one. A bootstrap begins an era without the key, and a gap in
+    /// Refuses a site that has a later one. A bootstrap begins a timeline without the key, and a gap in
     /// its logs tells whether it has lost anything.
     pub(crate) async fn check(&self, request: &pb::FollowRequest) -> Result<(), Failure> {
-        let ours = (self.era, self.stored().await?.unwrap_or(0));
+        let ours = (self.timeline, self.stored().await?.unwrap_or(0));
         if request
             .watermark
-            .is_none_or(|theirs| (theirs.era, theirs.revision) <= ours)
+            .is_none_or(|theirs| (theirs.timeline, theirs.revision) <= ours)
         {
             return Ok(());
         }
@@ -95,10 +95,15 @@ impl Watermark {
     /// `None` if the key can't be written. A primary in that state is about to be replaced, so the
     /// definitions must be sent all the same.
     pub(crate) async fn advance(&self) -> Option<pb::DefinitionsWatermark> {
-        let (era, put) = (self.era, Txn::new().put(self.key.clone(), Bytes::new()));
+        let (timeline, put) = (
+            self.timeline,
+            Txn::new().put(self.key.clone(), Bytes::new()),
+        );
         let writing = async { Ok(self.region.meta.txn(put).await?) };
         match within(WRITE_MAX, "the metadata store", writing).await {
-            Ok(TxnOutcome::Done { revision }) => Some(pb::DefinitionsWatermark { era, revision }),
+            Ok(TxnOutcome::Done { revision }) => {
+                Some(pb::DefinitionsWatermark { timeline, revision })
+            }
             Ok(TxnOutcome::Failed) => None,
             Err(error) => {
                 tracing::warn!(%error, "schemas are sent to a standby site without a watermark");

@@ -22,7 +22,7 @@ use etcd_client::{
 use futures::StreamExt;
 use holdfast_meta::{
     Changes, Expect, MetaError, MetaStore, Txn as Change, TxnOutcome,
-    keys::{ERA, FORMAT_LEVEL, OUTDATED},
+    keys::{FORMAT_LEVEL, OUTDATED, TIMELINE},
 };
 use tokio::{sync::watch, time::sleep};
 
@@ -34,7 +34,7 @@ use crate::{
     metrics,
 };
 
-/// Why a process that knew the metadata of an earlier era can't continue.
+/// Why a process that knew the metadata of an earlier timeline can't continue.
 const BOOTSTRAPPED: &str = "the metadata in etcd were replaced by `holdfast bootstrap`";
 
 /// Prefixes of heartbeat keys, which say which processes are alive. They change all the time, and
@@ -146,9 +146,9 @@ pub(crate) struct History {
     /// Why the etcd that answers is refused; `None` while it is accepted.
     outdated: watch::Sender<Option<Arc<str>>>,
     authoritative: AtomicBool,
-    /// The era of the metadata; `None` before the first connection.
-    era: Mutex<Option<u64>>,
-    /// Whether a later era has begun.
+    /// The timeline of the metadata; `None` before the first connection.
+    timeline: Mutex<Option<u64>>,
+    /// Whether a later timeline has begun.
     made_again: watch::Sender<bool>,
     /// Any etcd is accepted, because its metadata are about to be replaced.
     replaces_all: AtomicBool,
@@ -161,7 +161,7 @@ impl History {
             last: Mutex::default(),
             outdated: watch::Sender::new(None),
             authoritative: AtomicBool::new(false),
-            era: Mutex::default(),
+            timeline: Mutex::default(),
             made_again: watch::Sender::new(false),
             replaces_all: AtomicBool::new(false),
         }
@@ -172,32 +172,32 @@ impl History {
         self.replaces_all.store(true, Ordering::Relaxed);
     }
 
-    fn era(&self) -> Option<u64> {
-        *self.era.lock().unwrap_or_else(PoisonError::into_inner)
+    fn timeline(&self) -> Option<u64> {
+        *self.timeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Compares the era of an etcd with the known one.
+    /// Compares the timeline of an etcd with the known one.
     ///
     /// # Errors
     /// It is another one, or etcd does not answer.
-    async fn check_era(&self, client: &Client) -> Result<u64, Fault> {
-        let found = client.kv_client().get(self.keys.full(ERA), None).await;
+    async fn check_timeline(&self, client: &Client) -> Result<u64, Fault> {
+        let found = client.kv_client().get(self.keys.full(TIMELINE), None).await;
         let found = found.map_err(|e| Fault::from(&e))?;
         let text = found.kvs().first().map(|kv| kv.value());
-        let era = era_of(text).map_err(Fault::NotApplied)?;
+        let timeline = timeline_of(text).map_err(Fault::NotApplied)?;
         let known = {
-            let mut known = self.era.lock().unwrap_or_else(PoisonError::into_inner);
-            *known.get_or_insert(era)
+            let mut known = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+            *known.get_or_insert(timeline)
         };
-        if era > known {
+        if timeline > known {
             self.made_again.send_replace(true);
             return Err(self.refuse(BOOTSTRAPPED));
         }
-        if era < known {
+        if timeline < known {
             let what = "its metadata were bootstrapped since";
             return Err(self.refuse(&outdated_message("this process", what)));
         }
-        Ok(era)
+        Ok(timeline)
     }
 
     /// Remembers a put that was committed.
@@ -235,7 +235,7 @@ impl History {
         if self.replaces_all.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let era = self.check_era(client).await?;
+        let timeline = self.check_timeline(client).await?;
         let marked = client.kv_client().get(self.keys.full(OUTDATED), None).await;
         let marked = marked.map_err(|e| Fault::from(&e))?;
         if let Some(kv) = marked.kvs().first() {
@@ -250,7 +250,7 @@ impl History {
         if past == ChangeStatus::Missing {
             let text = outdated_message("this process", &format!("revision {}", change.revision));
             if self.authoritative.load(Ordering::Relaxed) {
-                write_outdated_key(client, &self.keys, era, &text).await;
+                write_outdated_key(client, &self.keys, timeline, &text).await;
             }
             return Err(self.refuse(&text));
         }
@@ -321,22 +321,23 @@ async fn find_change(
     }
 }
 
-/// The number of the era, from the value of its key.
-fn era_of(value: Option<&[u8]>) -> Result<u64, String> {
+/// The number of the timeline, from the value of its key.
+fn timeline_of(value: Option<&[u8]>) -> Result<u64, String> {
     let Some(value) = value else { return Ok(0) };
     let text = std::str::from_utf8(value).ok();
-    let era = text.and_then(|text| text.parse().ok());
-    era.ok_or_else(|| format!("{ERA} is not a number"))
+    let timeline = text.and_then(|text| text.parse().ok());
+    timeline.ok_or_else(|| format!("{TIMELINE} is not a number"))
 }
 
 /// Marks this etcd as outdated, for every process that connects to it. An existing message stays,
 /// and metadata that were bootstrapped in the meantime are not marked.
-async fn write_outdated_key(client: &Client, keys: &Keyspace, era: u64, text: &str) {
+async fn write_outdated_key(client: &Client, keys: &Keyspace, timeline: u64, text: &str) {
     let key = keys.full(OUTDATED);
     let absent = Compare::create_revision(key.clone(), CompareOp::Equal, 0);
-    let era_key = keys.full(ERA);
-    let written = Compare::value(era_key.clone(), CompareOp::Equal, era.to_string());
-    let unwritten = (era == 0).then(|| Compare::create_revision(era_key, CompareOp::Equal, 0));
+    let timeline_key = keys.full(TIMELINE);
+    let written = Compare::value(timeline_key.clone(), CompareOp::Equal, timeline.to_string());
+    let unwritten =
+        (timeline == 0).then(|| Compare::create_revision(timeline_key, CompareOp::Equal, 0));
     for unchanged in unwritten.into_iter().chain([written]) {
         let put = TxnOp::put(key.clone(), text, None);
         let txn = Txn::new().when([absent.clone(), unchanged]).and_then([put]);
@@ -393,12 +394,12 @@ impl EtcdStore {
     /// # Errors
     /// Any error of the store.
     pub async fn mark_outdated(&self, text: &str) -> Result<(), MetaError> {
-        let written = Expect::Value(self.era().to_string().into());
-        let unwritten = (self.era() == 0).then_some(Expect::Absent);
-        for era in unwritten.into_iter().chain([written]) {
+        let written = Expect::Value(self.timeline().to_string().into());
+        let unwritten = (self.timeline() == 0).then_some(Expect::Absent);
+        for timeline in unwritten.into_iter().chain([written]) {
             let txn = Change::new()
                 .expect(OUTDATED, Expect::Absent)
-                .expect(ERA, era)
+                .expect(TIMELINE, timeline)
                 .put(OUTDATED, text.to_owned().into());
             if self.txn(txn).await? != TxnOutcome::Failed {
                 break;
@@ -409,8 +410,8 @@ impl EtcdStore {
 
     /// How often the metadata had been bootstrapped when this process connected.
     #[must_use]
-    pub fn era(&self) -> u64 {
-        self.shared().members.history().era().unwrap_or(0)
+    pub fn timeline(&self) -> u64 {
+        self.shared().members.history().timeline().unwrap_or(0)
     }
 
     /// The reason why the etcd that answers is refused; `None` while it is accepted.
@@ -461,8 +462,8 @@ impl EtcdStore {
         while let Some(change) = changes.next().await {
             let events = change?.events;
             let changes = |key: &str| events.iter().any(|event| event.key == key);
-            // With the format level, the era is written again only to stop processes of level 1.
-            if changes(ERA) && !changes(FORMAT_LEVEL) {
+            // With the format level, the timeline is written again only to stop processes of level 1.
+            if changes(TIMELINE) && !changes(FORMAT_LEVEL) {
                 return Ok(BOOTSTRAPPED.to_owned());
             }
             let mut events = events.into_iter();

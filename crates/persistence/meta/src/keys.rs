@@ -82,9 +82,9 @@ pub const PROTECTED: &str = "protected/";
 pub const RESTORING: &str = "restoring/";
 /// Key that exists while names move in more than one transaction.
 pub const RENAMING: &str = "renaming";
-/// Key of the number of the era: how often the metadata were bootstrapped after a loss. Decimal text,
+/// Key of the number of the timeline: how often the metadata were bootstrapped after a loss. Decimal text,
 /// absent or 0 before the first time.
-pub const ERA: &str = "cluster/era";
+pub const TIMELINE: &str = "cluster/era";
 /// Key of what a bootstrapped server remembers of its source.
 pub const ORIGIN: &str = "cluster/origin";
 /// Key of the number of channels, as decimal text.

@@ -2,8 +2,8 @@
 //!
 //! A file has consecutive records. Committed records never differ, so files may overlap: two owners
 //! of a channel need not agree on who writes which. But after the metadata were bootstrapped, the log
-//! may use a position for another record. So each [era](crate::mirror) has its own files, and a
-//! **fork** says up to which position those of the era before belong to it.
+//! may use a position for another record. So each [timeline](crate::mirror) has its own files, and a
+//! **fork** says up to which position those of the timeline before belong to it.
 //!
 //! A **flush mark** says which manifests replace the records up to a position. Without it, an archive
 //! whose old files were deleted could not be told from one that has lost them.
@@ -13,7 +13,7 @@
 //! | `names`   | the names of the objects                                   |
 //! | [`codec`] | their bytes                                                |
 //! | `folders` | which folders have to be listed                            |
-//! | `listing` | which files make up the history of an era                  |
+//! | `listing` | which files make up the history of a timeline                  |
 //! | `repair`  | verifies single files, and writes them again               |
 //! | `read`    | records from a position on                                 |
 //! | `backfill` | older records at a site that was seeded                   |
@@ -110,11 +110,11 @@ impl Coded for ArchiveError {
     }
 }
 
-/// The archive of one channel, as one era sees it.
+/// The archive of one channel, as one timeline sees it.
 #[derive(Clone, Debug)]
 pub struct Archive {
     store: Arc<Store>,
-    era: u64,
+    timeline: u64,
     channel: ChannelId,
     folder_files: usize,
     /// See [`Self::for_collections`].
@@ -137,12 +137,12 @@ struct Writer {
 }
 
 impl Archive {
-    /// The archive of a channel in this era of the metadata.
+    /// The archive of a channel in this timeline of the metadata.
     #[must_use]
-    pub fn new(store: Arc<Store>, era: u64, channel: ChannelId) -> Self {
+    pub fn new(store: Arc<Store>, timeline: u64, channel: ChannelId) -> Self {
         Self {
             store,
-            era,
+            timeline,
             channel,
             folder_files: FOLDER_FILES,
             wanted: None,
@@ -150,24 +150,27 @@ impl Archive {
         }
     }
 
-    /// The archive of the last era in which records were archived, or that of `era` if it is later.
-    /// Writes may be acknowledged before an era has a complete copy of the definitions.
+    /// The archive of the last timeline in which records were archived, or that of `timeline` if it is later.
+    /// Writes may be acknowledged before a timeline has a complete copy of the definitions.
     pub(crate) async fn newest(
         store: Arc<Store>,
-        era: u64,
+        timeline: u64,
         channel: ChannelId,
     ) -> Result<Self, StorageError> {
-        let archive = Self::new(store, era, channel);
+        let archive = Self::new(store, timeline, channel);
         let overview = archive.overview().await?;
         // A fork with nothing else was left by an abandoned attempt.
         let names = overview.names.iter().map(|(name, _)| name);
         let marks = names.filter(|name| !matches!(name.kind, Kind::Fork { .. }));
-        let folders = overview.folders.iter().map(|folder| folder.era);
-        let era = marks
-            .map(|name| name.era)
+        let folders = overview.folders.iter().map(|folder| folder.timeline);
+        let timeline = marks
+            .map(|name| name.timeline)
             .chain(folders)
-            .fold(era, u64::max);
-        Ok(Self { era, ..archive })
+            .fold(timeline, u64::max);
+        Ok(Self {
+            timeline,
+            ..archive
+        })
     }
 
     /// Finds out where the archive ends, and writes from there on. Returns a listing that has at least
@@ -177,11 +180,11 @@ impl Archive {
     /// The object store is unreachable.
     pub async fn resume(&self) -> Result<Listing, StorageError> {
         let overview = self.overview().await?;
-        let marked = Listing::new(self.era, overview.names.clone()).marked();
+        let marked = Listing::new(self.timeline, overview.names.clone()).marked();
         let listing = self.list_some(&overview, marked.next(), usize::MAX).await?;
         let folders = listing.files.iter().filter_map(|file| file.name.folder());
         let own: Vec<Lsn> = folders
-            .filter(|it| it.era == self.era)
+            .filter(|it| it.timeline == self.timeline)
             .map(|it| it.start)
             .collect();
         let start = own.iter().copied().max().unwrap_or(listing.last().next());
@@ -225,7 +228,7 @@ impl Archive {
         let size = records.iter().map(|record| record.payload.len()).sum();
         let file = RecordFile {
             channel: self.channel,
-            era: self.era,
+            timeline: self.timeline,
             records,
         };
         let bytes = compute(&name, size, move || codec::encode_records(&file)).await?;
@@ -262,15 +265,15 @@ impl Archive {
         Ok(marks)
     }
 
-    /// Makes the records up to `last` a part of the later era `era` as well. The log of that era must
+    /// Makes the records up to `last` a part of the later timeline `timeline` as well. The log of that timeline must
     /// not have other records at these positions, and must not end before `last`.
-    pub(crate) async fn fork(&self, era: u64, last: Lsn) -> Result<(), StorageError> {
+    pub(crate) async fn fork(&self, timeline: u64, last: Lsn) -> Result<(), StorageError> {
         if last == Lsn(0) {
             return Ok(());
         }
-        let parent = self.era;
+        let parent = self.timeline;
         let name = Name {
-            era,
+            timeline,
             ..self.name(Kind::Fork { parent, last })
         };
         let note = "Up to this record, the archive of the earlier era belongs to this one.\n";
@@ -281,7 +284,7 @@ impl Archive {
     fn name(&self, kind: Kind) -> Name {
         Name {
             channel: self.channel,
-            era: self.era,
+            timeline: self.timeline,
             kind,
         }
     }

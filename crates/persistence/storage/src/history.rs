@@ -14,17 +14,17 @@
 //! | `upgrade` | the inventory of what earlier releases recorded    |
 //! | `oldest`  | a second copy of the oldest base                   |
 //! | `sites`   | keeps the history of a standby site complete       |
-//! | `eras`    | carries the history over into a later era          |
+//! | `timelines`    | carries the history over into a later timeline          |
 //!
 //! **Invariant:** every change after the oldest base of all collections is there.
 
-mod eras;
 mod inventory;
 mod listing;
 mod oldest;
 mod sites;
 #[cfg(test)]
 mod tests;
+mod timelines;
 mod upgrade;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -36,10 +36,10 @@ use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 use prost::Message;
 use tokio::sync::OnceCell;
 
-pub(crate) use self::eras::carry_over;
 pub use self::inventory::{Hole, Inventory};
 use self::listing::FOLDER;
 pub use self::listing::{Entry, Kind, Listing, Subject};
+pub(crate) use self::timelines::carry_over;
 use crate::{
     Manifest, Manifests, ObjectInfo, StorageError, envelope,
     manifests::{self, LoadError},
@@ -125,7 +125,7 @@ fn position(key: &str, value: &Bytes) -> Result<(Lsn, Timestamp), MetaError> {
 #[derive(Debug)]
 pub struct History {
     manifests: Arc<Manifests>,
-    era: OnceCell<u64>,
+    timeline: OnceCell<u64>,
 }
 
 impl History {
@@ -134,17 +134,21 @@ impl History {
     pub fn new(manifests: Arc<Manifests>) -> Self {
         Self {
             manifests,
-            era: OnceCell::new(),
+            timeline: OnceCell::new(),
         }
     }
 
-    /// The era of the metadata. Each has its own copy of the history.
+    /// The timeline of the metadata. Each has its own copy of the history.
     ///
     /// # Errors
     /// The metadata store is unreachable.
-    pub async fn era(&self) -> Result<u64, LoadError> {
-        let read = async || Position::of(self.manifests.meta()).await.map(|at| at.era);
-        Ok(*self.era.get_or_try_init(read).await?)
+    pub async fn timeline(&self) -> Result<u64, LoadError> {
+        let read = async || {
+            Position::of(self.manifests.meta())
+                .await
+                .map(|at| at.timeline)
+        };
+        Ok(*self.timeline.get_or_try_init(read).await?)
     }
 
     /// What there is.
@@ -152,9 +156,9 @@ impl History {
     /// # Errors
     /// A store is unreachable.
     pub async fn list(&self) -> Result<Listing, LoadError> {
-        let era = self.era().await?;
+        let timeline = self.timeline().await?;
         let names = self.manifests.store().list_named(FOLDER).await?;
-        Ok(Listing::new(era, names))
+        Ok(Listing::new(timeline, names))
     }
 
     /// The present base of one collection, or of all.
@@ -222,7 +226,7 @@ impl History {
             ts,
             kind: Kind::Purge(id),
         }
-        .name(self.era().await?);
+        .name(self.timeline().await?);
         Ok(self
             .manifests
             .store()
@@ -252,7 +256,7 @@ impl History {
         let is_spare = matches!(entry.kind, Kind::Base(only) if only.is_none_or(is_of_drop))
             && listing.oldest_base().is_some_and(|it| it < entry);
         if is_spare {
-            let name = entry.name(self.era().await?);
+            let name = entry.name(self.timeline().await?);
             self.manifests.store().delete_named(&name).await?;
         }
         Ok(is_spare)
@@ -280,7 +284,7 @@ impl History {
         match <[StoredKey; 1]>::try_from(self.read(entry).await?) {
             Ok([before]) => Ok(before),
             Err(_) => {
-                let name = entry.name(self.era().await?);
+                let name = entry.name(self.timeline().await?);
                 Err(StorageError::damaged(&name, "it does not have exactly one key").into())
             }
         }
@@ -339,9 +343,9 @@ impl History {
     /// # Errors
     /// A store is unreachable.
     pub async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
-        let era = self.era().await?;
-        let (name, store) = (entry.name(era), self.manifests.store());
-        Ok(store.put_named(&name, encode(era, keys)).await?)
+        let timeline = self.timeline().await?;
+        let (name, store) = (entry.name(timeline), self.manifests.store());
+        Ok(store.put_named(&name, encode(timeline, keys)).await?)
     }
 
     /// The keys in an object.
@@ -349,20 +353,20 @@ impl History {
     /// # Errors
     /// It is missing or damaged, or a store is unreachable.
     pub async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
-        let name = entry.name(self.era().await?);
+        let name = entry.name(self.timeline().await?);
         let bytes = self.manifests.store().get_named(&name).await?;
         Ok(decode(&bytes).map_err(|problem| StorageError::damaged(&name, problem))?)
     }
 }
 
-fn encode(era: u64, keys: &[StoredKey]) -> Bytes {
+fn encode(timeline: u64, keys: &[StoredKey]) -> Bytes {
     let keys = keys.iter().map(|(key, value)| wire::Key {
         key: key.clone(),
         revision: 0,
         value: value.clone(),
     });
     let message = wire::Keys {
-        era,
+        timeline,
         keys: keys.collect(),
         ..wire::Keys::default()
     };

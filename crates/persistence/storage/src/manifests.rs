@@ -517,8 +517,10 @@ impl Manifests {
 
     /// Whether the metadata were bootstrapped elsewhere, so that the pointers here are out of date.
     pub(crate) async fn are_superseded(&self) -> Result<bool, LoadError> {
-        let era = Position::of(&*self.meta).await?.era;
-        let successor = Mirror::new(Arc::clone(&self.store)).successor(era).await?;
+        let timeline = Position::of(&*self.meta).await?.timeline;
+        let successor = Mirror::new(Arc::clone(&self.store))
+            .successor(timeline)
+            .await?;
         Ok(successor.is_some())
     }
 

@@ -7,7 +7,7 @@
 //! An object has either some changes or everything at one revision. Which change of a key is the
 //! last one is decided by its revision, not by the order of the objects, so processes write them
 //! without coordination. Revisions restart when the metadata store is bootstrapped. That begins the
-//! next **era**, and any process that still writes in an earlier one is refused.
+//! next **timeline**, and any process that still writes in an earlier one is refused.
 //!
 //! | module  | responsibility                                                |
 //! |---------|---------------------------------------------------------------|
@@ -35,7 +35,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use holdfast_meta::{
     MetaError, MetaStore,
-    keys::{self, ERA},
+    keys::{self, TIMELINE},
 };
 
 use crate::{StorageError, Store};
@@ -73,7 +73,7 @@ pub(crate) fn is_mirrored(key: &str) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// How often the metadata store was bootstrapped before.
-    pub era: u64,
+    pub timeline: u64,
     /// The newest revision that is known.
     pub revision: u64,
 }
@@ -82,22 +82,22 @@ impl Position {
     /// That of a metadata store.
     ///
     /// # Errors
-    /// The store is unreachable, or the number of the era is damaged.
+    /// The store is unreachable, or the number of the timeline is damaged.
     pub async fn of(meta: &dyn MetaStore) -> Result<Self, MetaError> {
-        let found = meta.range(ERA).await?;
-        let era = match found.items.iter().find(|item| item.key == ERA) {
+        let found = meta.range(TIMELINE).await?;
+        let timeline = match found.items.iter().find(|item| item.key == TIMELINE) {
             None => 0,
             Some(item) => {
                 let text = std::str::from_utf8(&item.value).ok();
-                let era = text.and_then(|text| text.parse().ok());
-                era.ok_or_else(|| MetaError::Damaged {
-                    what: ERA.to_owned(),
+                let timeline = text.and_then(|text| text.parse().ok());
+                timeline.ok_or_else(|| MetaError::Damaged {
+                    what: TIMELINE.to_owned(),
                     problem: "it is not a number".to_owned(),
                 })?
             }
         };
         Ok(Self {
-            era,
+            timeline,
             revision: found.revision,
         })
     }
@@ -106,7 +106,7 @@ impl Position {
 /// All mirrored keys, with their latest values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mirrored {
-    /// The era and the revision of the last change.
+    /// The timeline and the revision of the last change.
     pub position: Position,
     /// Keys and values.
     pub keys: BTreeMap<String, Bytes>,
@@ -135,19 +135,19 @@ impl Mirror {
         Self { verifies, ..self }
     }
 
-    /// How far the mirror goes; `None` if it is not complete in any era, as in a store that only
+    /// How far the mirror goes; `None` if it is not complete in any timeline, as in a store that only
     /// earlier releases have used.
     ///
     /// # Errors
     /// The object store is unreachable.
     pub async fn position(&self) -> Result<Option<Position>, StorageError> {
         let names = self.names().await?;
-        let Some(era) = read::newest_era(&names) else {
+        let Some(timeline) = read::newest_timeline(&names) else {
             return Ok(None);
         };
-        let revisions = names.iter().filter(|name| name.era == era);
+        let revisions = names.iter().filter(|name| name.timeline == timeline);
         let revision = revisions.map(|name| name.revision).max().unwrap_or(0);
-        Ok(Some(Position { era, revision }))
+        Ok(Some(Position { timeline, revision }))
     }
 
     /// Compares the positions of a metadata store and of the mirror. Returns where the store is, and
@@ -169,26 +169,29 @@ impl Mirror {
         }
     }
 
-    /// Begins an era above all earlier ones, and returns its number. From then on no change of an
-    /// earlier era is acknowledged any more: the writer of one checks for this before it returns.
+    /// Begins a timeline above all earlier ones, and returns its number. From then on no change of an
+    /// earlier timeline is acknowledged any more: the writer of one checks for this before it returns.
     ///
     /// # Errors
     /// The object store is unreachable.
-    pub async fn begin_era(&self) -> Result<u64, StorageError> {
+    pub async fn begin_timeline(&self) -> Result<u64, StorageError> {
         let listed = self.store.list_named(names::FOLDER).await?;
-        let last = listed.iter().filter_map(|name| names::era_of(name)).max();
-        let era = last.map_or(1, |last| last + 1);
+        let last = listed
+            .iter()
+            .filter_map(|name| names::timeline_of(name))
+            .max();
+        let timeline = last.map_or(1, |last| last + 1);
         let note =
             "The metadata were made again from here on. Changes of earlier eras are refused.\n";
         self.store
-            .put_named(&names::begun(era), Bytes::from_static(note.as_bytes()))
+            .put_named(&names::begun(timeline), Bytes::from_static(note.as_bytes()))
             .await?;
-        Ok(era)
+        Ok(timeline)
     }
 
-    /// The object that began an era after this one, if there is one.
-    pub(crate) async fn successor(&self, era: u64) -> Result<Option<String>, StorageError> {
-        let begun = names::begun(era + 1);
+    /// The object that began a timeline after this one, if there is one.
+    pub(crate) async fn successor(&self, timeline: u64) -> Result<Option<String>, StorageError> {
+        let begun = names::begun(timeline + 1);
         Ok(self.store.has_named(&begun).await?.then_some(begun))
     }
 
@@ -199,7 +202,7 @@ impl Mirror {
         keys: Vec<KeyChange>,
     ) -> Result<(), StorageError> {
         let name = Name {
-            era: at.era,
+            timeline: at.timeline,
             revision: at.revision,
             kind: Kind::Complete,
         };
@@ -208,12 +211,12 @@ impl Mirror {
 
     pub(crate) async fn write_changes(
         &self,
-        era: u64,
+        timeline: u64,
         changes: Vec<KeyChange>,
     ) -> Result<(), StorageError> {
         let revision = changes.iter().map(|change| change.revision).max();
         let name = Name {
-            era,
+            timeline,
             revision: revision.unwrap_or(0),
             kind: Kind::Changes(uuid::Uuid::new_v4().as_u64_pair().0),
         };
@@ -223,7 +226,7 @@ impl Mirror {
     async fn write(&self, name: Name, keys: Vec<KeyChange>) -> Result<(), StorageError> {
         let object = Keys {
             position: Position {
-                era: name.era,
+                timeline: name.timeline,
                 revision: name.revision,
             },
             is_complete: name.kind == Kind::Complete,
@@ -240,9 +243,9 @@ impl Mirror {
 
     /// Deletes what two complete copies make superfluous. The second one is kept in case the newest
     /// is damaged.
-    pub(crate) async fn delete_old(&self, era: u64) -> Result<(), StorageError> {
+    pub(crate) async fn delete_old(&self, timeline: u64) -> Result<(), StorageError> {
         let names = self.names().await?;
-        let ours = names.iter().filter(|name| name.era == era);
+        let ours = names.iter().filter(|name| name.timeline == timeline);
         let complete = ours.clone().filter(|name| name.kind == Kind::Complete);
         let mut complete: Vec<u64> = complete.map(|name| name.revision).collect();
         complete.sort_unstable();

@@ -128,7 +128,7 @@ struct Session<'s> {
     mirror: Mirror,
     history: History,
     cluster: String,
-    era: u64,
+    timeline: u64,
     /// Held until the second bucket has a change, so that nobody sees the state ahead of it.
     state: Mutex<State>,
     records: parking_lot::Mutex<BTreeMap<ChannelId, Arc<Records>>>,
@@ -171,14 +171,17 @@ impl SecondBucket {
         let history = History::new(Arc::new(manifests));
         let (before, mut files) = tokio::try_join!(mirror.read(), Files::find(&second))?;
         let present = self.meta.range("").await?;
-        let era = history.era().await?;
+        let timeline = history.timeline().await?;
         let revision = present.revision;
         let position = before.as_ref().map(|before| before.position);
-        if position > Some(Position { era, revision }) {
+        if position > Some(Position { timeline, revision }) {
             return Err(claim::has_more("schemas"));
         }
-        // In an earlier era it may have what this server has lost, and so has never salvaged.
-        let forks = match before.as_ref().filter(|it| it.position.era == era) {
+        // In an earlier timeline it may have what this server has lost, and so has never salvaged.
+        let forks = match before
+            .as_ref()
+            .filter(|it| it.position.timeline == timeline)
+        {
             Some(before) => rewind::forks(&before.keys, &present, &self.channels.now())?,
             None => BTreeMap::new(),
         };
@@ -188,7 +191,7 @@ impl SecondBucket {
             mirror,
             history,
             cluster,
-            era,
+            timeline,
             state: Mutex::new(State::new(before.map(|before| before.keys))),
             records: parking_lot::Mutex::default(),
         };
@@ -197,7 +200,9 @@ impl SecondBucket {
             files = Files::find(&session.second).await?;
         }
         files.check_not_ahead(&present)?;
-        let earlier = position.map(|at| at.era).filter(|earlier| *earlier < era);
+        let earlier = position
+            .map(|at| at.timeline)
+            .filter(|earlier| *earlier < timeline);
         let channels = self.channels.now().into_iter();
         let opening = channels.map(|id| Records::open(&session, id, earlier, &present.items));
         let opening: Vec<_> = opening.collect();

@@ -169,11 +169,11 @@ impl Archiver {
     async fn open(&self) -> Result<Archive, Failure> {
         let channel = &self.channel;
         let components = &channel.node.components;
-        let era = Position::of(&*components.meta).await?.era;
-        let archive = Archive::new(Arc::clone(&components.store), era, channel.id);
+        let timeline = Position::of(&*components.meta).await?.timeline;
+        let archive = Archive::new(Arc::clone(&components.store), timeline, channel.id);
         let listing = components.store.unless_down(PATIENCE, archive.resume());
         let listing = listing.await?;
-        // Otherwise the era may be that of other metadata, or the end that of a later owner.
+        // Otherwise the timeline may be that of other metadata, or the end that of a later owner.
         if !channel.claim.is_current().await? {
             let problem = format!("channel {} was taken over by another node", channel.id);
             return Err(Failure::new(Code::NotOwner, problem));

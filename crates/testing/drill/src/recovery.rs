@@ -19,7 +19,7 @@ mod mistakes;
 
 use std::{path::Path, time::Duration};
 
-use holdfast_meta::{MetaStore, keys::ERA};
+use holdfast_meta::{MetaStore, keys::TIMELINE};
 use holdfast_meta_etcd::EtcdStore;
 use holdfast_mock_s3::BUCKET;
 use tokio::time::{Instant, timeout};
@@ -115,7 +115,7 @@ async fn bootstrap(testbed: &mut Testbed, flags: &[&str]) -> anyhow::Result<Stri
         }
         testbed.cluster.restart_exited()?;
         // Before that, new log-nodes would mistake the empty etcd for another cluster.
-        if matches!(etcd.get(ERA).await, Ok(Some(_))) {
+        if matches!(etcd.get(TIMELINE).await, Ok(Some(_))) {
             testbed.cluster.launch_stopped()?;
         }
     };

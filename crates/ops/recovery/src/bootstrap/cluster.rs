@@ -3,7 +3,7 @@
 //! All coordination goes through etcd: the processes of the cluster see there that a bootstrap is
 //! running, and log-nodes report there what is on their disks. The old owners of the logs are
 //! fenced by the next ones, whose higher epochs a quorum of log-nodes promises; old coordinators by
-//! the era in the object store. So nothing has to be stopped first.
+//! the timeline in the object store. So nothing has to be stopped first.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +15,7 @@ use anyhow::{Context, bail, ensure};
 use holdfast_meta::{
     FormatLevel, MetaError, MetaStore, Txn,
     format_level::cluster_id_in,
-    keys::{BOOTSTRAP, CLUSTER_ID, ERA, FORMAT_LEVEL, OUTDATED},
+    keys::{BOOTSTRAP, CLUSTER_ID, FORMAT_LEVEL, OUTDATED, TIMELINE},
     store::MAX_TXN_OPERATIONS,
 };
 use holdfast_meta_etcd::EtcdStore;
@@ -109,7 +109,7 @@ pub async fn in_etcd(
     let mut recovered = recovered.context("the copy of the catalog has vanished")?;
     let mut ties = Ties::settle(&mut recovered, intent).await?;
     let locked = holdfast_keys::locked_databases(&config.encryption, &recovered.catalog()).await?;
-    let note = mirror.read_disks(recovered.mirrored.era).await?;
+    let note = mirror.read_disks(recovered.mirrored.timeline).await?;
     let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
     // Before any process goes on: each looks for the folder when it starts.
     if let Some(folder) = config.log_folder_in_store().filter(|_| assume_dead) {
@@ -214,13 +214,13 @@ async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
     let old = etcd.range("").await.context("etcd")?.items;
     let old = old.into_iter().map(|item| item.key);
     delete(etcd, old.filter(|key| !kept.contains(&&**key))).await?;
-    let separate = [ERA, CLUSTER_ID];
+    let separate = [TIMELINE, CLUSTER_ID];
     let rest = recovered.keys.iter().cloned();
     let rest = rest.filter(|(key, _)| !separate.contains(&&**key));
     write(etcd, rest).await.context("etcd")?;
-    // Running processes restart when they see the new era.
-    let (era_key, era) = identity(ERA)?;
-    let began = Txn::new().put(era_key, era).delete(OUTDATED);
+    // Running processes restart when they see the new timeline.
+    let (timeline_key, timeline) = identity(TIMELINE)?;
+    let began = Txn::new().put(timeline_key, timeline).delete(OUTDATED);
     etcd.txn(began).await.map(drop).context("etcd")
 }
 

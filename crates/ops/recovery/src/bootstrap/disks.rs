@@ -71,8 +71,10 @@ async fn note_changes(etcd: &EtcdStore, mirror: &Mirror) -> anyhow::Result<()> {
         });
         let disks = Some(disks.collect::<Vec<_>>());
         if noted != disks {
-            let (era, revision) = (etcd.era(), listed.revision);
-            mirror.write_disks(Position { era, revision }, keys).await?;
+            let (timeline, revision) = (etcd.timeline(), listed.revision);
+            mirror
+                .write_disks(Position { timeline, revision }, keys)
+                .await?;
             noted = disks;
         }
         let Some(changed) = changes.next().await else {

@@ -102,7 +102,9 @@ impl Progress {
     /// The keys up to this revision are stored.
     pub(super) fn stored(&mut self, revision: u64, watermark: Option<pb::DefinitionsWatermark>) {
         self.revision = Some(revision);
-        self.watermark = watermark.map(|it| (it.era, it.revision)).or(self.watermark);
+        self.watermark = watermark
+            .map(|it| (it.timeline, it.revision))
+            .or(self.watermark);
         self.is_connected = true;
         self.events += 1;
     }

@@ -99,8 +99,8 @@ impl Region {
         if !(own.primary == theirs.me && own.term == group.term && is_in_step(&ours, own)) {
             self.as_primary(&group.name, group.term).await?;
         }
-        let era = self.history().era().await?;
-        let archive = Archive::new(Arc::clone(&self.store), era, channel).for_collections([]);
+        let timeline = self.history().timeline().await?;
+        let archive = Archive::new(Arc::clone(&self.store), timeline, channel).for_collections([]);
         let mut reply = pb::ReplicatedRecords {
             channel: channel.0,
             first: request.first.max(1),

@@ -168,8 +168,8 @@ impl Copier {
         if last == Lsn(0) {
             return Ok(last);
         }
-        let era = self.history().era().await?;
-        let archive = Archive::new(Arc::clone(self.store()), era, channel);
+        let timeline = self.history().timeline().await?;
+        let archive = Archive::new(Arc::clone(self.store()), timeline, channel);
         let Some(Ok(ours)) = archive.read(last).next().await else {
             return Ok(Lsn(0));
         };

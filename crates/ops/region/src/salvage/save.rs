@@ -420,7 +420,7 @@ impl Saver<'_> {
         }
         let bytes = encode_records(&RecordFile {
             channel,
-            era: 0,
+            timeline: 0,
             records: std::mem::take(&mut self.records),
         });
         let (id, file) = (&self.summary.id, Some(self.summary.files));

@@ -127,8 +127,8 @@ impl Seeder<'_> {
         .into_iter();
         let start = start.fold(Txn::new(), |txn, (key, value)| txn.put(key, value));
         self.meta.txn(start).await.map(drop)?;
-        let era = Position::of(&**self.meta).await?.era;
-        Archive::new(Arc::clone(self.store), era, id)
+        let timeline = Position::of(&**self.meta).await?.timeline;
+        Archive::new(Arc::clone(self.store), timeline, id)
             .truncate(shared)
             .await?;
         Ok(self.wal.reset(id, epoch, before).await?)

@@ -16,7 +16,7 @@ impl Catalog {
     /// that level already.
     ///
     /// A process of level 1 may run without being a member: it is still starting, or was cut off.
-    /// Such processes exit when the key of the era is written, so it is written again with its
+    /// Such processes exit when the key of the timeline is written, so it is written again with its
     /// value.
     ///
     /// # Errors
@@ -29,15 +29,15 @@ impl Catalog {
             self.wait_for_revision(stored.mod_revision).await?;
             return Ok(true);
         }
-        let era = self.store.get(keys::ERA).await?;
-        let number = era.as_ref().map(|era| era.value.clone());
+        let timeline = self.store.get(keys::TIMELINE).await?;
+        let number = timeline.as_ref().map(|timeline| timeline.value.clone());
         let cluster = self.store.get(keys::CLUSTER_ID).await?;
         let mut txn = txn
             .expect_unchanged(keys::FORMAT_LEVEL, stored.as_ref())
-            .expect_unchanged(keys::ERA, era.as_ref())
+            .expect_unchanged(keys::TIMELINE, timeline.as_ref())
             .expect_unchanged(keys::CLUSTER_ID, cluster.as_ref())
             .put(keys::FORMAT_LEVEL, FormatLevel::NEWEST.encode())
-            .put(keys::ERA, number.unwrap_or(Bytes::from_static(b"0")));
+            .put(keys::TIMELINE, number.unwrap_or(Bytes::from_static(b"0")));
         if let Some(cluster) = cluster {
             let id = cluster_id_in(&cluster.value);
             let id = id.ok_or_else(|| MetaError::damaged(keys::CLUSTER_ID, "not an identity"))?;

@@ -87,8 +87,8 @@ async fn the_level_is_raised_only_if_the_conditions_hold() {
     assert_eq!(other.snapshot().format_level(), FormatLevel::V3);
     let id = store.get(keys::CLUSTER_ID).await.unwrap().unwrap().value;
     assert_eq!((id.len(), cluster_id_in(&id)), (17, Some(ID)));
-    let era = store.get(keys::ERA).await.unwrap().unwrap();
-    assert_eq!(era.value, "0");
+    let timeline = store.get(keys::TIMELINE).await.unwrap().unwrap();
+    assert_eq!(timeline.value, "0");
 }
 
 #[tokio::test]

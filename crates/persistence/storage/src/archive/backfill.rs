@@ -26,7 +26,7 @@ impl Listing {
 }
 
 impl Archive {
-    /// Deletes everything but the files of this era that end at or before `last`.
+    /// Deletes everything but the files of this timeline that end at or before `last`.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -37,7 +37,7 @@ impl Archive {
             ..
         } = self.list().await?;
         files.extend(filtered);
-        files.retain(|file| file.name.era == self.era && file.last <= last);
+        files.retain(|file| file.name.timeline == self.timeline && file.last <= last);
         let kept: BTreeSet<String> = files.iter().map(|file| file.name.to_string()).collect();
         self.store
             .delete_folder_except(&names::top(self.channel), &kept)
@@ -55,7 +55,7 @@ impl Archive {
         };
         // The owner may be filling that folder, and a new one after it would hide the archive's end.
         let folders = self.overview().await?.folders;
-        let folder = (folders.iter()).rfind(|it| it.era == self.era && it.start <= first);
+        let folder = (folders.iter()).rfind(|it| it.timeline == self.timeline && it.start <= first);
         let start = folder.map_or(Lsn(1), |it| it.start);
         self.put_into(start, records).await
     }

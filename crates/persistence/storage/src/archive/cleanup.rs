@@ -47,7 +47,11 @@ impl Archive {
             .await?;
         let mut has_combined = false;
         for files in groups(listing.files_from(unneeded.max(combined).next())) {
-            let Some(folder) = files[0].name.folder().filter(|it| it.era == self.era) else {
+            let Some(folder) = files[0]
+                .name
+                .folder()
+                .filter(|it| it.timeline == self.timeline)
+            else {
                 continue;
             };
             let mut records = Vec::new();
@@ -69,14 +73,15 @@ impl Archive {
     /// Lists the folders with records up to `unneeded`, and those with records after `swept`.
     async fn list_both_ends(&self, unneeded: Lsn, swept: Lsn) -> Result<Listing, StorageError> {
         let overview = self.overview().await?;
-        let fork = Listing::new(self.era, overview.names.clone()).fork;
-        let history = overview.history(self.era);
+        let fork = Listing::new(self.timeline, overview.names.clone()).fork;
+        let history = overview.history(self.timeline);
         let new = &history[first_for(&history, swept.next())..];
-        let is_old = |it: &Folder| it.start <= unneeded || it.era < self.era && fork <= unneeded;
+        let is_old =
+            |it: &Folder| it.start <= unneeded || it.timeline < self.timeline && fork <= unneeded;
         let emptied = self.writer().await?.emptied;
         let mut folders = overview.folders;
         folders.retain(|it| it.start >= emptied);
-        folders.retain(|it| it.era <= self.era && (is_old(it) || new.contains(it)));
+        folders.retain(|it| it.timeline <= self.timeline && (is_old(it) || new.contains(it)));
         let mut names = self.files_in(&folders).await?;
         let used = names.iter().filter_map(|(name, _)| name.folder());
         if let Some(first_used) = used.chain(new.first().copied()).map(|it| it.start).min() {
@@ -84,7 +89,7 @@ impl Archive {
                 .await;
         }
         names.extend(overview.names);
-        Ok(Listing::new(self.era, names))
+        Ok(Listing::new(self.timeline, names))
     }
 
     /// Removes the folders that start before `end`, which are empty. A bucket with a hierarchical
@@ -108,9 +113,9 @@ impl Archive {
         garbage.extend(old.map(|file| file.name));
         let old = listing.marks.iter().rev().skip(MARKS_KEPT);
         garbage.extend(old.map(|(_, name)| *name));
-        // The forks of earlier eras lead to files and marks, so they stay as long as those.
+        // The forks of earlier timelines lead to files and marks, so they stay as long as those.
         let mut marks = listing.marks.iter();
-        if listing.fork <= unneeded && marks.any(|(_, name)| name.era == self.era) {
+        if listing.fork <= unneeded && marks.any(|(_, name)| name.timeline == self.timeline) {
             garbage.extend(&listing.earlier);
         }
         garbage

@@ -23,8 +23,8 @@ const RECORD_HEAD_BYTES: usize = 8 + 4;
 pub struct RecordFile {
     /// The channel.
     pub channel: ChannelId,
-    /// The era in which it was written.
-    pub era: u64,
+    /// The timeline in which it was written.
+    pub timeline: u64,
     /// Consecutive records, at least one.
     pub records: Vec<ArchivedRecord>,
 }
@@ -40,7 +40,7 @@ pub fn encode_records(file: &RecordFile) -> Bytes {
     let mut out = Vec::with_capacity(HEAD_BYTES + sizes.sum::<usize>());
     let mut next = file.records[0].lsn;
     out.put_u32_le(file.channel.0);
-    out.put_u64_le(file.era);
+    out.put_u64_le(file.timeline);
     out.put_u64_le(next.0);
     for record in &file.records {
         assert_eq!(record.lsn, next, "the records of a file are consecutive");
@@ -60,7 +60,7 @@ pub fn encode_records(file: &RecordFile) -> Bytes {
 pub fn decode_records(bytes: &Bytes) -> Result<RecordFile, String> {
     let mut rest = envelope::open(RECORDS_MAGIC, FORMAT_VERSION, bytes)?;
     let channel = ChannelId(rest.try_get_u32_le().map_err(cut_short)?);
-    let era = rest.try_get_u64_le().map_err(cut_short)?;
+    let timeline = rest.try_get_u64_le().map_err(cut_short)?;
     let mut lsn = Lsn(rest.try_get_u64_le().map_err(cut_short)?);
     let mut records = Vec::new();
     while records.is_empty() || rest.has_remaining() {
@@ -82,7 +82,7 @@ pub fn decode_records(bytes: &Bytes) -> Result<RecordFile, String> {
     }
     Ok(RecordFile {
         channel,
-        era,
+        timeline,
         records,
     })
 }

@@ -134,16 +134,16 @@ impl Archive {
     /// The files that end in this range and under a flush mark, in order, including superseded ones.
     async fn files_between(&self, after: Lsn, upto: Lsn) -> Result<Vec<File>, StorageError> {
         let overview = self.overview().await?;
-        let upto = upto.min(Listing::new(self.era, overview.names.clone()).marked());
-        let mut folders = overview.history(self.era);
+        let upto = upto.min(Listing::new(self.timeline, overview.names.clone()).marked());
+        let mut folders = overview.history(self.timeline);
         folders.retain(|folder| folder.start <= upto);
         let names = self
             .files_in(&folders[first_for(&folders, after.next())..])
             .await?;
-        let ends = ends(self.era, &overview.names);
+        let ends = ends(self.timeline, &overview.names);
         let files = names.into_iter().filter_map(|(name, size)| {
             let (first, last) = name.span()?;
-            let last = last.min(*ends.get(&name.era)?);
+            let last = last.min(*ends.get(&name.timeline)?);
             (first <= last && after < last && last <= upto).then_some(File {
                 name,
                 size,
@@ -196,7 +196,7 @@ impl Archive {
         let size = records.iter().map(|record| record.payload.len()).sum();
         let filtered = RecordFile {
             channel: self.channel,
-            era: file.name.era,
+            timeline: file.name.timeline,
             records,
         };
         let bytes = compute(&name, size, move || codec::encode_records(&filtered)).await?;

@@ -16,7 +16,7 @@ use crate::StorageError;
 /// Folders that are listed concurrently.
 const LISTINGS: usize = 16;
 
-/// The top level of a channel's archive, in all eras.
+/// The top level of a channel's archive, in all timelines.
 pub(super) struct Overview {
     /// Flush marks and forks, with their sizes.
     pub(super) names: Vec<(Name, u64)>,
@@ -25,11 +25,11 @@ pub(super) struct Overview {
 }
 
 impl Overview {
-    /// The folders with the history of an era, in order.
-    pub(super) fn history(&self, era: u64) -> Vec<Folder> {
-        let ends = ends(era, &self.names);
+    /// The folders with the history of a timeline, in order.
+    pub(super) fn history(&self, timeline: u64) -> Vec<Folder> {
+        let ends = ends(timeline, &self.names);
         let counts = |folder: &Folder| {
-            ends.get(&folder.era)
+            ends.get(&folder.timeline)
                 .is_some_and(|end| folder.start <= *end)
         };
         self.folders.iter().copied().filter(counts).collect()
@@ -67,7 +67,7 @@ impl Archive {
         from: Lsn,
         ahead: usize,
     ) -> Result<Listing, StorageError> {
-        let folders = overview.history(self.era);
+        let folders = overview.history(self.timeline);
         let mut begin = first_for(&folders, from);
         let end = folders.len().min((begin + 2).saturating_add(ahead));
         let mut names = self.files_in(&folders[begin..end]).await?;
@@ -81,7 +81,7 @@ impl Archive {
         names.extend(&overview.names);
         Ok(Listing {
             has_more: end < folders.len(),
-            ..Listing::new(self.era, names)
+            ..Listing::new(self.timeline, names)
         })
     }
 
@@ -90,7 +90,7 @@ impl Archive {
         let (objects, folders) = self.store.list_top(&top).await?;
         let folders = folders.iter().filter_map(|name| Folder::parse(name));
         let mut folders: Vec<Folder> = folders.collect();
-        folders.sort_unstable_by_key(|folder| (folder.start, folder.era));
+        folders.sort_unstable_by_key(|folder| (folder.start, folder.timeline));
         Ok(Overview {
             names: parsed(objects),
             folders,

@@ -1,4 +1,4 @@
-//! Which objects make up the history of an era, by their names alone.
+//! Which objects make up the history of a timeline, by their names alone.
 
 use std::{cmp::Reverse, collections::BTreeMap, ops::RangeInclusive};
 
@@ -27,21 +27,24 @@ pub struct Listing {
     pub(super) filtered: Vec<File>,
     /// Flush marks, in order.
     pub(super) marks: Vec<(Lsn, Name)>,
-    /// The last position that is shared with earlier eras.
+    /// The last position that is shared with earlier timelines.
     pub(super) fork: Lsn,
-    /// The other objects of earlier eras: their forks, and what they have after the fork.
+    /// The other objects of earlier timelines: their forks, and what they have after the fork.
     pub(super) earlier: Vec<Name>,
     /// Whether later folders were left out.
     pub(super) has_more: bool,
 }
 
 impl Listing {
-    pub(super) fn new(era: u64, names: Vec<(Name, u64)>) -> Self {
-        let ends = ends(era, &names);
+    pub(super) fn new(timeline: u64, names: Vec<(Name, u64)>) -> Self {
+        let ends = ends(timeline, &names);
         let mut listing = Self::default();
         let mut files = Vec::new();
-        for (name, size) in names.into_iter().filter(|(name, _)| name.era <= era) {
-            let end = ends.get(&name.era).copied();
+        for (name, size) in names
+            .into_iter()
+            .filter(|(name, _)| name.timeline <= timeline)
+        {
+            let end = ends.get(&name.timeline).copied();
             match (name.kind, end) {
                 (Kind::Records { first, last, .. }, Some(end)) if first <= end => {
                     files.push(File {
@@ -61,11 +64,13 @@ impl Listing {
                     });
                 }
                 (Kind::Mark(lsn), Some(end)) if lsn <= end => listing.marks.push((lsn, name)),
-                (Kind::Fork { last, .. }, _) if name.era == era => listing.fork = last,
+                (Kind::Fork { last, .. }, _) if name.timeline == timeline => listing.fork = last,
                 _ => listing.earlier.push(name),
             }
         }
-        listing.marks.sort_by_key(|(lsn, name)| (*lsn, name.era));
+        listing
+            .marks
+            .sort_by_key(|(lsn, name)| (*lsn, name.timeline));
         listing.add(files);
         listing
     }
@@ -73,7 +78,7 @@ impl Listing {
     /// Adds to [`Self::files`].
     pub(super) fn add(&mut self, mut files: Vec<File>) {
         files.append(&mut self.files);
-        files.sort_by_key(|file| (file.first, Reverse((file.last, file.name.era))));
+        files.sort_by_key(|file| (file.first, Reverse((file.last, file.name.timeline))));
         for file in files {
             match self.files.last() {
                 Some(before) if before.last >= file.last => self.superseded.push(file.name),
@@ -89,7 +94,7 @@ impl Listing {
         files.max(self.marked()).max(self.fork)
     }
 
-    /// The last position that is shared with earlier eras; 0 if there is none.
+    /// The last position that is shared with earlier timelines; 0 if there is none.
     pub(crate) fn fork(&self) -> Lsn {
         self.fork
     }
@@ -128,19 +133,19 @@ impl Listing {
     }
 }
 
-/// The eras that `era` descends from and itself, each with its last position that counts.
-pub(super) fn ends(mut era: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
+/// The timelines that `timeline` descends from and itself, each with its last position that counts.
+pub(super) fn ends(mut timeline: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
     let forks = names.iter().filter_map(|(name, _)| match name.kind {
-        Kind::Fork { parent, last } => Some((name.era, (parent, last))),
+        Kind::Fork { parent, last } => Some((name.timeline, (parent, last))),
         Kind::Records { .. } | Kind::Filtered { .. } | Kind::Mark(_) => None,
     });
     let forks: BTreeMap<u64, (u64, Lsn)> = forks.collect();
     let mut end = Lsn(u64::MAX);
-    let mut ends = BTreeMap::from([(era, end)]);
-    // This terminates: no name has a parent that is not below its era.
-    while let Some((parent, last)) = forks.get(&era) {
-        (era, end) = (*parent, end.min(*last));
-        ends.insert(era, end);
+    let mut ends = BTreeMap::from([(timeline, end)]);
+    // This terminates: no name has a parent that is not below its timeline.
+    while let Some((parent, last)) = forks.get(&timeline) {
+        (timeline, end) = (*parent, end.min(*last));
+        ends.insert(timeline, end);
     }
     ends
 }

@@ -1,13 +1,13 @@
 //! The names of the archive's objects.
 //!
 //! ```text
-//! archive/<channel>/<era>.<start>/<first>-<last>  records, in a folder that begins at `start`
-//! archive/<channel>/<era>.<start>/<first>-<last>.filtered  the same, with placeholders for some
-//! archive/<channel>/<era>.flushed.<position>      a flush mark
-//! archive/<channel>/<era>.fork.<era>.<last>       that era's objects up to `last` belong to this one
+//! archive/<channel>/<timeline>.<start>/<first>-<last>  records, in a folder that begins at `start`
+//! archive/<channel>/<timeline>.<start>/<first>-<last>.filtered  the same, with placeholders for some
+//! archive/<channel>/<timeline>.flushed.<position>      a flush mark
+//! archive/<channel>/<timeline>.fork.<timeline>.<last>       that timeline's objects up to `last` belong to this one
 //! ```
 //!
-//! Eras have 10 digits, positions 20, so that names sort in numerical order.
+//! Timelines have 10 digits, positions 20, so that names sort in numerical order.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) channel: ChannelId,
-    pub(super) era: u64,
+    pub(super) timeline: u64,
     pub(super) kind: Kind,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Name {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Folder {
     pub(super) channel: ChannelId,
-    pub(super) era: u64,
+    pub(super) timeline: u64,
     /// None of its files has an earlier record.
     pub(super) start: Lsn,
 }
@@ -47,7 +47,7 @@ pub(super) fn top(channel: ChannelId) -> String {
     format!("{FOLDER}/{channel}")
 }
 
-/// The channel and the era with which a name begins, and the parts that follow.
+/// The channel and the timeline with which a name begins, and the parts that follow.
 fn split(text: &str) -> Option<(ChannelId, u64, Vec<&str>)> {
     let mut parts = text.strip_prefix(FOLDER)?.split(['/', '.', '-']).skip(1);
     let channel = ChannelId(parts.next()?.parse().ok()?);
@@ -62,11 +62,11 @@ fn position(text: &str) -> Option<Lsn> {
 impl Name {
     /// What the object of this name is; `None` if it does not belong to the archive.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (channel, era, rest) = split(text)?;
+        let (channel, timeline, rest) = split(text)?;
         let kind = match rest[..] {
             ["flushed", lsn] => Kind::Mark(position(lsn)?),
             ["fork", parent, last] => Kind::Fork {
-                parent: parent.parse().ok().filter(|parent| *parent < era)?,
+                parent: parent.parse().ok().filter(|parent| *parent < timeline)?,
                 last: position(last)?,
             },
             [start, first, last] | [start, first, last, "filtered"] => {
@@ -79,7 +79,11 @@ impl Name {
             }
             _ => return None,
         };
-        let name = Self { channel, era, kind };
+        let name = Self {
+            channel,
+            timeline,
+            kind,
+        };
         // Only one spelling is valid.
         (name.to_string() == text).then_some(name)
     }
@@ -96,11 +100,15 @@ impl Name {
 
     /// The folder of a file of records.
     pub(super) fn folder(self) -> Option<Folder> {
-        let Self { channel, era, kind } = self;
+        let Self {
+            channel,
+            timeline,
+            kind,
+        } = self;
         match kind {
             Kind::Records { start, .. } | Kind::Filtered { start, .. } => Some(Folder {
                 channel,
-                era,
+                timeline,
                 start,
             }),
             Kind::Mark(_) | Kind::Fork { .. } => None,
@@ -111,11 +119,11 @@ impl Name {
 impl Folder {
     /// The folder of this name; `None` if it does not belong to the archive.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (channel, era, rest) = split(text)?;
+        let (channel, timeline, rest) = split(text)?;
         let start = position(rest.first()?)?;
         let folder = Self {
             channel,
-            era,
+            timeline,
             start,
         };
         (folder.to_string() == text).then_some(folder)
@@ -124,7 +132,7 @@ impl Folder {
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:010}.", top(self.channel), self.era)?;
+        write!(f, "{}/{:010}.", top(self.channel), self.timeline)?;
         match self.kind {
             Kind::Records { start, first, last } => {
                 write!(f, "{:020}/{:020}-{:020}", start.0, first.0, last.0)
@@ -140,8 +148,8 @@ impl fmt::Display for Name {
 
 impl fmt::Display for Folder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (top, era, start) = (top(self.channel), self.era, self.start.0);
-        write!(f, "{top}/{era:010}.{start:020}")
+        let (top, timeline, start) = (top(self.channel), self.timeline, self.start.0);
+        write!(f, "{top}/{timeline:010}.{start:020}")
     }
 }
 
@@ -165,7 +173,7 @@ mod tests {
         ] {
             let name = Name {
                 channel: ChannelId(3),
-                era: 2,
+                timeline: 2,
                 kind,
             };
             let text = format!("archive/3/0000000002.{file}");

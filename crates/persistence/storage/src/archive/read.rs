@@ -127,7 +127,7 @@ impl Archive {
             found.records[found.records.len() - 1].lsn,
         );
         let is_named = file.name.span() == Some(span);
-        if !is_named || (found.channel, found.era) != (self.channel, file.name.era) {
+        if !is_named || (found.channel, found.timeline) != (self.channel, file.name.timeline) {
             let problem = "it has other records than its name says";
             return Err(StorageError::damaged(&name, problem));
         }

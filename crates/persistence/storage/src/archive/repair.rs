@@ -80,12 +80,12 @@ impl Archive {
                 "other records can't replace it",
             ));
         };
-        let of_era = Self {
-            era: name.era,
+        let of_timeline = Self {
+            timeline: name.timeline,
             ..self.clone()
         };
         let is_filtered = records.iter().any(|it| is_placeholder(&it.payload));
-        of_era.put_into(start, records).await?;
+        of_timeline.put_into(start, records).await?;
         // The new file has another name if the old one had records after a fork, or if only one is filtered.
         if last != file.0.last || is_filtered != matches!(name.kind, Kind::Filtered { .. }) {
             self.store.delete_named(&file.name()).await?;

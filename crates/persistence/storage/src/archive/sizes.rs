@@ -10,7 +10,7 @@ use crate::StorageError;
 /// In this many of the newest folders, files may still be put or combined.
 const OPEN_FOLDERS: usize = 3;
 
-/// The last position and the bytes of the folders in the middle, by era and start. Discard it after
+/// The last position and the bytes of the folders in the middle, by timeline and start. Discard it after
 /// filtering.
 #[derive(Debug, Default)]
 pub struct FolderSizes(HashMap<(u64, Lsn), (Lsn, u64)>);
@@ -25,7 +25,7 @@ impl Archive {
         let (mut parts, mut middle) = (Vec::new(), HashMap::new());
         for (i, folder) in folders.iter().enumerate() {
             let (key, is_closed) = (
-                (folder.era, folder.start),
+                (folder.timeline, folder.start),
                 i > 0 && i + OPEN_FOLDERS < folders.len(),
             );
             if let Some(whole) = known.0.get(&key).filter(|_| is_closed) {

@@ -1,4 +1,4 @@
-//! The archive over a folder: overlaps, gaps, damage, eras and clean-up.
+//! The archive over a folder: overlaps, gaps, damage, timelines and clean-up.
 
 use std::ops::RangeInclusive;
 
@@ -10,24 +10,27 @@ use super::*;
 
 const CHANNEL: ChannelId = ChannelId(3);
 
-fn archive(dir: &tempfile::TempDir, era: u64) -> Archive {
+fn archive(dir: &tempfile::TempDir, timeline: u64) -> Archive {
     let store = Arc::new(Store::open_local(dir.path()).unwrap());
-    Archive::new(store, era, CHANNEL)
+    Archive::new(store, timeline, CHANNEL)
 }
 
-/// Records that name the era in which they were appended.
-fn records(era: u64, positions: RangeInclusive<u64>) -> Vec<ArchivedRecord> {
+/// Records that name the timeline in which they were appended.
+fn records(timeline: u64, positions: RangeInclusive<u64>) -> Vec<ArchivedRecord> {
     let record = |lsn| ArchivedRecord {
         lsn: Lsn(lsn),
         epoch: Epoch(1),
-        payload: format!("{era}:{lsn}").into(),
+        payload: format!("{timeline}:{lsn}").into(),
     };
     positions.map(record).collect()
 }
 
 async fn put(archive: &Archive, files: impl IntoIterator<Item = RangeInclusive<u64>>) {
     for positions in files {
-        archive.put(records(archive.era, positions)).await.unwrap();
+        archive
+            .put(records(archive.timeline, positions))
+            .await
+            .unwrap();
     }
 }
 
@@ -56,16 +59,16 @@ async fn read(archive: &Archive, from: u64) -> (Vec<ArchivedRecord>, Option<Stri
     (all, None)
 }
 
-/// The objects as `era/file`, without leading zeros.
+/// The objects as `timeline/file`, without leading zeros.
 async fn objects(archive: &Archive) -> Vec<String> {
     let overview = archive.overview().await.unwrap();
     let files = archive.files_in(&overview.folders).await.unwrap();
     let names = files.into_iter().chain(overview.names);
-    let short = names.map(|(Name { era, kind, .. }, _)| match kind {
-        Kind::Records { first, last, .. } => format!("{era}/{first}-{last}"),
-        Kind::Mark(lsn) => format!("{era}/flushed.{lsn}"),
-        Kind::Fork { parent, last } => format!("{era}/fork.{parent}.{last}"),
-        Kind::Filtered { first, last, .. } => format!("{era}/{first}-{last}.filtered"),
+    let short = names.map(|(Name { timeline, kind, .. }, _)| match kind {
+        Kind::Records { first, last, .. } => format!("{timeline}/{first}-{last}"),
+        Kind::Mark(lsn) => format!("{timeline}/flushed.{lsn}"),
+        Kind::Fork { parent, last } => format!("{timeline}/fork.{parent}.{last}"),
+        Kind::Filtered { first, last, .. } => format!("{timeline}/{first}-{last}.filtered"),
     });
     let mut short: Vec<String> = short.collect();
     short.sort();
@@ -77,7 +80,7 @@ fn version_1_is_read_and_written_as_these_bytes() {
     let hex = |bytes: &Bytes| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let file = RecordFile {
         channel: CHANNEL,
-        era: 2,
+        timeline: 2,
         records: records(2, 5..=6),
     };
     let bytes = codec::encode_records(&file);
@@ -131,25 +134,25 @@ async fn a_damaged_or_misplaced_file_is_named() {
 }
 
 #[tokio::test]
-async fn an_era_has_the_records_of_earlier_ones_only_up_to_its_fork() {
+async fn a_timeline_has_the_records_of_earlier_ones_only_up_to_its_fork() {
     let dir = tempfile::tempdir().unwrap();
-    let [first, given_up, second, third] = [0, 1, 2, 3].map(|era| archive(&dir, era));
+    let [first, given_up, second, third] = [0, 1, 2, 3].map(|timeline| archive(&dir, timeline));
     put(&first, [1..=3, 4..=8, 9..=9]).await;
     first.put_mark(&mark(7)).await.unwrap();
     assert_eq!(read(&second, 1).await, (Vec::new(), None));
-    first.fork(given_up.era, Lsn(2)).await.unwrap();
+    first.fork(given_up.timeline, Lsn(2)).await.unwrap();
     let newest = async || Archive::newest(Arc::clone(&first.store), 0, CHANNEL).await;
-    assert_eq!(newest().await.unwrap().era, 0);
-    first.fork(second.era, Lsn(5)).await.unwrap();
+    assert_eq!(newest().await.unwrap().timeline, 0);
+    first.fork(second.timeline, Lsn(5)).await.unwrap();
     put(&second, [6..=7]).await;
-    assert_eq!(newest().await.unwrap().era, 2);
-    second.fork(third.era, Lsn(6)).await.unwrap();
+    assert_eq!(newest().await.unwrap().timeline, 2);
+    second.fork(third.timeline, Lsn(6)).await.unwrap();
     put(&third, [7..=8]).await;
     let history = [records(0, 1..=5), records(2, 6..=6), records(3, 7..=8)].concat();
     assert_eq!(read(&third, 1).await, (history.clone(), None));
     assert_eq!(third.list().await.unwrap().marked(), Lsn(0));
 
-    // An owner of the first era that still runs leaves the others alone.
+    // An owner of the first timeline that still runs leaves the others alone.
     first.clean_up(Lsn(0)).await.unwrap();
     third.clean_up(Lsn(0)).await.unwrap();
     assert_eq!(read(&third, 1).await, (history, None));

@@ -103,10 +103,10 @@ impl fmt::Display for Hole {
 }
 
 impl History {
-    /// The history of an era that the metadata have left.
-    pub(crate) fn of_era(manifests: Arc<Manifests>, era: u64) -> Self {
+    /// The history of a timeline that the metadata have left.
+    pub(crate) fn of_timeline(manifests: Arc<Manifests>, timeline: u64) -> Self {
         Self {
-            era: OnceCell::from(era),
+            timeline: OnceCell::from(timeline),
             ..Self::new(manifests)
         }
     }
@@ -139,7 +139,8 @@ impl History {
         &self,
         is_wanted: impl Fn(Option<Subject>) -> bool + Send,
     ) -> Result<Vec<Hole>, LoadError> {
-        let (era, (listing, inventory)) = (self.era().await?, self.list_expected().await?);
+        let (timeline, (listing, inventory)) =
+            (self.timeline().await?, self.list_expected().await?);
         let mut reads = Vec::new();
         for entry in listing.entries() {
             let subject = match entry.kind {
@@ -175,7 +176,7 @@ impl History {
             };
             let at = entry.ts.to_utc();
             Hole {
-                name: entry.name(era),
+                name: entry.name(timeline),
                 subject,
                 problem: format!("the history of {of} has a hole at {at}: {error}"),
             }

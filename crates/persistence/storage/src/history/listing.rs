@@ -1,15 +1,15 @@
 //! The names of the history's objects, and which of them may be deleted.
 //!
 //! ```text
-//! history/<era>/<timestamp>.base             a base of all collections
-//! history/<era>/<timestamp>.base.<id>        a base of one collection
-//! history/<era>/<timestamp>.collection.<id>  a collection before a change
-//! history/<era>/<timestamp>.database.<id>    a database before a change
-//! history/<era>/<timestamp>.purge.<id>       earlier moments of a collection were purged
-//! history/<era>/<timestamp>.gap.<timestamp>  changes since the second timestamp are not dated
+//! history/<timeline>/<timestamp>.base             a base of all collections
+//! history/<timeline>/<timestamp>.base.<id>        a base of one collection
+//! history/<timeline>/<timestamp>.collection.<id>  a collection before a change
+//! history/<timeline>/<timestamp>.database.<id>    a database before a change
+//! history/<timeline>/<timestamp>.purge.<id>       earlier moments of a collection were purged
+//! history/<timeline>/<timestamp>.gap.<timestamp>  changes since the second timestamp are not dated
 //! ```
 //!
-//! Eras have 10 digits and timestamps 20, so that names sort numerically.
+//! Timelines have 10 digits and timestamps 20, so that names sort numerically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,9 +55,9 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The name of its object in an era.
+    /// The name of its object in a timeline.
     #[must_use]
-    pub fn name(self, era: u64) -> String {
+    pub fn name(self, timeline: u64) -> String {
         let kind = match self.kind {
             Kind::Base(None) => "base".to_owned(),
             Kind::Base(Some(id)) => format!("base.{}", id.0),
@@ -66,14 +66,14 @@ impl Entry {
             Kind::Purge(id) => format!("purge.{}", id.0),
             Kind::Gap(after) => format!("gap.{:020}", after.0),
         };
-        format!("{FOLDER}/{era:010}/{:020}.{kind}", self.ts.0)
+        format!("{FOLDER}/{timeline:010}/{:020}.{kind}", self.ts.0)
     }
 
-    /// The era and the entry of a name.
+    /// The timeline and the entry of a name.
     #[must_use]
     pub fn parse(name: &str) -> Option<(u64, Self)> {
         let rest = name.strip_prefix(FOLDER)?.strip_prefix('/')?;
-        let (era, file) = rest.split_once('/')?;
+        let (timeline, file) = rest.split_once('/')?;
         let parts: Vec<&str> = file.splitn(3, '.').collect();
         let kind = match parts[1..] {
             ["base"] => Kind::Base(None),
@@ -84,36 +84,36 @@ impl Entry {
             ["gap", after] => Kind::Gap(Timestamp(after.parse().ok()?)),
             _ => return None,
         };
-        let (era, ts) = (era.parse().ok()?, Timestamp(parts[0].parse().ok()?));
+        let (timeline, ts) = (timeline.parse().ok()?, Timestamp(parts[0].parse().ok()?));
         let entry = Self { ts, kind };
         // Only one spelling is valid.
-        (entry.name(era) == name).then_some((era, entry))
+        (entry.name(timeline) == name).then_some((timeline, entry))
     }
 }
 
 /// The objects of the history, as one listing found them.
 #[derive(Clone, Debug)]
 pub struct Listing {
-    era: u64,
+    timeline: u64,
     /// The timestamps of each kind, from the oldest base of all collections on. No set is empty.
     entries: BTreeMap<Kind, BTreeSet<Timestamp>>,
-    /// Names from before that base, and of earlier eras.
+    /// Names from before that base, and of earlier timelines.
     stale: Vec<String>,
     newest: Timestamp,
 }
 
 impl Listing {
-    pub(super) fn new(era: u64, names: Vec<String>) -> Self {
+    pub(super) fn new(timeline: u64, names: Vec<String>) -> Self {
         let mut listing = Self {
-            era,
+            timeline,
             entries: BTreeMap::new(),
             stale: Vec::new(),
             newest: Timestamp::ZERO,
         };
         for name in names {
             match Entry::parse(&name) {
-                Some((of, _)) if of < era => listing.stale.push(name),
-                Some((of, Entry { ts, kind })) if of == era => {
+                Some((of, _)) if of < timeline => listing.stale.push(name),
+                Some((of, Entry { ts, kind })) if of == timeline => {
                     listing.entries.entry(kind).or_default().insert(ts);
                     listing.newest = listing.newest.max(ts);
                 }
@@ -214,7 +214,7 @@ impl Listing {
                 .filter_map(|ts| all.range(..=ts).next_back()),
         );
         let gone = all.difference(&kept).map(|&ts| Entry { ts, kind });
-        let mut names: Vec<String> = gone.map(|base| base.name(self.era)).collect();
+        let mut names: Vec<String> = gone.map(|base| base.name(self.timeline)).collect();
         self.entries.insert(kind, kept);
         self.forget_stale();
         names.append(&mut self.stale);
@@ -232,7 +232,7 @@ impl Listing {
             let kept = all.split_off(&begin);
             let stale = std::mem::replace(all, kept).into_iter();
             self.stale
-                .extend(stale.map(|ts| Entry { ts, kind }.name(self.era)));
+                .extend(stale.map(|ts| Entry { ts, kind }.name(self.timeline)));
             !all.is_empty()
         });
     }

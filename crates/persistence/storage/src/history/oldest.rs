@@ -45,10 +45,10 @@ impl History {
     /// # Errors
     /// A store is unreachable.
     pub async fn missing_base(&self) -> Result<Option<Entry>, LoadError> {
-        let (store, era) = (self.manifests.store(), self.era().await?);
+        let (store, timeline) = (self.manifests.store(), self.timeline().await?);
         for copy in store.list_named(COPIES).await? {
             let base = copy.split_once('/').unwrap_or_default().1;
-            if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == era)
+            if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == timeline)
                 && !store.has_named(base).await?
                 && store.has_named(&copy).await?
             {
@@ -101,7 +101,7 @@ impl History {
 
     /// The name of a base, and that of its copy.
     async fn names_of(&self, entry: Entry) -> Result<(String, String), LoadError> {
-        let base = entry.name(self.era().await?);
+        let base = entry.name(self.timeline().await?);
         let copy = format!("{COPIES}/{base}");
         Ok((base, copy))
     }

@@ -221,8 +221,8 @@ impl History {
             .into_iter()
             .fold(Txn::new(), |txn, item| txn.delete(item.key));
         self.commit(forgetting).await?;
-        let (era, store) = (self.era().await?, self.manifests.store());
-        let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(era)).collect();
+        let (timeline, store) = (self.timeline().await?, self.manifests.store());
+        let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(timeline)).collect();
         Ok(store.delete_folder_except(FOLDER, &kept).await?)
     }
 }

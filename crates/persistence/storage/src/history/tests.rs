@@ -71,17 +71,22 @@ fn bases_are_thinned_with_age_and_the_one_before_the_horizon_stays() {
 #[test]
 fn changes_outlive_the_bases_before_them() {
     let mut names = bases(&[10, 100, 200]);
-    let old_era = "history/0000000001/00000000000000000017.base".to_owned();
+    let old_timeline = "history/0000000001/00000000000000000017.base".to_owned();
     let own = name(50, Kind::Base(Some(BOOKS)));
     names.extend([name(50, CHANGE), own.clone(), name(120, CHANGE)]);
-    names.push(old_era.clone());
+    names.push(old_timeline.clone());
     let mut listing = Listing::new(2, names);
     assert_eq!(listing.bases_of(BOOKS, minute(60))[0].name(2), own);
     assert_eq!(listing.bases_of(CollectionId(8), minute(60)).len(), 1);
     let gone = listing.take_obsolete(Some(minute(150)), minute(300));
     assert_eq!(
         gone,
-        [name(10, Kind::Base(None)), old_era, own, name(50, CHANGE)]
+        [
+            name(10, Kind::Base(None)),
+            old_timeline,
+            own,
+            name(50, CHANGE)
+        ]
     );
     let gone = listing.take_obsolete(None, minute(300));
     assert_eq!(gone, [bases(&[100, 200]), vec![name(120, CHANGE)]].concat());

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use holdfast_meta::{
     Catalog, CatalogSnapshot, CollectionMeta, FormatLevel, MetaError, MetaStore, Txn, TxnOutcome,
     ids_above,
-    keys::{self, ERA},
+    keys::{self, TIMELINE},
     origin::Origin,
     store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
 };
@@ -61,8 +61,8 @@ pub struct Recovered {
     pub dropped: Vec<String>,
     /// Whether the store was the second bucket of a server, and so may be behind its logs.
     was_second: bool,
-    /// The era that begins with these metadata.
-    era: u64,
+    /// The timeline that begins with these metadata.
+    timeline: u64,
     origin: Origin,
     found: FoundManifests,
     /// The definitions, and a catalog over them.
@@ -107,22 +107,22 @@ impl Recovered {
     /// # Errors
     /// The object store is unreachable.
     pub async fn archive(&self, channel: ChannelId) -> Result<Archive, StorageError> {
-        Archive::newest(Arc::clone(&self.store), self.mirrored.era, channel).await
+        Archive::newest(Arc::clone(&self.store), self.mirrored.timeline, channel).await
     }
 
-    /// Makes the records of [`Self::archive`] up to `last` a part of the new era, and discards the
+    /// Makes the records of [`Self::archive`] up to `last` a part of the new timeline, and discards the
     /// later ones. The log must continue after `last`, and have the same records up to there.
     ///
     /// # Errors
     /// The object store is unreachable.
     pub async fn continue_archive(&self, archive: &Archive, last: Lsn) -> Result<(), StorageError> {
-        archive.fork(self.era, last).await
+        archive.fork(self.timeline, last).await
     }
 
     /// Compares the history with the changes that the definitions have gone through.
     async fn check_history(&self, outcome: &mut Outcome) -> Result<(), LoadError> {
         let manifests = crate::Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
-        let history = History::of_era(Arc::new(manifests), self.mirrored.era);
+        let history = History::of_timeline(Arc::new(manifests), self.mirrored.timeline);
         let holes = history.check().await?;
         outcome.holes = holes.into_iter().map(|hole| hole.problem).collect();
         let (listing, inventory) = history.list_expected().await?;
@@ -136,7 +136,7 @@ impl Recovered {
         Ok(())
     }
 
-    /// Makes the history of the recovery window a part of the new era, so that the moments before
+    /// Makes the history of the recovery window a part of the new timeline, so that the moments before
     /// the loss can still be restored.
     async fn continue_history(
         &self,
@@ -153,7 +153,7 @@ impl Recovered {
                 Some(lsn) <= covered.max(logs.get(&channel).map(|log| log.last))
             })
         };
-        history::carry_over(&self.store, self.mirrored.era, self.era, is_valid).await
+        history::carry_over(&self.store, self.mirrored.timeline, self.timeline, is_valid).await
     }
 }
 
@@ -203,7 +203,7 @@ pub enum BootstrapError {
 }
 
 impl Mirror {
-    /// Recovers metadata from the objects. That begins an era, so from then on nobody who uses the
+    /// Recovers metadata from the objects. That begins a timeline, so from then on nobody who uses the
     /// old metadata can acknowledge a change of definitions. `None` if the mirror is not complete.
     ///
     /// # Errors
@@ -215,7 +215,7 @@ impl Mirror {
         // Before anything is changed.
         FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
         let was_second = second_bucket::promote(&self.store).await?;
-        let era = self.begin_era().await?;
+        let timeline = self.begin_timeline().await?;
         let Some(mirrored) = self.read().await? else {
             return Ok(None);
         };
@@ -228,7 +228,7 @@ impl Mirror {
         let log_nodes = log_nodes.collect();
         let (next_id, ids) = ids_above(all.get(keys::NEXT_ID), found.id)?;
         all.insert(next_id, ids);
-        all.insert(ERA.to_owned(), era.to_string().into());
+        all.insert(TIMELINE.to_owned(), timeline.to_string().into());
 
         let Definitions {
             meta,
@@ -274,7 +274,7 @@ impl Mirror {
             undefined,
             dropped,
             was_second,
-            era,
+            timeline,
             found,
             meta,
             catalog,

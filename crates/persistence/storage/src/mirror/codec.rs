@@ -36,7 +36,7 @@ pub(super) fn encode(keys: &Keys) -> Bytes {
         keys,
     } = keys;
     let message = wire::Keys {
-        era: position.era,
+        timeline: position.timeline,
         revision: position.revision,
         is_complete: *is_complete,
         keys: keys
@@ -56,7 +56,7 @@ pub(super) fn encode(keys: &Keys) -> Bytes {
 pub(super) fn decode(bytes: &Bytes) -> Result<Keys, String> {
     let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)?;
     let wire::Keys {
-        era,
+        timeline,
         revision,
         is_complete,
         keys,
@@ -74,7 +74,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Keys, String> {
         }
     });
     Ok(Keys {
-        position: Position { era, revision },
+        position: Position { timeline, revision },
         is_complete,
         keys: keys.collect(),
     })

@@ -34,7 +34,7 @@ impl Mirror {
             is_complete: true,
             keys: keys.collect(),
         });
-        let name = names::disks(position.era, position.revision);
+        let name = names::disks(position.timeline, position.revision);
         self.store.put_named(&name, bytes).await?;
         for other in self.store.list_named(names::FOLDER).await? {
             if names::is_disks(&other) && other < name {
@@ -44,15 +44,18 @@ impl Mirror {
         Ok(())
     }
 
-    /// What was last written about the disks, in this era or a later one. `None` if there is no such
+    /// What was last written about the disks, in this timeline or a later one. `None` if there is no such
     /// object, or if it is damaged.
     ///
     /// # Errors
     /// The object store is unreachable.
-    pub async fn read_disks(&self, era: u64) -> Result<Option<Vec<(String, Bytes)>>, StorageError> {
+    pub async fn read_disks(
+        &self,
+        timeline: u64,
+    ) -> Result<Option<Vec<(String, Bytes)>>, StorageError> {
         let listed = self.store.list_named(names::FOLDER).await?;
         let newest = listed.into_iter().rfind(|name| names::is_disks(name));
-        let Some(name) = newest.filter(|name| names::era_of(name) >= Some(era)) else {
+        let Some(name) = newest.filter(|name| names::timeline_of(name) >= Some(timeline)) else {
             return Ok(None);
         };
         match codec::decode(&self.store.get_named(&name).await?) {

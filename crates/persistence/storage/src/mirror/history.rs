@@ -40,7 +40,7 @@ pub enum History {
 /// If the store's history contains this put, the store lacks nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastPut {
-    /// Its era and revision.
+    /// Its timeline and revision.
     pub position: Position,
     /// Its key.
     pub key: String,
@@ -77,8 +77,8 @@ impl Mirror {
         if found < mirrored {
             return Ok(History::Lacks(mirrored));
         }
-        // A later era was bootstrapped from the mirror.
-        let Some(changes) = changes.filter(|_| found.era == mirrored.era) else {
+        // A later timeline was bootstrapped from the mirror.
+        let Some(changes) = changes.filter(|_| found.timeline == mirrored.timeline) else {
             return Ok(History::Contains);
         };
         let mut stored = BTreeMap::new();
@@ -93,7 +93,7 @@ impl Mirror {
 /// `stored` has the compared keys of a store, read after the mirror.
 fn compare(mirror: &LastChanges, stored: &BTreeMap<String, Versioned>) -> History {
     let at = |revision| Position {
-        era: mirror.position.era,
+        timeline: mirror.position.timeline,
         revision,
     };
     // The newest revision at which both have the same put. Up to there the history is the same.

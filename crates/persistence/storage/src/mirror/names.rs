@@ -1,13 +1,13 @@
 //! The names of the mirror's objects.
 //!
 //! ```text
-//! catalog/<era>/<revision>.<nonce>   changes, the last of them at this revision
-//! catalog/<era>/<revision>.complete  everything at this revision
-//! catalog/<era>/disks.<revision>     the disks of log-nodes at this revision
-//! catalog/<era>/begun                from here on, changes of earlier eras are refused
+//! catalog/<timeline>/<revision>.<nonce>   changes, the last of them at this revision
+//! catalog/<timeline>/<revision>.complete  everything at this revision
+//! catalog/<timeline>/disks.<revision>     the disks of log-nodes at this revision
+//! catalog/<timeline>/begun                from here on, changes of earlier timelines are refused
 //! ```
 //!
-//! Eras have 10 digits, revisions 20, so that names sort in numerical order. The nonce has 16
+//! Timelines have 10 digits, revisions 20, so that names sort in numerical order. The nonce has 16
 //! hexadecimal digits, and distinguishes what two processes write at the same revision.
 
 use std::fmt;
@@ -28,7 +28,7 @@ pub(super) enum Kind {
 /// An object with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name {
-    pub(super) era: u64,
+    pub(super) timeline: u64,
     pub(super) revision: u64,
     pub(super) kind: Kind,
 }
@@ -36,14 +36,14 @@ pub(super) struct Name {
 impl Name {
     /// What the object of this name is; `None` if it has no keys.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (era, file) = split(text)?;
+        let (timeline, file) = split(text)?;
         let (revision, kind) = file.split_once('.')?;
         let kind = match kind {
             COMPLETE => Kind::Complete,
             nonce => Kind::Changes(u64::from_str_radix(nonce, 16).ok()?),
         };
         let name = Self {
-            era,
+            timeline,
             revision: revision.parse().ok()?,
             kind,
         };
@@ -55,47 +55,49 @@ impl Name {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
-            era,
+            timeline,
             revision,
             kind,
         } = self;
         match kind {
-            Kind::Changes(nonce) => write!(f, "{FOLDER}/{era:010}/{revision:020}.{nonce:016x}"),
-            Kind::Complete => write!(f, "{FOLDER}/{era:010}/{revision:020}.{COMPLETE}"),
+            Kind::Changes(nonce) => {
+                write!(f, "{FOLDER}/{timeline:010}/{revision:020}.{nonce:016x}")
+            }
+            Kind::Complete => write!(f, "{FOLDER}/{timeline:010}/{revision:020}.{COMPLETE}"),
         }
     }
 }
 
-/// The object that begins an era.
-pub(super) fn begun(era: u64) -> String {
-    format!("{FOLDER}/{era:010}/begun")
+/// The object that begins a timeline.
+pub(super) fn begun(timeline: u64) -> String {
+    format!("{FOLDER}/{timeline:010}/begun")
 }
 
 /// The object with the disks of log-nodes.
-pub(super) fn disks(era: u64, revision: u64) -> String {
-    format!("{FOLDER}/{era:010}/disks.{revision:020}")
+pub(super) fn disks(timeline: u64, revision: u64) -> String {
+    format!("{FOLDER}/{timeline:010}/disks.{revision:020}")
 }
 
 /// Whether this is the name of such an object.
 pub(super) fn is_disks(text: &str) -> bool {
-    let parsed = split(text).and_then(|(era, file)| {
+    let parsed = split(text).and_then(|(timeline, file)| {
         let revision = file.strip_prefix("disks.")?.parse().ok()?;
-        Some(disks(era, revision))
+        Some(disks(timeline, revision))
     });
     parsed.is_some_and(|name| name == text)
 }
 
-/// The era of any object of the mirror.
-pub(super) fn era_of(text: &str) -> Option<u64> {
-    split(text).map(|(era, _)| era)
+/// The timeline of any object of the mirror.
+pub(super) fn timeline_of(text: &str) -> Option<u64> {
+    split(text).map(|(timeline, _)| timeline)
 }
 
 fn split(text: &str) -> Option<(u64, &str)> {
-    let (era, file) = text
+    let (timeline, file) = text
         .strip_prefix(FOLDER)?
         .strip_prefix('/')?
         .split_once('/')?;
-    Some((era.parse().ok()?, file))
+    Some((timeline.parse().ok()?, file))
 }
 
 #[cfg(test)]
@@ -105,7 +107,7 @@ mod tests {
     #[test]
     fn names_read_as_documented() {
         let name = |kind| Name {
-            era: 2,
+            timeline: 2,
             revision: 17,
             kind,
         };
@@ -123,7 +125,7 @@ mod tests {
             assert_eq!(Name::parse(text), Some(name));
         }
         assert_eq!(begun(2), "catalog/0000000002/begun");
-        assert_eq!(era_of(&begun(2)), Some(2));
+        assert_eq!(timeline_of(&begun(2)), Some(2));
         for other in [
             "catalog/2/17.complete",
             "catalog/0000000002/begun",

@@ -15,7 +15,7 @@ use crate::StorageError;
 /// Objects with changes that are read concurrently.
 const READS: usize = 16;
 
-/// What the objects of the newest era say.
+/// What the objects of the newest timeline say.
 pub(super) struct LastChanges {
     pub(super) position: Position,
     /// The revision of the complete copy.
@@ -39,11 +39,11 @@ impl LastChanges {
     }
 }
 
-/// The last era with a complete copy. An abandoned bootstrap leaves an
-/// era without one.
-pub(super) fn newest_era(names: &[Name]) -> Option<u64> {
+/// The last timeline with a complete copy. An abandoned bootstrap leaves an
+/// timeline without one.
+pub(super) fn newest_timeline(names: &[Name]) -> Option<u64> {
     let complete = names.iter().filter(|name| name.kind == Kind::Complete);
-    complete.map(|name| name.era).max()
+    complete.map(|name| name.timeline).max()
 }
 
 impl Mirror {
@@ -86,10 +86,13 @@ impl Mirror {
         &self,
     ) -> Result<Option<(Keys, Vec<KeyChange>)>, StorageError> {
         let names = self.names().await?;
-        let Some(era) = newest_era(&names) else {
+        let Some(timeline) = newest_timeline(&names) else {
             return Ok(None);
         };
-        let names: Vec<Name> = names.into_iter().filter(|name| name.era == era).collect();
+        let names: Vec<Name> = names
+            .into_iter()
+            .filter(|name| name.timeline == timeline)
+            .collect();
         let mut complete: Vec<&Name> = names
             .iter()
             .filter(|name| name.kind == Kind::Complete)
@@ -140,7 +143,7 @@ impl Mirror {
         let keys =
             codec::decode(&bytes).map_err(|problem| StorageError::damaged(&path, problem))?;
         let named = Position {
-            era: name.era,
+            timeline: name.timeline,
             revision: name.revision,
         };
         if keys.position != named || keys.is_complete != (name.kind == Kind::Complete) {

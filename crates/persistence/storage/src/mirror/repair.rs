@@ -18,18 +18,18 @@ const COMPARED: [&str; 5] = [
 ];
 
 impl Mirror {
-    /// The objects of an era that are damaged, each with what is wrong. If none is, but a change up to
+    /// The objects of a timeline that are damaged, each with what is wrong. If none is, but a change up to
     /// `present` is missing, the folder stands for its object. That change may still be on its way.
     ///
     /// # Errors
     /// The store is unreachable.
     pub async fn verify(
         &self,
-        era: u64,
+        timeline: u64,
         present: &Range,
     ) -> Result<Vec<(String, String)>, StorageError> {
         let (mut names, mut damaged) = (self.names().await?, Vec::new());
-        names.retain(|name| name.era == era);
+        names.retain(|name| name.timeline == timeline);
         for name in names {
             match self.load(&name).await {
                 Ok(_) | Err(StorageError::NotFound { .. }) => {}
@@ -64,7 +64,8 @@ impl Mirror {
                             .binary_search_by(|item| item.key.cmp(&change.key))
                             .is_ok()
                 });
-            all.position.era > era || all.position.era == era && has_puts && has_deletes
+            all.position.timeline > timeline
+                || all.position.timeline == timeline && has_puts && has_deletes
         });
         if !is_whole {
             damaged.push((
@@ -82,7 +83,7 @@ impl Mirror {
     /// The store fails.
     pub async fn repair(
         &self,
-        era: u64,
+        timeline: u64,
         present: &Range,
         object: &str,
         is_second_bucket: bool,
@@ -102,7 +103,7 @@ impl Mirror {
             value: Some(item.value.clone()),
         });
         let keys = keys.collect();
-        self.write_complete(Position { era, revision }, keys)
+        self.write_complete(Position { timeline, revision }, keys)
             .await?;
         // The new copy may have the same name.
         if let Some(name) = name

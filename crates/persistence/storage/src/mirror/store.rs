@@ -47,8 +47,8 @@ const LOOKS_PER_COPY: u32 = 10;
 pub enum AttachError {
     /// The metadata store lacks changes that the mirror has.
     #[error(
-        "the metadata are older than the objects: they are at revision {} of era {}, and the objects know revision {} of era {}",
-        found.revision, found.era, mirrored.revision, mirrored.era
+        "the metadata are older than the objects: they are at revision {} of timeline {}, and the objects know revision {} of timeline {}",
+        found.revision, found.timeline, mirrored.revision, mirrored.timeline
     )]
     Outdated {
         /// Where the metadata store is.
@@ -131,7 +131,7 @@ struct Shared {
 
 struct Sink {
     mirror: Mirror,
-    era: u64,
+    timeline: u64,
 }
 
 /// What has to be written.
@@ -202,8 +202,8 @@ impl MirroredStore {
     /// # Errors
     /// [`AttachError::Outdated`] if the metadata store went back in time.
     pub async fn attach(&self, mirror: Mirror) -> Result<(), AttachError> {
-        let (Position { era, .. }, _) = mirror.compare(&*self.0.inner).await?;
-        self.0.sink.get_or_init(|| Sink { mirror, era });
+        let (Position { timeline, .. }, _) = mirror.compare(&*self.0.inner).await?;
+        self.0.sink.get_or_init(|| Sink { mirror, timeline });
         Ok(self.0.settle().await?)
     }
 
@@ -242,7 +242,7 @@ impl MirroredStore {
             return Ok(());
         };
         let names = sink.mirror.names().await?;
-        let ours = || names.iter().filter(|name| name.era == sink.era);
+        let ours = || names.iter().filter(|name| name.timeline == sink.timeline);
         let copies = ours().filter(|name| name.kind == Kind::Complete);
         let newest = copies.map(|name| name.revision).max();
         let later = ours().filter(|name| Some(name.revision) > newest).count();
@@ -253,7 +253,7 @@ impl MirroredStore {
             }
             self.0.copy(sink, &mut writing).await?;
         }
-        sink.mirror.delete_old(sink.era).await?;
+        sink.mirror.delete_old(sink.timeline).await?;
         Ok(())
     }
 }
@@ -315,9 +315,9 @@ impl Shared {
         }
         let count = changes.len();
         let is_acknowledged = !changes.iter().all(is_note_of_restore);
-        sink.mirror.write_changes(sink.era, changes).await?;
+        sink.mirror.write_changes(sink.timeline, changes).await?;
         if is_acknowledged {
-            self.confirm_era(sink).await?;
+            self.confirm_timeline(sink).await?;
         }
         // Nobody else takes anything out, and this was not interrupted since.
         self.outbox.lock().changes.drain(..count);
@@ -349,23 +349,23 @@ impl Shared {
                 value: Some(item.value),
             });
             let at = Position {
-                era: sink.era,
+                timeline: sink.timeline,
                 revision: listed.revision,
             };
             sink.mirror.write_complete(at, keys.collect()).await?;
             *checksum = Some(now);
         }
-        self.confirm_era(sink).await?;
+        self.confirm_timeline(sink).await?;
         let mut outbox = self.outbox.lock();
         outbox.changes.drain(..count);
         outbox.copies_made = owed;
         Ok(())
     }
 
-    /// Refuses to acknowledge anything once a later era has begun. The process that begins one
+    /// Refuses to acknowledge anything once a later timeline has begun. The process that begins one
     /// reads the mirror after that, so it has everything that was confirmed here.
-    async fn confirm_era(&self, sink: &Sink) -> Result<(), MirrorError> {
-        match sink.mirror.successor(sink.era).await? {
+    async fn confirm_timeline(&self, sink: &Sink) -> Result<(), MirrorError> {
+        match sink.mirror.successor(sink.timeline).await? {
             None => Ok(()),
             Some(begun) => Err(MirrorError::Superseded { begun }),
         }

@@ -123,7 +123,7 @@ async fn a_follower_sees_nothing_that_could_still_be_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_uses_the_metadata_of_an_earlier_era_is_refused() {
+async fn whoever_uses_the_metadata_of_an_earlier_timeline_is_refused() {
     let bucket = Bucket::new();
     let old = bucket.attached(Arc::new(MemoryStore::new())).await;
     let recovered = bucket.mirror().bootstrap().await.unwrap().unwrap();
@@ -138,7 +138,7 @@ async fn whoever_uses_the_metadata_of_an_earlier_era_is_refused() {
         .map(drop)
         .unwrap();
     let mirrored = bucket.mirror().read().await.unwrap().unwrap();
-    assert_eq!(mirrored.position.era, 1);
+    assert_eq!(mirrored.position.timeline, 1);
     assert!(mirrored.keys.contains_key("names/b"));
 }
 
@@ -188,7 +188,7 @@ async fn a_copy_after_a_deletion_is_not_left_out() {
 fn the_bytes_stay_readable() {
     let keys = Keys {
         position: Position {
-            era: 2,
+            timeline: 2,
             revision: 17,
         },
         is_complete: false,

@@ -29,24 +29,24 @@ const DATING_MAX: Duration = Duration::from_secs(2);
 
 impl Session<'_> {
     /// Brings the definitions from what the second bucket has to the present ones. `earlier` is its
-    /// era, if the metadata were bootstrapped since.
+    /// timeline, if the metadata were bootstrapped since.
     pub(super) async fn catch_up(
         &self,
         present: Range,
         earlier: Option<u64>,
     ) -> Result<(), Failure> {
         if let Some(earlier) = earlier {
-            history::carry_over(&self.second, earlier, self.era, |_| true).await?;
+            history::carry_over(&self.second, earlier, self.timeline, |_| true).await?;
         }
         let newest = self.history.list().await?.newest();
-        let (era, revision) = (self.era, present.revision);
+        let (timeline, revision) = (self.timeline, present.revision);
         let state = &mut *self.state.lock().await;
         let puts = state.jump(present, newest, self.parts.now());
         self.put_history(&puts).await?;
-        let at = Position { era, revision };
+        let at = Position { timeline, revision };
         self.mirror.write_complete(at, state.complete()).await?;
         self.parts.progress.done(Lane::Definitions);
-        Ok(self.mirror.delete_old(era).await?)
+        Ok(self.mirror.delete_old(timeline).await?)
     }
 
     /// Copies every change after `revision`, until the metadata store has forgotten one.
@@ -85,14 +85,14 @@ impl Session<'_> {
             }
             progress.waiting(Lane::Definitions, Some(since));
             objects = (objects + 1) % CHANGES_MAX;
-            let (era, mut pause) = (self.era, BACKOFF);
+            let (timeline, mut pause) = (self.timeline, BACKOFF);
             loop {
                 let putting = async {
                     self.put_history(&puts).await?;
                     let changes = puts.definitions.clone();
-                    self.mirror.write_changes(era, changes).await?;
+                    self.mirror.write_changes(timeline, changes).await?;
                     if objects == 0 {
-                        let at = Position { era, revision };
+                        let at = Position { timeline, revision };
                         self.mirror.write_complete(at, state.complete()).await?;
                     }
                     Ok::<_, Failure>(())

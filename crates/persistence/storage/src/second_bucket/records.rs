@@ -54,7 +54,7 @@ struct Positions {
 }
 
 impl Records {
-    /// Finds out where the archive of the second bucket ends. `earlier` is its era, if the metadata
+    /// Finds out where the archive of the second bucket ends. `earlier` is its timeline, if the metadata
     /// were bootstrapped since.
     pub(super) async fn open(
         session: &Session<'_>,
@@ -62,17 +62,17 @@ impl Records {
         earlier: Option<u64>,
         present: &[Versioned],
     ) -> Result<(ChannelId, Arc<Self>), Failure> {
-        let (store, era) = (session.parts.manifests.store(), session.era);
-        let first = Archive::new(Arc::clone(store), era, channel);
+        let (store, timeline) = (session.parts.manifests.store(), session.timeline);
+        let first = Archive::new(Arc::clone(store), timeline, channel);
         if let Some(earlier) = earlier {
             let old = Archive::new(Arc::clone(&session.second), earlier, channel);
             let last = old.list().await?.last();
             if last > first.list().await?.fork() {
                 return Err(claim::has_more(&format!("records of channel {channel}")));
             }
-            old.fork(era, last).await?;
+            old.fork(timeline, last).await?;
         }
-        let second = Archive::new(Arc::clone(&session.second), era, channel);
+        let second = Archive::new(Arc::clone(&session.second), timeline, channel);
         let listing = second.list().await?;
         let (mut copied, mut missing) = (listing.last(), listing.last_missing());
         let key = keys::channel_checkpoint(channel);

@@ -24,7 +24,7 @@ use crate::{ObjectPath, archive::Archive, manifests, paths::ObjectName};
 /// For each channel whose history was replaced, a record that both histories have.
 type Forks = BTreeMap<ChannelId, Lsn>;
 
-/// Compares the definitions that the second bucket has with the present ones of the same era.
+/// Compares the definitions that the second bucket has with the present ones of the same timeline.
 pub(super) fn forks(
     before: &BTreeMap<String, Bytes>,
     present: &Range,
@@ -131,7 +131,7 @@ impl Session<'_> {
         }
         self.delete_bases(forks, &diverged).await?;
         for (channel, fork) in forks {
-            let archive = Archive::new(Arc::clone(&self.second), self.era, *channel);
+            let archive = Archive::new(Arc::clone(&self.second), self.timeline, *channel);
             archive.truncate(*fork).await?;
         }
         tracing::warn!(
@@ -162,7 +162,7 @@ impl Session<'_> {
                     .values()
                     .any(|it| diverged.contains(&it.path))
             {
-                self.second.delete_named(&entry.name(self.era)).await?;
+                self.second.delete_named(&entry.name(self.timeline)).await?;
             }
         }
         Ok(())

@@ -24,7 +24,7 @@ impl Target {
     async fn archive(&self, channel: ChannelId) -> Result<Archive, Failure> {
         Ok(Archive::new(
             Arc::clone(&self.store),
-            self.history.era().await?,
+            self.history.timeline().await?,
             channel,
         ))
     }

@@ -34,22 +34,22 @@ impl RestoreService {
 
 impl Pass<'_> {
     pub(super) async fn scrub_mirror(&self, target: &Target) -> Result<(), Failure> {
-        let (mirror, era) = (
+        let (mirror, timeline) = (
             Mirror::new(Arc::clone(&target.store)),
-            target.history.era().await?,
+            target.history.timeline().await?,
         );
         let present = self.service.parts.manifests.meta().range("").await?;
-        if mirror.verify(era, &present).await?.is_empty() {
+        if mirror.verify(timeline, &present).await?.is_empty() {
             return Ok(());
         }
         // Damaged definitions keep a second bucket from following, so they can't wait for it.
         if !target.is_second || mirror.read().await.is_ok() {
             self.wait_for_changes(target).await?;
         }
-        for (object, problem) in mirror.verify(era, &present).await? {
+        for (object, problem) in mirror.verify(timeline, &present).await? {
             let is_repaired = self.request.repairs
                 && mirror
-                    .repair(era, &present, &object, target.is_second)
+                    .repair(timeline, &present, &object, target.is_second)
                     .await?;
             let repair = is_repaired.then(|| "copied from the metadata store".to_owned());
             self.note_other(target, object, problem, repair).await;
@@ -81,7 +81,7 @@ impl Pass<'_> {
     async fn scrub_oldest_base(&self) -> Result<(), Failure> {
         let history = &self.first.history;
         if let Some(entry) = history.missing_base().await? {
-            let name = entry.name(history.era().await?);
+            let name = entry.name(history.timeline().await?);
             let is_back = self.request.repairs && history.restore_base(entry).await?;
             let problem = format!("the history has lost its beginning: object {name} is missing");
             self.note_other(

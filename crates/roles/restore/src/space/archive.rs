@@ -57,7 +57,7 @@ impl RestoreService {
     pub(super) async fn archive_of(&self, channel: ChannelId) -> Result<Archive, Failure> {
         Ok(Archive::new(
             Arc::clone(&self.parts.store),
-            self.window.history.era().await?,
+            self.window.history.timeline().await?,
             channel,
         ))
     }

@@ -18,8 +18,8 @@ impl RestoreService {
         until: Timestamp,
     ) -> Result<Reader, Failure> {
         let end = self.parts.streams.point_of_channel(channel, until).await?;
-        let era = self.window.history.era().await?;
-        let archive = Archive::new(Arc::clone(&self.parts.store), era, channel);
+        let timeline = self.window.history.timeline().await?;
+        let archive = Archive::new(Arc::clone(&self.parts.store), timeline, channel);
         let after = wanted
             .iter()
             .map(|(_, after)| *after)

@@ -113,7 +113,8 @@ impl RestoreService {
             let listing = match found.archives.entry(channel) {
                 btree_map::Entry::Occupied(known) => known.into_mut(),
                 btree_map::Entry::Vacant(new) => {
-                    let archive = Archive::new(Arc::clone(store), history.era().await?, channel);
+                    let archive =
+                        Archive::new(Arc::clone(store), history.timeline().await?, channel);
                     new.insert(archive.list().await?)
                 }
             };

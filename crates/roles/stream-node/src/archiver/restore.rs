@@ -20,8 +20,8 @@ use crate::{claim::Claim, node::Node};
 /// The archive does not go back to the end of the log, or one of them can't be read.
 pub(crate) async fn restore_log(id: ChannelId, node: &Node) -> Result<(), Failure> {
     let components = &node.components;
-    let era = Position::of(&*components.meta).await?.era;
-    let archive = Archive::new(Arc::clone(&components.store), era, id);
+    let timeline = Position::of(&*components.meta).await?.timeline;
+    let archive = Archive::new(Arc::clone(&components.store), timeline, id);
     let archived = archive.resume().await?.last();
     let logged = components.wal.committed(id).await;
     let last = logged.map_err(|e| Failure::from(e).within(format_args!("channel {id}")))?;

@@ -25,7 +25,7 @@ const INDEPENDENT: [&str; 7] = [
     "worker/",
     keys::FORMAT_LEVEL,
     keys::CLUSTER_ID,
-    keys::ERA,
+    keys::TIMELINE,
 ];
 
 /// Definitions in memory, and a catalog over them. The catalog has checked every value.

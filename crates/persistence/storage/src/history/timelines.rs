@@ -1,4 +1,4 @@
-//! Carries the history over into a later era, in which nothing was written yet.
+//! Carries the history over into a later timeline, in which nothing was written yet.
 
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -8,8 +8,8 @@ use crate::{StorageError, Store};
 /// Objects that are copied concurrently.
 const COPIES: usize = 32;
 
-/// Copies the history of the era `from` into the era `to`, without the bases of all collections
-/// that `is_valid` rejects. The clean-up of the new era deletes the originals.
+/// Copies the history of the timeline `from` into the timeline `to`, without the bases of all collections
+/// that `is_valid` rejects. The clean-up of the new timeline deletes the originals.
 ///
 /// # Errors
 /// The store is unreachable. What was copied until then is a shorter history.
