@@ -49,6 +49,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: CtlCommand,
     },
+    /// Encrypt databases, and show or rotate their keys.
+    Keys {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: crate::keys::KeysCommand,
+    },
     /// Show whether an upgrade can still be rolled back, or finish it.
     Upgrade {
         #[command(flatten)]

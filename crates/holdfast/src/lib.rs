@@ -12,6 +12,7 @@
 //! | `copy`              | copies collections from another server                            |
 //! | `changes`           | prints the changes of a collection                                |
 //! | `jobs`              | lists, shows and cancels jobs                                     |
+//! | `keys`              | shows and changes the keys of encrypted databases                 |
 //! | `region`            | shows the sites, and changes their roles                          |
 //! | `bootstrap`         | a server from a backup or from its object store                   |
 //! | `scrub`             | verifies and repairs stored objects                               |
@@ -40,6 +41,7 @@ mod ctl;
 mod export;
 mod host;
 mod jobs;
+mod keys;
 mod kubernetes;
 mod login;
 mod program;

@@ -9,8 +9,8 @@ use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
 
 use crate::{
-    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, jobs, kubernetes, region,
-    reload, scrub, server, standalone, store_check, trim, upgrade,
+    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, jobs, keys, kubernetes,
+    region, reload, scrub, server, standalone, store_check, trim, upgrade,
 };
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.
@@ -78,6 +78,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::History { server, history } => answer(backups::history(&server, history)),
         cli::Command::Jobs { server, command } => {
             print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
+        }
+        cli::Command::Keys { server, command } => {
+            print(&runtime(None)?.block_on(keys::run(&server, command))?)
         }
         cli::Command::Upgrade { server, command } => {
             print(&runtime(None)?.block_on(upgrade::run(&server, command))?)

@@ -27,6 +27,12 @@ auth:
   # Empty: the chart generates one, which needs `helm install` rather than `helm template`.
   existingSecret: ""
 
+# See docs/operations/encryption.md. Vault and KMS are in settings.encryption.
+encryption:
+  # A Secret of root keys, 32 random bytes each. Its key NAME is file/NAME, and `default` encrypts
+  # every new database.
+  secret: ""
+
 tls:
   # For clients, between the processes, and for the chart's etcd. Choose it at the installation.
   enabled: false

@@ -12,6 +12,7 @@
 //! | `state`       | the metadata that it has, and the history that a change makes    |
 //! | `definitions` | the lane of the definitions                                      |
 //! | `records`     | the lane of a channel's archive                                  |
+//! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the lane of manifests and what they name; flush marks and bases  |
 //! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
@@ -27,6 +28,7 @@ mod definitions;
 mod files;
 mod first_rows;
 mod garbage;
+mod keyrings;
 mod progress;
 mod records;
 mod rewind;
@@ -34,10 +36,16 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures::{StreamExt, future::try_join_all, stream::FuturesUnordered};
+use holdfast_crypto::KeyId;
 use holdfast_meta::{Channels, MetaStore};
 use holdfast_runtime::{Backoff, Clock, MemoryBudget};
 use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
@@ -132,6 +140,8 @@ struct Session<'s> {
     /// Held until the second bucket has a change, so that nobody sees the state ahead of it.
     state: Mutex<State>,
     records: parking_lot::Mutex<BTreeMap<ChannelId, Arc<Records>>>,
+    /// Data keys that the second bucket is known to have.
+    copied_keys: parking_lot::Mutex<BTreeSet<KeyId>>,
 }
 
 impl SecondBucket {
@@ -194,6 +204,7 @@ impl SecondBucket {
             timeline,
             state: Mutex::new(State::new(before.map(|before| before.keys))),
             records: parking_lot::Mutex::default(),
+            copied_keys: parking_lot::Mutex::default(),
         };
         if !forks.is_empty() {
             Box::pin(session.rewind(&forks, &present)).await?;

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::{
     CollectionMeta, FormatLevel, NewCollection,
+    keyring::CIPHER_ENABLED,
     property::{DYNAMIC, ISOLATION, QUERY_MODE, is_on},
 };
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Pair, Params};
@@ -44,12 +45,25 @@ impl CoordinatorService {
             properties::check_database(key, value)?;
             self.check_level_of_property(key, value)?;
         }
-        let changed = self.parts.catalog.alter_database(name, |old| {
+        let catalog = &self.parts.catalog;
+        let was_encrypted = catalog
+            .snapshot()
+            .database(name)
+            .is_ok_and(|it| it.is_encrypted());
+        let changed = catalog.alter_database(name, |old| {
             let mut new = old.to_vec();
             alter(&mut new, change);
             Ok(new)
         });
-        changed.await.map(drop)
+        let database = changed.await?;
+        // Also if it is encrypted already: an earlier call may have ended before it had added the job.
+        let enables = change.set.iter().any(|it| it.key == CIPHER_ENABLED);
+        if database.is_encrypted() && (enables || !was_encrypted) {
+            catalog
+                .add_encryption_job(&database, self.parts.clock.unix_ms())
+                .await?;
+        }
+        Ok(())
     }
 
     fn check_collection_property(&self, key: &str, value: &str) -> Result<(), Failure> {

@@ -14,6 +14,9 @@
 - {name: peer-tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}
 {{- end }}
 {{- end }}
+{{- if ($.Values.encryption).secret }}
+- {name: keys, mountPath: /etc/holdfast/keys, readOnly: true}
+{{- end }}
 {{- if $.Values.region.caSecret }}
 - {name: region, mountPath: /etc/holdfast/region, readOnly: true}
 {{- end }}
@@ -36,6 +39,9 @@
 {{- if ne $.Values.mode "standalone" }}
 - {name: peer-tls, secret: {secretName: {{ $name }}-peer-tls, defaultMode: 288}}
 {{- end }}
+{{- end }}
+{{- with ($.Values.encryption).secret }}
+- {name: keys, secret: {secretName: {{ . | quote }}, defaultMode: 288}}
 {{- end }}
 {{- with $.Values.region.caSecret }}
 - {name: region, secret: {secretName: {{ . | quote }}, items: [{key: ca.crt, path: ca.crt}]}}

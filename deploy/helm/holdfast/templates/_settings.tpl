@@ -9,6 +9,10 @@
   {{- if and $values.monitoring.serviceMonitor (not $values.monitoring.tokenSecret) }}{{ $_ := set $own.auth "open_metrics" true }}{{ end -}}
 {{- end -}}
 
+{{- if ($values.encryption).secret -}}
+  {{- $_ := set $own "encryption" (dict "key_dir" "/etc/holdfast/keys" "key_file" "/etc/holdfast/keys/default") -}}
+{{- end -}}
+
 {{- $peer := dict "cert_file" "/etc/holdfast/peer-tls/tls.crt" "key_file" "/etc/holdfast/peer-tls/tls.key" "ca_file" "/etc/holdfast/peer-tls/ca.crt" -}}
 {{- if $values.tls.enabled -}}
   {{- $_ := set $own "tls" (dict "cert_file" "/etc/holdfast/tls/tls.crt" "key_file" "/etc/holdfast/tls/tls.key" "ca_file" "/etc/holdfast/tls/ca.crt") -}}

@@ -209,6 +209,7 @@ impl Records {
                     let bytes: usize = records.iter().map(|record| record.payload.len()).sum();
                     let budget = &session.parts.budget;
                     let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
+                    session.wait_for_keyrings(&records).await?;
                     match copy_imported(session, &records).await {
                         Ok(()) => {
                             self.second.put(records).await?;

@@ -169,6 +169,14 @@ impl State {
         new.filter_map(recorded).collect()
     }
 
+    /// Whether it has these definitions, or later values of them.
+    pub(super) fn has_all(&self, stored: &Range) -> bool {
+        stored.items.iter().all(|item| {
+            let known = self.definitions.get(&item.key);
+            known.is_some_and(|known| known.revision >= item.mod_revision)
+        })
+    }
+
     fn is_site(&self) -> bool {
         self.definitions.contains_key(keys::TOPOLOGY)
     }

@@ -1,0 +1,141 @@
+//! `holdfast keys`: shows and changes the keys of encrypted databases.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use holdfast_proto::admin::{self as pb, method};
+use holdfast_runtime::escape::one_line;
+use serde_json::{Value, json};
+
+use crate::{backups::remote::ProgressLine, cli::RemoteFlags, ctl::table::Table, jobs::utc};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeysCommand {
+    /// Show which databases are encrypted or locked, and what is plain or needs an old key.
+    Status,
+    /// Encrypt a database while it serves, and wait until its files are rewritten.
+    Encrypt(RootKeyFlags),
+    /// Give a database a new data key, and wait until its files are rewritten.
+    Rotate {
+        /// Name of the database.
+        database: String,
+    },
+    /// Replace the root keys of a database, or move to their newest versions.
+    Rewrap(RootKeyFlags),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RootKeyFlags {
+    /// Name of the database.
+    database: String,
+    /// All its root keys, such as vault/shop,file/recovery. Default: the present ones, or the server's.
+    #[arg(long = "key", value_name = "PROVIDER/NAME", value_delimiter = ',')]
+    root_keys: Vec<String>,
+}
+
+/// Runs the command. Returns its output.
+pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Result<String> {
+    let client = flags.connect().await?;
+    let request = |it: RootKeyFlags| pb::RootKeys {
+        database: it.database,
+        root_keys: it.root_keys,
+    };
+    let output = |json: Value, text| {
+        Ok(if flags.json {
+            format!("{json:#}\n")
+        } else {
+            text
+        })
+    };
+    let started = match command {
+        KeysCommand::Status => {
+            let status = client
+                .call(method::KEYS_STATUS, pb::KeyStatusRequest { usage: true })
+                .await?;
+            let databases = Vec::from_iter(status.databases.iter().map(as_json));
+            return output(
+                json!({"databases": databases, "notes": status.notes}),
+                as_text(&status),
+            );
+        }
+        KeysCommand::Rewrap(it) => {
+            let keys = client
+                .call(method::KEYS_REWRAP, request(it))
+                .await?
+                .root_keys;
+            let text = format!(
+                "wrapped with {}; earlier backups need the earlier root keys\n",
+                keys.join(", ")
+            );
+            return output(json!({ "root_keys": keys }), text);
+        }
+        KeysCommand::Encrypt(it) => client.call(method::KEYS_ENCRYPT, request(it)).await?,
+        KeysCommand::Rotate { database } => {
+            client
+                .call(method::KEYS_ROTATE, pb::RotateKeyRequest { database })
+                .await?
+        }
+    };
+    let (id, mut line) = (started.job.unsigned_abs(), ProgressLine::default());
+    let job = loop {
+        let job = client.call(method::JOBS_GET, pb::JobId { id }).await;
+        let job = job.with_context(|| format!("the job goes on: see `holdfast jobs show {id}`"))?;
+        if job.ended_ms.is_some() {
+            break job;
+        }
+        line.show_text(&format!("job {id} rewrites the files: {}%", job.percent));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    line.clear();
+    ensure!(
+        job.state == "completed",
+        "job {id} {}: {}; `holdfast keys encrypt` rewrites the remaining files",
+        job.state,
+        job.detail
+    );
+    let text = "the collections have the newest key; `holdfast keys status` shows what history and backups keep\n";
+    output(json!({ "job": id }), text.to_owned())
+}
+
+fn as_json(it: &pb::DatabaseKeys) -> Value {
+    let usage = it.usage.iter().map(
+        |it| json!({"data_key": it.data_key, "place": it.place, "files": it.files, "bytes": it.bytes}),
+    );
+    json!({
+        "name": it.name, "id": it.id, "state": it.state, "problem": it.problem, "keyring": it.keyring,
+        "root_keys": it.root_keys, "data_key": it.data_key, "data_key_created_ms": it.data_key_created_ms,
+        "usage": Vec::from_iter(usage),
+    })
+}
+
+fn as_text(status: &pb::KeyStatus) -> String {
+    let mut keys = Table::new(&["DATABASE", "STATE", "ROOT KEYS", "DATA KEY", "PROBLEM"]);
+    let mut files = Table::new(&["DATABASE", "DATA KEY", "NEEDED BY", "FILES", "BYTES"]);
+    for it in &status.databases {
+        let name = match it.name.as_str() {
+            "" => format!("(dropped, id {})", it.id),
+            name => name.to_owned(),
+        };
+        for row in it.usage.iter().cloned() {
+            let [count, bytes] = [row.files, row.bytes].map(|number| number.to_string());
+            files.row([name.clone(), row.data_key, row.place, count, bytes]);
+        }
+        let key = match it.data_key {
+            0 => String::new(),
+            number => format!("{number}, since {}", utc(it.data_key_created_ms)),
+        };
+        let (state, problem) = (it.state.clone(), it.problem.clone());
+        keys.row([name, state, it.root_keys.join(","), key, problem]);
+    }
+    let mut text = String::new();
+    keys.print(&mut text, "no databases");
+    text.push('\n');
+    files.print(&mut text, "no files");
+    for note in &status.notes {
+        text += &format!("note: {}\n", one_line(note));
+    }
+    text
+}
