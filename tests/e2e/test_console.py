@@ -179,7 +179,7 @@ def test_vectors_in_structs_are_searched_by_element_and_by_list(page, open_serve
     expect(hits).to_contain_text("7.0000")
 
 
-def test_a_wrong_delete_is_undone_on_the_time_line(page, open_server):
+def test_a_wrong_delete_is_undone_on_the_timeline(page, open_server):
     client = books(open_server, "mistakes")
     page.goto(f"{open_server.http}/ui/#/collection?db=mistakes&name=books")
     enter(page, "Filter", "id >= 10")
@@ -188,7 +188,7 @@ def test_a_wrong_delete_is_undone_on_the_time_line(page, open_server):
     assert count(client) == 10
     client.insert("books", [{"id": 100, "vector": [0, 0]}])
 
-    link(page.get_by_role("main"), "Time line").click()
+    link(page.get_by_role("main"), "Timeline").click()
     button(page, "Just before: 40 keys deleted").click()
     expect(page.get_by_text("50 rows then, 11 rows now")).to_be_visible()
     expect(page.get_by_role("cell", name="book 19")).to_be_visible()
@@ -211,14 +211,14 @@ def test_the_administrator_of_a_database_undoes_a_delete_and_a_drop(page, closed
     page.goto(f"{closed_server.http}/ui/")
     log_in(page, "owner", PASSWORD)
     link(page, "books").click()
-    link(page.get_by_role("main"), "Time line").click()
+    link(page.get_by_role("main"), "Timeline").click()
     button(page, "Undo this delete: 40 keys deleted").click()
     confirm(page, "Bring back")
     expect(page.get_by_role("cell", name="corrected")).to_be_visible()
     assert count(root) == 50
 
     root.drop_collection("books")
-    link(page.get_by_role("navigation", name="Pages"), "Time line").click()
+    link(page.get_by_role("navigation", name="Pages"), "Timeline").click()
     button(page, "Bring it back: books").click()
     confirm(page, "Restore")
     assert count(root) == 50

@@ -9,6 +9,7 @@ import { jobsPage } from "./cluster/jobs.js";
 import { nodesPage } from "./cluster/nodes.js";
 import { collectionPage } from "./data/collection.js";
 import { collectionsPage } from "./data/collections.js";
+import { uploadPage } from "./data/upload.js";
 import { connection, Failure, openSession, pause, session, setLogin } from "./lib/api.js";
 import { toasts } from "./lib/dialogs.js";
 import { fill, h, icon } from "./lib/dom.js";
@@ -19,10 +20,15 @@ import { backupsPage } from "./recovery/backups.js";
 import { protectionPage } from "./recovery/protection.js";
 import { regionsPage } from "./recovery/regions.js";
 import { timelinePage } from "./recovery/timeline.js";
+import { requestsPage } from "./requests/editor.js";
 
 /** @type {Record<string, [address: string, title: string, icon: import("./lib/dom.js").Icon, page: Page][]>} */
 const SECTIONS = {
-  Data: [["collections", "Collections", "collections", collectionsPage]],
+  Data: [
+    ["collections", "Collections", "collections", collectionsPage],
+    ["import", "Import", "upload", uploadPage],
+    ["requests", "Requests", "terminal", requestsPage],
+  ],
   Cluster: [
     ["nodes", "Nodes", "nodes", nodesPage],
     ["activity", "Activity", "activity", activityPage],
@@ -30,7 +36,7 @@ const SECTIONS = {
   ],
   Recovery: [
     ["protection", "Protection", "shield", protectionPage],
-    ["timeline", "Time line", "history", timelinePage],
+    ["timeline", "Timeline", "history", timelinePage],
     ["backups", "Backups", "archive", backupsPage],
     ["regions", "Regions", "globe", regionsPage],
   ],
@@ -69,7 +75,7 @@ function isAllowed(page) {
   if (session.is_admin) return true;
   if (page === "timeline") return session.recovers.length > 0;
   if (page === "users" || page === "roles") return session.sees_roles;
-  return ["collections", "activity", "keys"].includes(page);
+  return ["collections", "import", "requests", "activity", "keys"].includes(page);
 }
 
 function showPage() {

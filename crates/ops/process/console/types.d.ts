@@ -10,6 +10,10 @@ type Row = Record<string, Json>;
 type Tone = "good" | "warn" | "bad" | "plain";
 type Page = (query: URLSearchParams) => Child;
 
+interface JSON {
+  rawJSON(text: string): unknown;
+}
+
 interface Session {
   user: string | null;
   /** The name of a user of the identity provider. */
@@ -52,7 +56,7 @@ interface Field {
 
 /** What is needed to show rows. */
 interface Schema {
-  fields: Pick<Field, "name" | "type" | "primaryKey">[];
+  fields: Pick<Field, "name" | "type" | "primaryKey" | "nullable" | "isFunctionOutput">[];
   structFields: { name: string; fields: Schema["fields"] }[];
   enableDynamicField: boolean;
 }
@@ -112,6 +116,7 @@ interface ClusterStatus {
     name: string;
     database: string;
     rows: number | null;
+    rows_are_estimated: boolean;
     replicas: number;
     nodes: { node: string; segments: number; rows: number; bytes: number; opening: number }[];
   }[];
@@ -193,4 +198,24 @@ interface JobInfo {
   detail: string;
   created_ms: number;
   ended_ms?: number;
+}
+
+/** What an import makes of its files. */
+interface ImportPlan {
+  database: string;
+  collection: string;
+  exists: boolean;
+  rows: number;
+  fields: {
+    name: string;
+    column: string | null;
+    type: string;
+    dim: number | null;
+    key: boolean;
+    nullable: boolean;
+    note: string;
+  }[];
+  notes: string[];
+  written: number;
+  skipped: number;
 }

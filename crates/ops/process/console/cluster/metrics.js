@@ -19,44 +19,8 @@ export async function readMetrics() {
   }));
 }
 
-/**
- * @param {Sample[]} samples
- * @param {string} name
- * @param {(labels: Record<string, string>) => boolean} counts
- */
-export function sum(samples, name, counts = () => true) {
-  return samples.reduce((total, it) => (it.name === name && counts(it.labels) ? total + it.value : total), 0);
-}
-
-/**
- * A quantile of the calls between two readings in milliseconds, interpolated as Prometheus does. NaN without calls.
- * @param {Sample[]} before
- * @param {Sample[]} after
- * @param {string[]} calls
- * @param {number} share
- */
-export function latency(before, after, calls, share) {
-  /** @type {Map<number, number>} */
-  const buckets = new Map();
-  /** @type {(samples: Sample[], sign: number) => void} */
-  const add = (samples, sign) => {
-    for (const { name, labels, value } of samples) {
-      if (name !== "holdfast_proxy_request_seconds_bucket" || !calls.includes(labels.rpc)) continue;
-      const bound = labels.le === "+Inf" ? Infinity : 1000 * Number(labels.le);
-      buckets.set(bound, (buckets.get(bound) ?? 0) + sign * value);
-    }
-  };
-  add(after, 1);
-  add(before, -1);
-  const rank = share * (buckets.get(Infinity) ?? 0);
-  let [low, below] = [0, 0];
-  for (const [high, upTo] of [...buckets].sort((a, b) => a[0] - b[0])) {
-    if (rank > 0 && upTo >= rank)
-      return high === Infinity ? low : low + ((high - low) * (rank - below)) / (upTo - below);
-    [low, below] = [high, upTo];
-  }
-  return NaN;
-}
+/** @type {(samples: Sample[], name: string) => number} */
+const sum = (samples, name) => samples.reduce((total, it) => (it.name === name ? total + it.value : total), 0);
 
 export function memoryCard() {
   const read = async () => (await readMetrics()).filter(({ name }) => name.startsWith("holdfast_runtime_memory_"));

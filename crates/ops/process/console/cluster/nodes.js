@@ -1,5 +1,6 @@
 // Zones, nodes, channels, replicas and the copies of the logs.
 
+import { rowCount } from "../data/fields.js";
 import { clusterStatus } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, duration, number } from "../lib/format.js";
@@ -111,7 +112,7 @@ function replicaTable(status, place) {
       ["Collection", (it) => link(it.database, it.name)],
       ["Flushed rows are served by", (it) => it.nodes.map(served)],
       ["Replicas", (it) => it.replicas, "number"],
-      ["Stored rows", (it) => (it.rows === null ? muted("unknown") : number(it.rows)), "number"],
+      ["Rows", (it) => (it.rows === null ? muted("unknown") : rowCount(it.rows, it.rows_are_estimated)), "number"],
     ],
     place,
     10,

@@ -1,15 +1,18 @@
 // One collection: its summary, its actions, and the tabs.
 
 import { pause, rest, session } from "../lib/api.js";
-import { ask, attempt, toast } from "../lib/dialogs.js";
-import { h } from "../lib/dom.js";
+import { ask, toast } from "../lib/dialogs.js";
+import { fill, h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
 import { later, load } from "../lib/loading.js";
 import { go, href, hrefOf, refresh, targetOf } from "../lib/route.js";
 import { button, card, empty, heading, stats } from "../lib/widgets.js";
-import { countRows, describe, flushedSize, loadBadge } from "./fields.js";
+import { describe, flushedSize, liveRows, loadBadge } from "./fields.js";
 import { importTab } from "./import.js";
+import { indexesTab, loadCollection } from "./indexes.js";
 import { mapTab } from "./map.js";
+import { partitionsTab } from "./partitions.js";
+import { recallTab } from "./recall.js";
 import { rowsTab } from "./rows.js";
 import { schemaTab } from "./schema.js";
 import { searchTab } from "./search.js";
@@ -21,7 +24,10 @@ const TABS = [
   ["rows", "Rows", rowsTab, true],
   ["search", "Search", searchTab, true],
   ["map", "Map", mapTab, true],
+  ["recall", "Recall", recallTab, true],
   ["schema", "Schema", schemaTab, false],
+  ["indexes", "Indexes", indexesTab, false],
+  ["partitions", "Partitions", partitionsTab, false],
   ["import", "Import", importTab, false],
 ];
 
@@ -30,11 +36,7 @@ function drop(target) {
   const name = target.collectionName;
   ask({
     title: `Drop ${name}`,
-    content: h(
-      "p",
-      {},
-      "Its rows and indexes go with it. Within the recovery window, the time line can bring it back.",
-    ),
+    content: h("p", {}, "Its rows and indexes go with it. Within the recovery window, the timeline can bring it back."),
     action: "Drop",
     destroys: name,
     run: async () => {
@@ -62,7 +64,7 @@ function release(target) {
  */
 function notLoaded(target, about, reload) {
   if (about.load !== "LoadStateLoading") {
-    const start = button("Load", () => attempt(() => rest("collections/load", target).then(reload)), "primary");
+    const start = button("Load", () => loadCollection(target, about), "primary");
     return card("", empty("collections", "Not loaded", "Rows can be read once the collection is loaded.", start));
   }
   const waiting = card("", empty("collections", "Loading", "The rows appear here when it is done."));
@@ -89,7 +91,7 @@ export function collectionPage(query) {
         title,
         about.description,
         (session.is_admin || session.recovers.includes(target.dbName)) &&
-          h("a", { class: "button", href: hrefOf("timeline", target) }, "Time line"),
+          h("a", { class: "button", href: hrefOf("timeline", target) }, "Timeline"),
         about.load === "LoadStateLoaded" && button("Release", () => release(target)),
         button("Drop", () => drop(target), "danger"),
       ),
@@ -108,13 +110,21 @@ function summary(target, about) {
   /** @type {[string, Child][]} */
   const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
   return stats([
-    // Only a query leaves out the deleted rows that are still stored.
-    about.load === "LoadStateLoaded"
-      ? ["Rows", later(countRows(target, "").then(number))]
-      : ["Stored rows", later(rest("collections/get_stats", target).then((found) => number(found.rowCount)))],
+    ["Rows", rowsStat(target)],
     ...size,
     ["State", loadBadge(about)],
     ["Shards", number(about.shardsNum)],
     ["Consistency", about.consistencyLevel],
   ]);
+}
+
+/**
+ * Counts again on the event `recount`.
+ * @param {Target} target
+ */
+function rowsStat(target) {
+  const onrecount = () => fill(element, later(liveRows(target)));
+  const element = h("span", { id: "row-count", onrecount });
+  onrecount();
+  return element;
 }

@@ -1,6 +1,6 @@
 // The databases, and the collections of one of them.
 
-import { rest, session } from "../lib/api.js";
+import { admin, rest, session } from "../lib/api.js";
 import { ask, toast } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
@@ -14,13 +14,14 @@ import {
   input,
   labelled,
   muted,
+  notice,
   pagedTable,
   select,
   time,
   toolbar,
 } from "../lib/widgets.js";
 import { createCollection } from "./create.js";
-import { allFields, describe, flushedSize, isVector, loadBadge, typeName } from "./fields.js";
+import { allFields, describe, flushedSize, isVector, liveRows, loadBadge, typeName } from "./fields.js";
 import { createSample } from "./sample.js";
 
 /**
@@ -82,21 +83,43 @@ function collectionTable(listed) {
     item.about ??= describe(item.target);
     return later(item.about.then(show));
   };
-  const rows = async (/** @type {Target} */ target) => number((await rest("collections/get_stats", target)).rowCount);
   return pagedTable(listed, [
     ["Name", ({ target }) => h("a", { href: hrefOf("collection", target), class: "name" }, target.collectionName)],
     ["State", (item) => detail(item, loadBadge)],
-    ["Stored rows", ({ target }) => later(rows(target)), "number"],
+    ["Rows", ({ target }) => later(liveRows(target)), "number"],
     session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number wide"],
     ["Vectors", (item) => detail(item, (about) => allFields(about).filter(isVector).map(typeName).join(", ")), "wide"],
     ["Created", (item) => detail(item, (about) => muted(time(about.createdTime))), "wide"],
   ]);
 }
 
+/** @param {string} dbName */
+function lockNotice(dbName) {
+  const element = h("div");
+  const show = (/** @type {{databases: Row[]}} */ { databases }) => {
+    const locked = databases.find((it) => it.name === dbName && it.state === "locked");
+    fill(
+      element,
+      locked &&
+        notice(
+          `${dbName} is locked: its rows can't be read or written until its key is available. ${locked.problem}`,
+          "warn",
+        ),
+    );
+  };
+  // Without this answer, each read of a locked database still says why it fails.
+  admin("keys/status").then(show, () => {});
+  return element;
+}
+
 /** @type {Page} */
 export function collectionsPage(query) {
   const { dbName } = targetOf(query);
-  const create = () => button("New collection", () => createCollection(dbName), "primary");
+  const actions = [
+    button("New database", createDatabase),
+    button("New collection", () => createCollection(dbName)),
+    h("a", { class: "button primary", href: href("import", { db: dbName }) }, "Import a file"),
+  ];
   const list = h("div");
   /** @type {Listed[]} */
   let all = [];
@@ -124,15 +147,25 @@ export function collectionsPage(query) {
       return empty(
         "collections",
         `No collections in ${dbName}`,
-        "Create one here or from any Milvus client, or look around with a sample of made-up rows.",
+        "Import a Parquet, CSV or JSON file, look around with a sample, or try the API step by step.",
         button("Create a sample", () => createSample(dbName)),
+        h("a", { class: "button", href: href("requests", { db: dbName }) }, "Open the tutorial"),
         dbName !== "default" && button("Drop this database", () => dropDatabase(dbName), "danger"),
       );
     },
   );
   const picker = databasePicker(dbName, (db) => go(href("collections", { db })));
   return [
-    heading("Collections", "Browse, search and map your rows.", button("New database", createDatabase), create()),
+    heading("Collections", "Browse, search and map your rows.", actions),
+    session.is_admin && lockNotice(dbName),
     card("", [toolbar(showList, picker, h("div", { class: "grow" }, labelled("Find a collection", search))), loaded]),
+    (session.is_admin || session.recovers.includes(dbName)) &&
+      h(
+        "p",
+        { class: "muted" },
+        "Missing one? The timeline lists the ",
+        h("a", { href: href("timeline", { db: dbName }) }, "dropped collections"),
+        ".",
+      ),
   ];
 }

@@ -1,7 +1,8 @@
 // What the pages about a collection need to know about its fields.
 
-import { clusterStatus, http, rest } from "../lib/api.js";
-import { bytes } from "../lib/format.js";
+import { admin, clusterStatus, http, rest } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bytes, number } from "../lib/format.js";
 import { badge, muted } from "../lib/widgets.js";
 
 /** @type {(target: Target) => Promise<Description>} */
@@ -75,7 +76,23 @@ export async function countRows(target, filter) {
   return Number(row["count(*)"]);
 }
 
-/** @param {Description} about */
+/** @type {(rows: number, isEstimate: boolean) => Child} */
+export const rowCount = (rows, isEstimate) =>
+  isEstimate
+    ? h("span", { title: "This may include deleted, replaced and expired rows." }, `~${number(rows)}`)
+    : number(rows);
+
+/**
+ * The live rows of a collection or a partition, whether or not it is loaded.
+ * @param {Target} target
+ * @param {string} [partition]
+ */
+export async function liveRows({ dbName: database, collectionName: collection }, partition) {
+  const { rows, is_estimate } = await admin("count", { database, collection, partition });
+  return rowCount(rows, is_estimate);
+}
+
+/** @param {{load: string}} about */
 export function loadBadge(about) {
   if (about.load === "LoadStateLoaded") return badge("Loaded", "good");
   return about.load === "LoadStateLoading" ? badge("Loading", "warn") : badge("Not loaded");

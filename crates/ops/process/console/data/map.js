@@ -6,8 +6,9 @@ import { count, number, short } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { card, empty, labelled, muted, select, submit, toolbar } from "../lib/widgets.js";
 import { byRows, countRows, keyOf, readableVectors, scalarOutputs } from "./fields.js";
-import { neighbourLayout, normalized, principalComponents } from "./projection.js";
-import { filterInput, showRow, textOf } from "./rows.js";
+import { nearestOf, neighbourLayout, normalized, principalComponents } from "./projection.js";
+import { showRow } from "./row.js";
+import { filterInput, textOf } from "./rows.js";
 import { scatter } from "./scatter.js";
 
 const SAMPLE_ROWS = 1000;
@@ -120,6 +121,7 @@ function map(target, about, field, layout, sample) {
       names
         .slice(0, 6)
         .map((name) => h("div", {}, muted(`${name} `), textOf(rows[at][name], fieldOf(name)).slice(0, 80))),
+    neighbours: nearestOf(vectors),
     open: (at) => showRow(target, about, rows[at][keyOf(about).name]),
   });
   // At first, the field with the fewest different values, if it has several.
@@ -137,7 +139,7 @@ function map(target, about, field, layout, sample) {
   const note = h(
     "small",
     {},
-    `${number(rows.length)} of ${count(sample.total, "row")}${reach}. Choose a point to see its row.`,
+    `${number(rows.length)} of ${count(sample.total, "row")}${reach}. Lines lead from a point to its nearest neighbours among them. Choose it to see its row.`,
   );
   return h(
     "div",

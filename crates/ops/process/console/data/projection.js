@@ -63,6 +63,19 @@ export function* principalComponents(vectors, points) {
 }
 
 /**
+ * A function from the position of a vector to those of its nearest neighbours.
+ * @param {Float32Array[]} vectors
+ */
+export function nearestOf(vectors) {
+  const squares = vectors.map((vector) => dot(vector, vector));
+  return (/** @type {number} */ at) => {
+    const distances = vectors.map((other, i) => squares[i] - 2 * dot(vectors[at], other));
+    const others = [...distances.keys()].filter((i) => i !== at);
+    return others.sort((a, b) => distances[a] - distances[b]).slice(0, NEIGHBOURS);
+  };
+}
+
+/**
  * Moves `points` so that nearest neighbours end up together, with the forces of UMAP (McInnes et al.,
  * arXiv:1802.03426) for a = b = 1 and edges of equal weight.
  * @param {Float32Array[]} vectors
@@ -72,13 +85,11 @@ export function* neighbourLayout(vectors, points) {
   yield* principalComponents(vectors, points);
   const extent = Math.max(...points.flat().map(Math.abs)) || 1;
   for (const point of points) for (const axis of [0, 1]) point[axis] *= 10 / extent;
-  const squares = vectors.map((vector) => dot(vector, vector));
+  const nearest = nearestOf(vectors);
   /** @type {[Point, Point][]} */
   const edges = [];
-  for (const [at, vector] of vectors.entries()) {
-    const distances = vectors.map((other, i) => squares[i] - 2 * dot(vector, other));
-    const nearest = [...distances.keys()].filter((i) => i !== at).sort((a, b) => distances[a] - distances[b]);
-    for (const other of nearest.slice(0, NEIGHBOURS)) edges.push([points[at], points[other]]);
+  for (const at of vectors.keys()) {
+    for (const other of nearest(at)) edges.push([points[at], points[other]]);
     yield;
   }
   const random = seededRandom();

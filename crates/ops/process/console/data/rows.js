@@ -1,13 +1,15 @@
 // Rows in pages, with a filter. Pages follow the primary key, so they go on for any number of rows.
 
 import { rest } from "../lib/api.js";
-import { ask, attempt, inform, toast } from "../lib/dialogs.js";
+import { ask, attempt, toast } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { hrefOf, refresh, remember } from "../lib/route.js";
 import { button, card, code, empty, input, labelled, muted, pager, submit, table, toolbar } from "../lib/widgets.js";
+import { download } from "./download.js";
 import { byRows, countRows, isVector, keyOf, readableVectors, scalarOutputs } from "./fields.js";
+import { showRow } from "./row.js";
 
 const PAGE_ROWS = 20;
 /** Further dynamic keys are only in the details of a row. */
@@ -23,30 +25,6 @@ const CELL_CHARS_MAX = 200;
 export function textOf(value, field) {
   if (field?.type === "Array" && value?.Data) return textOf(Object.values(value.Data)[0]?.data ?? []);
   return typeof value === "string" ? value : JSON.stringify(value ?? null);
-}
-
-/**
- * Shows a whole row, with its vectors.
- * @param {Target} target
- * @param {Schema} about
- * @param {string} key
- */
-export function showRow(target, about, key) {
-  const content = load(
-    () => rest("entities/get", { ...target, id: [key], consistencyLevel: "Strong" }),
-    (/** @type {Row[]} */ [row]) => {
-      if (!row) return empty("search", "This row is gone", "It was deleted since the page was loaded.");
-      const values = Object.entries(row).map(([name, value]) => {
-        const field = about.fields.find((it) => it.name === name);
-        // Indenting would round the largest integers.
-        const isJson = field?.type === "JSON" && typeof value === "string" && !/\d{16}/.test(value);
-        const text = isJson ? JSON.stringify(JSON.parse(value), null, 2) : textOf(value, field);
-        return [h("dt", {}, name), h("dd", { tabindex: text.length > CELL_CHARS_MAX && 0 }, text)];
-      });
-      return h("dl", { class: "values" }, values);
-    },
-  );
-  inform(`Row ${key}`, content);
 }
 
 /**
@@ -170,7 +148,7 @@ async function deleteRows(target, filter) {
     run: async () => {
       const { deleteCount } = await rest("entities/delete", { ...target, filter });
       toast(
-        `Deleted ${count(deleteCount, "row")}. Within the recovery window, the database's administrator can bring them back on the time line.`,
+        `Deleted ${count(deleteCount, "row")}. Within the recovery window, the database's administrator can bring them back on the timeline.`,
       );
       remember({ filter: "" });
       refresh();
@@ -194,9 +172,10 @@ export function rowsTab(target, about, query) {
     show();
   };
   show();
+  const save = button("Download", () => attempt(() => download(target, about, byRows(filter.value.trim()))));
   const remove = button("Delete rows", () => attempt(() => deleteRows(target, filter.value.trim())), "danger");
   return card("", [
-    toolbar(apply, h("div", { class: "grow" }, labelled("Filter", filter)), submit("Apply"), remove),
+    toolbar(apply, h("div", { class: "grow" }, labelled("Filter", filter)), submit("Apply"), save, remove),
     pages,
   ]);
 }

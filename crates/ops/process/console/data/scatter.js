@@ -16,9 +16,10 @@ const REACH = 16;
  * @param {object} source
  * @param {(points: Point[]) => Iterator<unknown>} source.layout
  * @param {(at: number) => Child} source.describe
+ * @param {(at: number) => number[]} source.neighbours
  * @param {(at: number) => void} source.open
  */
-export function scatter(length, { layout, describe, open }) {
+export function scatter(length, { layout, describe, neighbours, open }) {
   const points = Array.from({ length }, () => /** @type {Point} */ ([0, 0]));
   const label = "Map of the rows. The arrow keys choose one, and Enter opens it.";
   const canvas = h("canvas", { tabindex: 0, role: "application", "aria-label": label, "aria-busy": "true" });
@@ -42,6 +43,12 @@ export function scatter(length, { layout, describe, open }) {
     const context = canvas.getContext("2d");
     if (!context) return;
     context.scale(devicePixelRatio, devicePixelRatio);
+    for (const other of chosen < 0 ? [] : neighbours(chosen)) {
+      context.moveTo(...pixels[chosen]);
+      context.lineTo(...pixels[other]);
+    }
+    context.strokeStyle = getComputedStyle(canvas).color;
+    context.stroke();
     pixels.forEach(([x, y], at) => {
       context.globalAlpha = at === chosen ? 1 : 0.8;
       context.fillStyle = colours[at];

@@ -1,10 +1,8 @@
-// The fields, indexes, partitions and properties of a collection.
+// The fields, aliases and properties of a collection.
 
-import { rest } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { number } from "../lib/format.js";
-import { load } from "../lib/loading.js";
-import { badge, card, code, empty, muted, pagedTable, table } from "../lib/widgets.js";
+import { badge, card, code, muted, table } from "../lib/widgets.js";
+import { aliasesCard } from "./aliases.js";
 import { allFields, typeName } from "./fields.js";
 
 /**
@@ -24,23 +22,6 @@ function traits(field, about) {
   return all.map((trait) => trait && badge(trait));
 }
 
-/** @param {Row[]} indexes */
-function indexTable(indexes) {
-  if (!indexes.length)
-    return empty("search", "No indexes", "Each vector field needs one: call create_index from a client.");
-  /** @type {(index: Row) => Child} */
-  const state = ({ indexState, failReason }) =>
-    failReason ? [badge("Failed", "bad"), failReason] : badge(indexState, indexState === "Finished" ? "good" : "warn");
-  return table(indexes, [
-    ["Name", (index) => h("strong", {}, index.indexName)],
-    ["Field", (index) => index.fieldName],
-    ["Type", (index) => code(index.indexType)],
-    ["Metric", (index) => index.metricType],
-    ["State", state],
-    ["Indexed rows", (index) => `${number(index.indexedRows)} of ${number(index.totalRows)}`, "number"],
-  ]);
-}
-
 /** @type {import("./collection.js").Tab} */
 export function schemaTab(target, about) {
   const fields = table(allFields(about), [
@@ -49,26 +30,13 @@ export function schemaTab(target, about) {
     ["Traits", (field) => traits(field, about)],
     ["Description", (field) => muted(field.description)],
   ]);
-  const indexes = load(
-    () => Promise.all(about.indexes.map(({ indexName }) => rest("indexes/describe", { ...target, indexName }))),
-    (found) => indexTable(found.flat()),
-  );
-  const partitions = load(
-    () => rest("partitions/list", target),
-    (/** @type {string[]} */ names) => pagedTable(names, [["Name", (name) => name]], undefined, 10),
-  );
-  const properties = [
-    { key: "dynamic field", value: about.enableDynamicField ? "yes" : "no" },
-    { key: "aliases", value: about.aliases.join(", ") || "none" },
-    ...about.properties,
-  ];
+  const properties = [{ key: "dynamic field", value: about.enableDynamicField ? "yes" : "no" }, ...about.properties];
   const propertyTable = table(properties, [
     ["Name", ({ key }) => key],
     ["Value", ({ value }) => value],
   ]);
   return [
     card("Fields", fields),
-    card("Indexes", indexes),
-    h("div", { class: "columns" }, card("Partitions", partitions), card("Properties", propertyTable)),
+    h("div", { class: "columns" }, aliasesCard(target, about), card("Properties", propertyTable)),
   ];
 }

@@ -18,7 +18,7 @@ import {
   toolbar,
 } from "../lib/widgets.js";
 import { allFields, isVector, keyOf, readableVectors, scalarOutputs, typeName } from "./fields.js";
-import { filterInput, rowColumns, similarColumn } from "./rows.js";
+import { filterInput, rowColumns, similarColumn, textOf } from "./rows.js";
 
 const EXPLAIN = "$explain";
 
@@ -42,7 +42,7 @@ function explained(explanation) {
   /** @type {Row[]} */
   const segments = typeof explanation === "string" ? parseJson(explanation) : explanation;
   return pagedTable(segments, [
-    ["Segment", (it) => String(it.segment)],
+    ["Segment", (it) => textOf(it.segment)],
     ["State", (it) => badge(it.state)],
     ["Method", (it) => it.method],
     ["Rows", (it) => number(it.rows), "number"],

@@ -4,7 +4,7 @@
 export class Failure extends Error {
   /**
    * @param {string} message
-   * @param {"unreachable" | "unauthenticated" | "denied" | "other"} kind
+   * @param {"unreachable" | "unauthenticated" | "denied" | "locked" | "other"} kind
    */
   constructor(message, kind = "other") {
     super(message);
@@ -31,6 +31,7 @@ export const session = {
 const LOGIN = "holdfast.login";
 /** A server that says nothing for this long counts as unreachable. */
 const SILENCE_MAX_MS = 120e3;
+const DATABASE_LOCKED = 2500;
 let clockOffset = 0;
 
 /** The time by the server's clock. */
@@ -62,44 +63,94 @@ function fail(message, kind) {
   return new Failure(message, kind);
 }
 
+function headers() {
+  const login = sessionStorage.getItem(LOGIN);
+  return {
+    "Content-Type": "application/json",
+    "X-Holdfast-Console": "1",
+    ...(login && { Authorization: `Basic ${login}` }),
+  };
+}
+
+const unreachable = () =>
+  fail("The server does not answer. If this was a change, check whether it was made.", "unreachable");
+
 /**
+ * @param {number} status
+ * @param {string} text
+ */
+function refusal(status, text) {
+  const message = (text.startsWith("{") ? JSON.parse(text).message : text.trim()) || `HTTP status ${status}`;
+  return fail(message, status === 401 ? "unauthenticated" : status === 403 ? "denied" : undefined);
+}
+
+/**
+ * Sends a request, and returns its answer whatever the status.
  * @param {string} path relative to the console
+ * @param {RequestInit} request
+ */
+export async function exchange(path, request) {
+  try {
+    const response = await fetch(path, {
+      ...request,
+      headers: { ...headers(), ...request.headers },
+      cache: "no-store",
+    });
+    const isJson = response.headers.get("Content-Type")?.includes("json");
+    return { status: response.status, isJson, text: await response.text() };
+  } catch {
+    throw unreachable();
+  }
+}
+
+/**
+ * @param {string} path
  * @param {string} method
  * @param {BodyInit} [body]
  */
 async function send(path, method, body) {
-  const login = sessionStorage.getItem(LOGIN);
-  const headers = {
-    "Content-Type": "application/json",
-    "X-Holdfast-Console": "1",
-    "Accept-Type-Allow-Int64": "false",
-    ...(login && { Authorization: `Basic ${login}` }),
-  };
-  let response;
-  let text;
-  try {
-    const signal = AbortSignal.timeout(SILENCE_MAX_MS);
-    response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
-    text = await response.text();
-  } catch {
-    throw fail("The server does not answer. If this was a change, check whether it was made.", "unreachable");
-  }
-  const isJson = response.headers.get("Content-Type")?.includes("json");
-  if (response.ok) return { isJson, text };
-  const message = (isJson ? JSON.parse(text).message : text.trim()) || `HTTP status ${response.status}`;
-  throw fail(message, response.status === 401 ? "unauthenticated" : response.status === 403 ? "denied" : undefined);
+  const signal = AbortSignal.timeout(SILENCE_MAX_MS);
+  const answer = await exchange(path, { method, body, signal, headers: { "Accept-Type-Allow-Int64": "false" } });
+  if (answer.status >= 300) throw refusal(answer.status, answer.text);
+  return answer;
 }
 
 /**
- * Parses JSON. Integers that a double can't hold become text, so that no digit changes.
+ * Sends a file to a route of the administrative API, or receives one, however long that takes. Unlike `fetch`, this
+ * reports the progress of an upload, and lets the browser keep a large answer on its disk.
+ * @param {string} route
+ * @param {Blob | string} body
+ * @param {(request: XMLHttpRequest) => void} prepare
+ * @returns {Promise<Json>}
+ */
+export async function transfer(route, body, prepare) {
+  const request = new XMLHttpRequest();
+  request.open("POST", `api/v2/admin/${route}`);
+  for (const [name, value] of Object.entries(headers())) request.setRequestHeader(name, value);
+  prepare(request);
+  const warn = (/** @type {Event} */ event) => event.preventDefault();
+  addEventListener("beforeunload", warn);
+  await new Promise((resolve) => {
+    request.addEventListener("loadend", resolve);
+    request.send(body);
+  });
+  removeEventListener("beforeunload", warn);
+  if (request.status === 0) throw new Failure(`The ${route} was interrupted. Start it again.`);
+  if (request.status !== 200) throw refusal(request.status, await new Blob([request.response]).text());
+  return request.response;
+}
+
+/**
+ * Parses JSON without changing a digit.
  * @param {string} text
+ * @param {(digits: string) => unknown} keep what an integer becomes that a double can't hold
  * @returns {Json}
  */
-export function parseJson(text) {
+export function parseJson(text, keep = String) {
   if (!/(^|[:,[])\s*-?\d{16}/.test(text)) return JSON.parse(text);
   /** @type {(key: string, value: unknown, context?: {source?: string}) => unknown} */
-  const exact = (_, value, context) =>
-    /^-?\d+$/.test(context?.source ?? "") && !Number.isSafeInteger(value) ? context?.source : value;
+  const exact = (_, value, { source = "" } = {}) =>
+    /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? keep(source) : value;
   return JSON.parse(text, exact);
 }
 
@@ -120,17 +171,25 @@ export async function http(route) {
 export const ssoStep = async (step) => JSON.parse((await send("sso", "POST", JSON.stringify(step))).text);
 
 /**
- * Calls a route of the REST API, and returns its `data`.
+ * Calls a route of the REST API, and returns the whole answer with its `text`.
  * @param {string} route
  * @param {object | string} body
- * @returns {Promise<Json>}
+ * @returns {Promise<Row>}
  */
-export async function rest(route, body = {}) {
-  const sent = typeof body === "string" ? body : JSON.stringify(body);
-  const answer = parseJson((await send(`api/v2/vectordb/${route}`, "POST", sent)).text);
-  if (answer.code !== 0) throw new Failure(answer.message);
-  return answer.data;
+export async function restAnswer(route, body) {
+  const { text } = await send(
+    `api/v2/vectordb/${route}`,
+    "POST",
+    typeof body === "string" ? body : JSON.stringify(body),
+  );
+  // In a row, a large integer must not look like a string when it is printed.
+  const answer = parseJson(text, route.startsWith("entities/") ? JSON.rawJSON : String);
+  if (answer.code !== 0) throw new Failure(answer.message, answer.code === DATABASE_LOCKED ? "locked" : "other");
+  return { ...answer, text };
 }
+
+/** @type {(route: string, body?: object | string) => Promise<Json>} Returns only the `data` of the answer. */
+export const rest = async (route, body = {}) => (await restAnswer(route, body)).data;
 
 /**
  * Calls a route of the administrative API.

@@ -75,6 +75,8 @@ const ICONS = {
   key: "M4 16a4 4 0 1 0 8 0 4 4 0 1 0-8 0M11 13l9-9M16 8l3 3",
   search: "M4 11a7 7 0 1 0 14 0 7 7 0 1 0-14 0M16 16l5 5",
   alert: "M12 4l9 16H3zM12 10v4M12 17h.01",
+  terminal: "M3 5h18v14H3zM7 10l3 2-3 2M13 15h4",
+  upload: "M12 16V4M7 9l5-5 5 5M4 16v4h16v-4",
   theme: "M20 14A8 8 0 1 1 10 4a7 7 0 0 0 10 10z",
   menu: "M4 7h16M4 12h16M4 17h16",
 };

@@ -20,7 +20,9 @@ export function failed(error, retry) {
       ? empty("lock", "You may not see this", [messageOf(error), h("br"), advice])
       : kind === "unreachable"
         ? empty("alert", "No answer from the server", "This loads by itself when the server is back.", again)
-        : empty("alert", "That did not work", messageOf(error), again);
+        : kind === "locked"
+          ? empty("lock", "This database is locked", messageOf(error), again)
+          : empty("alert", "That did not work", messageOf(error), again);
   shown.classList.add("failed");
   shown.setAttribute("role", "alert");
   return shown;
@@ -29,6 +31,12 @@ export function failed(error, retry) {
 connection.addEventListener("reachable", () => {
   for (const element of document.querySelectorAll(".loaded:has(> .failed)")) element.dispatchEvent(new Event("retry"));
 });
+
+/** Fetches what the page shows again. Unlike a refresh, it keeps forms and page numbers. */
+export function reloadContent() {
+  for (const element of document.querySelectorAll("main .loaded:not(:has(.loaded))"))
+    element.dispatchEvent(new Event("retry"));
+}
 
 /**
  * @template T

@@ -78,6 +78,9 @@ export function labelled(label, control, hint) {
 /** @type {(attributes?: Row) => HTMLInputElement} */
 export const input = (attributes) => h("input", { autocomplete: "off", spellcheck: "false", ...attributes });
 
+/** @type {(text: string, attributes?: Row) => HTMLTextAreaElement} */
+export const textarea = (text, attributes) => h("textarea", { spellcheck: "false", ...attributes }, text);
+
 /** @type {(label: string, control: HTMLInputElement) => HTMLElement} */
 export const checkbox = (label, control) => h("label", { class: "check" }, control, label);
 

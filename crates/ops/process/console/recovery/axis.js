@@ -1,4 +1,4 @@
-// The time line itself: a span of time with marks, and a handle for the chosen moment.
+// The timeline itself: a span of time with marks, and a handle for the chosen moment.
 
 import { fill, h } from "../lib/dom.js";
 import { exactTime, localIso } from "../lib/format.js";
@@ -38,7 +38,7 @@ export function axis(marks, onMove, onChoice) {
   const handle = h("input", {
     type: "range",
     max: POSITIONS,
-    "aria-label": "Moment on the time line",
+    "aria-label": "Moment on the timeline",
     oninput: () => onMove(moment()),
     onchange: () => onChoice(moment()),
   });

@@ -1,6 +1,6 @@
 // The backups in a location: create, verify, restore and delete.
 
-import { listSchedules, now, runTask } from "../lib/api.js";
+import { admin, now, runTask } from "../lib/api.js";
 import { ask, inform, toast } from "../lib/dialogs.js";
 import { h } from "../lib/dom.js";
 import { bytes, msOf, number } from "../lib/format.js";
@@ -10,7 +10,6 @@ import {
   button,
   card,
   checkbox,
-  empty,
   heading,
   input,
   labelled,
@@ -26,10 +25,11 @@ import { LOCATION_HINT, schedulesCard } from "./schedules.js";
 /** @type {(location: string) => Promise<Backup[]>} */
 export const listBackups = async (location) => (await runTask({ list: { location } })).backups;
 
-/** The server's own store, which has the empty name, and the locations of the schedules. */
-export async function knownLocations() {
-  return [...new Set(["", ...(await listSchedules()).map((it) => it.schedule.create.backup.location)])];
-}
+/**
+ * The server's own store, which has the empty name, and the other locations that it knows.
+ * @returns {Promise<string[]>}
+ */
+export const knownLocations = async () => ["", ...(await admin("backups/locations")).locations];
 
 /** @param {string} shown the location that the page shows */
 function create(shown) {
@@ -126,7 +126,7 @@ function remove(backup) {
  * @param {Backup[]} backups
  */
 function backupTable(location, backups) {
-  if (!backups.length) return empty("archive", "No backups here", "Back up now, or look in another location.");
+  if (!backups.length) return h("p", { class: "padded muted" }, "No backups here.");
   /** @type {(backup: Backup) => Child} */
   const actions = ({ name, collections }) => [
     button("Verify", () => verify({ name, location }), "quiet", `Verify ${name}`),
@@ -150,15 +150,28 @@ function backupTable(location, backups) {
 /** @type {Page} */
 export function backupsPage(query) {
   const location = query.get("location") ?? "";
-  const wanted = input({ type: "search", class: "mono", value: location, placeholder: "The server's own store" });
+  const wanted = input({
+    type: "search",
+    class: "mono",
+    value: location,
+    placeholder: "/mnt/backups or s3://bucket/prefix",
+  });
   const picker = toolbar(
     () => go(href("backups", { location: wanted.value })),
-    h("div", { class: "grow" }, labelled("Location", wanted)),
+    h("div", { class: "grow" }, labelled("Look in another location", wanted)),
     h("button", { type: "submit" }, "List"),
   );
-  const backups = load(
-    () => listBackups(location),
-    (found) => backupTable(location, found),
+  // Each loads by itself, so one that does not answer hides no other.
+  const locationCard = (/** @type {string} */ name) =>
+    card(
+      name || "The server's own store",
+      load(
+        () => listBackups(name),
+        (found) => backupTable(name, found),
+      ),
+    );
+  const backups = load(knownLocations, (known) =>
+    [...new Set([location, ...known].filter(Boolean)), ""].map(locationCard),
   );
   return [
     heading(
@@ -166,7 +179,8 @@ export function backupsPage(query) {
       "Everything as it is at one moment. Nothing stops for it.",
       button("Back up now", () => create(location), "primary"),
     ),
-    card("", [picker, backups]),
+    backups,
+    card("", picker),
     schedulesCard(),
   ];
 }

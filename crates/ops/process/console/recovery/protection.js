@@ -164,7 +164,7 @@ export function protectionPage() {
     );
   const mistakes = [
     "Deleted or dropped something by mistake? ",
-    h("a", { href: href("timeline") }, "Go back on the time line"),
+    h("a", { href: href("timeline") }, "Go back on the timeline"),
     ".",
   ];
   return [

@@ -241,13 +241,13 @@ export function timelinePage(query) {
             empty(
               "history",
               "Choose a collection",
-              "Its deletes, changes and backups appear on a time line.",
+              "Its deletes, changes and backups appear on a timeline.",
               shortcuts(all),
             ),
           ),
       );
   return [
-    heading("Time line", "Go back to any moment of the recovery window. It needs no backup."),
+    heading("Timeline", "Go back to any moment of the recovery window. It needs no backup."),
     card("", picker),
     content,
     !target.collectionName && droppedCard(target.dbName),

@@ -56,7 +56,7 @@ pub(super) fn routes() -> Router<Endpoints> {
             "/ui/{*name}",
             get(|Path(name): Path<String>| async move { file(&name) }),
         )
-        .route("/ui/api/{*path}", post(call))
+        .route("/ui/api/{*path}", post(call).get(call))
 }
 
 fn file(name: &str) -> Response {

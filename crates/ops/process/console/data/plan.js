@@ -1,0 +1,155 @@
+// The schema that an import has inferred, with controls that override it.
+
+import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { badge, button, code, input, muted, notice, select, table } from "../lib/widgets.js";
+
+/**
+ * Options of an import, by the names of columns.
+ * @typedef {object} Choices
+ * @property {string} [key]
+ * @property {boolean} [generate_key]
+ * @property {string[]} text
+ * @property {string[]} embed
+ * @property {string[]} exclude
+ * @property {Record<string, string>} types
+ * @property {Record<string, string>} rename
+ */
+/** @typedef {ImportPlan["fields"][0]} Planned */
+
+const TYPES = [
+  "varchar",
+  "text",
+  "int64",
+  "double",
+  "bool",
+  "json",
+  "timestamptz",
+  "geometry",
+  "float_vector",
+  "array<varchar>",
+  "array<int64>",
+  "array<double>",
+];
+
+/** @returns {Choices} */
+export const noChoices = () => ({
+  text: [],
+  embed: [],
+  exclude: [],
+  types: Object.create(null),
+  rename: Object.create(null),
+});
+
+/**
+ * @param {ImportPlan} plan
+ * @param {Choices} choices which the controls change
+ * @param {() => void} onChange
+ */
+export function planTable(plan, choices, onChange) {
+  /** @type {<C extends HTMLElement>(control: C, label: string, apply: (control: C) => void) => C} */
+  const wired = (control, label, apply) => {
+    control.ariaLabel = label;
+    control.addEventListener("change", () => {
+      apply(control);
+      onChange();
+    });
+    return control;
+  };
+  /** @type {(list: "text" | "embed" | "exclude", column: string, isIn: boolean) => void} */
+  const set = (list, column, isIn) => {
+    choices[list] = choices[list].filter((it) => it !== column).concat(isIn ? [column] : []);
+  };
+  const included = (/** @type {Planned} */ { column }) =>
+    column === null
+      ? muted("–")
+      : h(
+          "label",
+          { class: "check" },
+          wired(input({ type: "checkbox", checked: !choices.exclude.includes(column) }), `Import ${column}`, (box) =>
+            set("exclude", column, !box.checked),
+          ),
+          column,
+        );
+  const name = (/** @type {Planned} */ { column, name, type }) =>
+    column === null || !type
+      ? name
+      : wired(input({ value: name }), `Field for ${column}`, ({ value }) => {
+          choices.rename[column] = value;
+        });
+  const type = (/** @type {Planned} */ { column, type }) =>
+    column === null || plan.exists || !type
+      ? type && code(type)
+      : wired(select([...new Set([type, ...TYPES])], type), `Type of ${column}`, ({ value }) => {
+          choices.types[column] = value;
+        });
+  const key = (/** @type {Planned} */ { column, name, type, key }) =>
+    (key || (column !== null && /^(int|varchar)/.test(type))) &&
+    wired(input({ type: "radio", name: "key", checked: key }), `${name} is the key`, () =>
+      Object.assign(choices, { key: column ?? undefined, generate_key: column === null }),
+    );
+  /** @type {(list: "text" | "embed", by: string) => (field: Planned) => Child} */
+  const searched =
+    (list, by) =>
+    ({ column, type }) =>
+      column !== null &&
+      /^(varchar|text)/.test(type) &&
+      wired(input({ type: "checkbox", checked: choices[list].includes(column) }), `Search ${column} by ${by}`, (box) =>
+        set(list, column, box.checked),
+      );
+  const generateKey = () => {
+    Object.assign(choices, { key: undefined, generate_key: true });
+    onChange();
+  };
+  const leftOut = choices.exclude.map((column) => ({
+    column,
+    name: "",
+    type: "",
+    dim: null,
+    key: false,
+    nullable: false,
+    note: "left out",
+  }));
+  const isNew = !plan.exists;
+  const fields = table(
+    [...plan.fields, ...leftOut],
+    [
+      ["Column", included, "value"],
+      ["Field", name],
+      ["Type", type],
+      isNew && ["Key", key],
+      isNew && ["Keyword search", searched("text", "keywords")],
+      isNew && ["Embed", searched("embed", "meaning")],
+      [
+        "Notes",
+        (it) => [!!it.dim && badge(count(it.dim, "dimension")), it.nullable && badge("nullable"), muted(it.note)],
+        "note",
+      ],
+    ],
+  );
+  const summary = h(
+    "div",
+    { class: "row spread" },
+    h(
+      "p",
+      {},
+      `${count(plan.rows, "row")} for the ${isNew ? "new" : "existing"} collection `,
+      h("strong", {}, plan.collection),
+      !isNew && ". They replace rows that have the same keys.",
+    ),
+    isNew &&
+      plan.fields.some((it) => it.key && it.column !== null) &&
+      button("Generate the keys instead", generateKey, "quiet"),
+  );
+  return h(
+    "div",
+    { class: "plan" },
+    h(
+      "div",
+      { class: "stack padded" },
+      summary,
+      plan.notes.map((note) => notice(note)),
+    ),
+    fields,
+  );
+}

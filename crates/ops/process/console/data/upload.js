@@ -1,0 +1,178 @@
+// Imports files from this computer. The server infers the schema as for `holdfast import`, and the user may correct it.
+
+import { transfer } from "../lib/api.js";
+import { toast } from "../lib/dialogs.js";
+import { fill, h, icon } from "../lib/dom.js";
+import { bytes, count, number } from "../lib/format.js";
+import { messageOf } from "../lib/loading.js";
+import { go, href, hrefOf, targetOf } from "../lib/route.js";
+import { button, card, heading, input, labelled, muted, notice, progress } from "../lib/widgets.js";
+import { databasePicker } from "./collections.js";
+import { noChoices, planTable } from "./plan.js";
+import { createSample } from "./sample.js";
+
+/** A preview sends the files, so larger ones get one only on request. */
+const PREVIEW_BYTES_MAX = 64 << 20;
+
+/** @type {[key: string, label: string, placeholder: string][]} */
+const OPTIONS = [
+  ["partition", "Partition", "_default"],
+  ["metric", "Metric of vectors", "COSINE"],
+  ["separator", "Separator in CSV", "Inferred"],
+  ["null", "Text for null in CSV", "An empty cell"],
+  ["timezone", "Zone of times without one", "UTC"],
+  ["model_server", "Model server", "Its name in the settings"],
+  ["model", "Embedding model", ""],
+];
+
+/**
+ * @param {File[]} files
+ * @param {Row} options
+ * @param {AbortSignal} signal
+ * @param {(text: string, percent: number) => void} onProgress
+ * @returns {Promise<ImportPlan>}
+ */
+async function send(files, options, signal, onProgress) {
+  const head = JSON.stringify({ ...options, files: files.map(({ name, size }) => ({ name, bytes: size })) });
+  const lastLine = (/** @type {string} */ text) => JSON.parse(text.split("\n").at(-2) ?? "{}");
+  const answer = await transfer("import", new Blob([head, "\n", ...files]), (request) => {
+    signal.addEventListener("abort", () => request.abort());
+    request.upload.addEventListener("progress", ({ loaded, total }) =>
+      onProgress(`sending: ${bytes(loaded)} of ${bytes(total)}`, (100 * loaded) / total),
+    );
+    request.addEventListener("progress", () => {
+      const state = request.status === 200 && lastLine(request.responseText).progress;
+      if (state)
+        onProgress(`${state.stage}: ${count(state.rows, "row")}`, state.total ? (100 * state.rows) / state.total : 0);
+    });
+  });
+  const { done, failed } = lastLine(answer);
+  if (!done) throw new Error(failed?.message ?? "The import was interrupted. Start it again.");
+  return done;
+}
+
+/**
+ * @param {Target} target without a collection, the user names it
+ * @param {Child} [picker] chooses the database
+ */
+export function upload({ dbName, collectionName }, picker) {
+  let [choices, running] = [noChoices(), new AbortController()];
+  const [outcome, shown, chosen] = [
+    h("div", { "aria-live": "polite" }),
+    h("div"),
+    muted("Parquet, CSV, JSON or JSON Lines"),
+  ];
+  const files = () => [...(file.files ?? [])];
+  const size = () => files().reduce((sum, it) => sum + it.size, 0);
+  const changed = () => size() <= PREVIEW_BYTES_MAX && run(true);
+  const onFiles = () => {
+    choices = noChoices();
+    running.abort();
+    fill(
+      chosen,
+      `${files()
+        .map((it) => it.name)
+        .join(", ")} (${bytes(size())})`,
+    );
+    fill(shown);
+    fill(outcome);
+    for (const action of actions) action.disabled = !files().length;
+    changed();
+  };
+  /** @type {HTMLInputElement} */
+  const file = input({ type: "file", multiple: true, "aria-label": "Files", onchange: onFiles });
+  const name = input({ value: collectionName, placeholder: "The name of the file", onchange: changed });
+  const more = OPTIONS.map(([key, label, placeholder]) => ({
+    key,
+    label,
+    control: input({ placeholder, onchange: changed }),
+  }));
+  const actions = [button("Preview", () => run(true)), button("Import", () => run(false), "primary")];
+  for (const action of actions) action.disabled = true;
+
+  /** @param {ImportPlan} report */
+  function finish({ collection, written, skipped }) {
+    toast(
+      `Imported ${count(written, "row")} into ${collection}.${skipped ? ` ${number(skipped)} were there already.` : ""}`,
+    );
+    if (form.isConnected) go(hrefOf("collection", { dbName, collectionName: collection }));
+  }
+
+  /** @param {boolean} isPreview */
+  async function run(isPreview) {
+    if (!files().length) return;
+    running.abort();
+    running = new AbortController();
+    const { signal } = running;
+    const given = more.filter(({ control }) => control.value).map(({ key, control }) => [key, control.value]);
+    const options = {
+      ...Object.fromEntries(given),
+      ...choices,
+      database: dbName,
+      collection: name.value || undefined,
+      dry_run: isPreview,
+    };
+    const stop = () => {
+      running.abort();
+      fill(
+        outcome,
+        !isPreview &&
+          notice("Stopped. The rows so far stay, and importing the same files again adds the rest.", "warn"),
+      );
+    };
+    const state = h("span", { class: "row" });
+    fill(outcome, h("div", { class: "row" }, state, button("Stop", stop, "quiet")));
+    for (const part of [form, shown, ...actions]) part.inert = !isPreview;
+    try {
+      const plan = await send(files(), options, signal, (text, percent) =>
+        fill(state, progress(percent, "Progress"), text),
+      );
+      fill(outcome);
+      name.placeholder = plan.collection;
+      if (isPreview) fill(shown, planTable(plan, choices, changed));
+      else finish(plan);
+    } catch (error) {
+      if (!signal.aborted) fill(outcome, notice(messageOf(error), "bad"));
+      if (!form.isConnected && !isPreview) toast(messageOf(error), "bad");
+    }
+    if (!isPreview) for (const part of [form, shown, ...actions]) part.inert = false;
+  }
+
+  const form = h(
+    "div",
+    { class: "stack padded" },
+    h("label", { class: "drop" }, icon("upload"), h("strong", {}, "Choose files, or drop them here"), chosen, file),
+    !collectionName && h("div", { class: "fields" }, picker, labelled("Collection", name)),
+    h(
+      "details",
+      {},
+      h("summary", {}, "More options"),
+      h(
+        "div",
+        { class: "options" },
+        more.map(({ label, control }) => labelled(label, control)),
+      ),
+    ),
+  );
+  return card("From this computer", [
+    form,
+    shown,
+    h("footer", { class: "outcome" }, outcome, h("div", { class: "row" }, actions)),
+  ]);
+}
+
+/** @type {Page} */
+export function uploadPage(query) {
+  const { dbName } = targetOf(query);
+  return [
+    heading(
+      "Import",
+      "Make a collection from a file. You see its schema before anything is stored.",
+      button("Create a sample", () => createSample(dbName)),
+    ),
+    upload(
+      { dbName, collectionName: "" },
+      databasePicker(dbName, (db) => go(href("import", { db }))),
+    ),
+  ];
+}
