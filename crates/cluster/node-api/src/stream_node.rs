@@ -4,12 +4,41 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 pub use holdfast_proto::internal::node::{
     ChannelCheck, ChannelHealth, CountShardRequest, FlushChannelRequest, FlushedChannel,
     FollowedEnd, FollowedRecords, LaterTerm, PositionsReply, PositionsRequest, ReadReport,
     ShardRows,
 };
-use holdfast_types::{CollectionId, Lsn, PartitionId, SegmentId, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, Failure, Lsn, PartitionId, SegmentId, Timestamp};
+
+use crate::StreamNode;
+
+/// The sum of [`StreamNode::count_shard`] over the shards of a collection, which are on `channels`.
+///
+/// # Errors
+/// Those of that call.
+pub async fn count_shards(
+    streams: &dyn StreamNode,
+    collection: CollectionId,
+    channels: &[ChannelId],
+    partition: Option<PartitionId>,
+    reads_files: bool,
+) -> Result<Option<u64>, Failure> {
+    let mut counting = Vec::new();
+    for (shard, channel) in (0..).zip(channels) {
+        let request = CountShardRequest {
+            channel: channel.0,
+            collection: collection.0,
+            shard,
+            partition: partition.map(|id| id.0),
+            reads_files,
+        };
+        counting.push(async move { streams.count_shard(&request).await });
+    }
+    let counted = try_join_all(counting).await?;
+    Ok(counted.iter().map(|it| it.rows).sum())
+}
 
 /// The result of a flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

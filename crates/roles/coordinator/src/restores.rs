@@ -11,6 +11,7 @@ use holdfast_node_api::coordinator::{
     CollectionName, DefinitionsReply, DefinitionsRequest, KeyUsageReport, OpenMomentRequest,
     PurgeHistoryRequest, ScrubReport, ScrubRequest, TrimHistoryRequest, TrimmedHistory,
 };
+use holdfast_node_api::stream_node::count_shards;
 use holdfast_restore::{Collections, RestoreService};
 use holdfast_runtime::Hlc;
 use holdfast_storage::Manifest;
@@ -145,7 +146,12 @@ impl Collections for CoordinatorService {
     }
 
     async fn row_count(&self, name: &CollectionName) -> Result<u64, Failure> {
-        Ok(self.statistics(name, None).await?.rows)
+        let meta = self.resolve(name)?;
+        match count_shards(&*self.parts.streams, meta.id, &meta.shards, None, true).await {
+            Ok(Some(rows)) => Ok(rows),
+            // An owner of an earlier release knows only the stored rows.
+            Ok(None) | Err(_) => Ok(self.statistics(name, None).await?.rows),
+        }
     }
 
     async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {

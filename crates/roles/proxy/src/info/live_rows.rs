@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::{read::Guarantee, stream_node::CountShardRequest};
+use holdfast_node_api::{read::Guarantee, stream_node::count_shards};
 use holdfast_segment::QuerySpec;
 use holdfast_types::{Code, Failure, PartitionId};
 
@@ -29,7 +28,7 @@ impl Proxy {
             });
         let ttl_before = resolve::expired_before(self, meta);
         if ttl_before.is_none() {
-            match self.ask_owners(meta, partition, !can_query).await {
+            match count_shards(&*self.streams, meta.id, &meta.shards, partition, !can_query).await {
                 Ok(None) => {}
                 Err(failure) if failure.code == Code::Unsupported => {}
                 counted => return counted,
@@ -51,26 +50,5 @@ impl Proxy {
         let rows = with_view!(self, meta, partitions, Guarantee::Strong, |view| view
             .count(self, spec(view.ts), false))?;
         Ok(Some(rows))
-    }
-
-    async fn ask_owners(
-        &self,
-        meta: &CollectionMeta,
-        partition: Option<PartitionId>,
-        reads_files: bool,
-    ) -> Result<Option<u64>, Failure> {
-        let mut counting = Vec::new();
-        for (shard, channel) in (0..).zip(meta.shards.iter()) {
-            let request = CountShardRequest {
-                channel: channel.0,
-                collection: meta.id.0,
-                shard,
-                partition: partition.map(|id| id.0),
-                reads_files,
-            };
-            counting.push(async move { self.streams.count_shard(&request).await });
-        }
-        let counted = try_join_all(counting).await?;
-        Ok(counted.iter().map(|it| it.rows).sum())
     }
 }
