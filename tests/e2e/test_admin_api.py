@@ -1,11 +1,13 @@
 """The administrative API: its JSON routes, who may call them, and what the audit log records."""
 
 import json
+import re
 from contextlib import closing
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
+from admin_api import AdminApi
 from certificates import client_settings, write_certificates
 from pymilvus import MilvusClient
 from server import run_holdfast, wait_until
@@ -21,12 +23,7 @@ def world(start_server, tmp_path):
     """A server with logins and an audit log, a collection, and a user without privileges."""
     log = tmp_path / "audit.log"
     server = start_server(env=AUTH | {"HOLDFAST_AUDIT__FILE": str(log), "HOLDFAST_AUDIT__READS": "true"})
-    public = SimpleNamespace(http=server.uri)
-
-    def call(route, body=None, status=200, login=ROOT):
-        answer = http(public, f"/v2/admin/{route}", login, "GET" if "." in route else "POST", body)
-        assert answer[0] == status, (route, answer)
-        return json.loads(answer[1])
+    call = AdminApi(server, ROOT)
 
     def audited(**wanted):
         def find():
@@ -39,11 +36,11 @@ def world(start_server, tmp_path):
     with closing(MilvusClient(server.uri, token=ROOT)) as client:
         client.create_user(*APP.split(":"))
         client.create_collection("books", dimension=2, consistency_level="Strong")
-        yield SimpleNamespace(call=call, audited=audited, client=client, log=log, public=public, server=server)
+        yield SimpleNamespace(call=call, audited=audited, client=client, log=log, public=call.public, server=server)
 
 
 def test_every_route_checks_and_records_its_caller(world):
-    paths = world.call("openapi.json", login="")["paths"]
+    paths = world.call.document["paths"]
     assert len(paths) > 50
     for path, described in paths.items():
         route, operation = path.removeprefix("/v2/admin/"), described["post"]
@@ -56,6 +53,81 @@ def test_every_route_checks_and_records_its_caller(world):
         if operation["x-privilege"] != "none":
             world.audited(call=operation["x-audit"], user="app", result="permission_denied")
     assert "/ui/" in http(world.server, "/")[1]
+
+
+def test_every_request_and_answer_has_a_schema(world):
+    document = world.call.document
+    for path, described in document["paths"].items():
+        for part in (described["post"]["requestBody"], described["post"]["responses"]["200"]):
+            for content in part["content"].values():
+                assert content["schema"].keys() & {"type", "$ref", "anyOf", "oneOf"}, path
+    assert set(re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(document))) == set(
+        document["components"]["schemas"]
+    )
+    world.call("api-keys/create", {"expires_in": "1h"})
+    for route in (
+        "status",
+        "check",
+        "slow-requests",
+        "store/scrub",
+        "api-keys/list",
+        "region/status",
+        "upgrade/status",
+    ):
+        world.call(route)
+
+
+def test_counts_leave_out_deleted_and_replaced_rows(world):
+    client, books = world.client, {"collection": "books"}
+
+    def insert(keys, **where):
+        client.insert("books", [{"id": key, "vector": [key, 1]} for key in keys], **where)
+
+    def counted():
+        (shown,) = world.call("status")["collections"]
+        return None if shown["rows"] is None or shown["rows_are_estimated"] else shown
+
+    def check(rows, in_new):
+        assert world.call("count", books) == {"rows": rows, "is_estimate": False}
+        assert world.call("count", books | {"partition": "new"}) == {"rows": in_new, "is_estimate": False}
+        assert wait_until("the status has counted in time", counted)["rows"] == rows
+
+    client.create_partition("books", "new")
+    insert(range(100))
+    insert(range(10))
+    check(100, 0)
+    client.flush("books")
+    client.delete("books", ids=list(range(20)))
+    insert(range(90, 105), partition_name="new")
+    check(85, 15)
+    client.release_collection("books")
+    check(85, 15)
+    client.delete("books", ids=[20, 104, 999])
+    check(83, 14)
+    client.flush("books")
+    check(83, 14)
+    client.alter_collection_properties("books", {"collection.ttl.seconds": 3600})
+    assert world.call("count", books)["is_estimate"]
+    client.load_collection("books")
+    check(83, 14)
+
+    backup = {"name": "before"}
+    world.call("backups/create", {"backup": backup})
+    client.delete("books", ids=[30, 31, 32])
+    world.call("restore/backup", {"backup": backup, "scope": books})
+    assert world.call("restore/undo", books)["restored"][0]["rows"] == 80
+
+
+def test_a_download_has_all_pages_or_names_its_failure(world):
+    rows = [{"id": key, "vector": [0.5, 1.0]} for key in range(3000)]
+    world.client.insert("books", rows)
+    wanted = {"collection": "books", "format": "jsonl", "filter": "id >= 5"}
+    status, text = http(world.public, "/v2/admin/export", ROOT, "POST", wanted)
+    assert (status, [json.loads(line)["id"] for line in text.splitlines()]) == (200, list(range(5, 3000)))
+    world.call("export", wanted, 403, APP)
+    assert "parquet or jsonl" in world.call("export", wanted | {"format": "xls"}, 400)["message"]
+    world.client.release_collection("books")
+    assert "load it first" in world.call("export", wanted, 409)["message"]
 
 
 def test_recovery_in_json_is_recorded_with_source_and_outcome(world, tmp_path):

@@ -1,11 +1,17 @@
 """The console, used in a browser."""
 
+import csv
 import json
+import re
 import urllib.error
 import urllib.request
 
+import numpy as np
+import pyarrow.parquet as pq
 import pytest
+from admin_api import AdminApi
 from browser import button, confirm, enter, field, link, log_in, new_page, run_chromium
+from conftest import wait_for_indexes
 from playwright.sync_api import expect
 from pymilvus import DataType, MilvusClient
 from server import Server, wait_until
@@ -144,7 +150,7 @@ def test_structs_are_in_the_schema_and_in_the_rows(page, open_server):
     page.goto(f"{open_server.http}/ui/#/collection?db=structs&name=books")
     expect(page.get_by_role("cell", name='[{"page":7}]')).to_be_visible()
     button(page, "Row 0").click()
-    expect(page.get_by_role("dialog", name="Row 0")).to_contain_text('"v":[0.5,1]')
+    expect(page.get_by_role("dialog", name="Row 0")).to_contain_text('"v": [0.5, 1.0]')
     page.keyboard.press("Escape")
     enter(page, "Filter", "element_filter(parts, $[page] == 1)")
     expect(page.get_by_text("1\N{EN DASH}20 of 30")).to_be_visible()
@@ -177,6 +183,240 @@ def test_vectors_in_structs_are_searched_by_element_and_by_list(page, open_serve
     enter(page, "Search for", "[[1, 0], [0, 1]]")
     expect(hits.get_by_role("button")).to_have_text(["2", "1"])
     expect(hits).to_contain_text("7.0000")
+
+
+def rows_shown(page):
+    """The count in the summary of a collection."""
+    return page.locator("#row-count")
+
+
+def download(page, form, folder):
+    button(page, "Download").click()
+    field(page, "Format").select_option(form)
+    with page.expect_download() as started:
+        confirm(page, "Download")
+    path = folder / started.value.suggested_filename
+    started.value.save_as(path)
+    return path
+
+
+def test_a_file_becomes_a_collection_and_a_file_again(page, open_server, tmp_path):
+    client = books(open_server, "files")
+    file = tmp_path / "faq.csv"
+    file.write_text(f"id,zip,answer\n{LARGE},01234,Reset your password\n{LARGE + 1},99999,Call us,too many\n")
+    page.goto(f"{open_server.http}/ui/#/import?db=files")
+    field(page, "Files").set_input_files(file)
+    expect(page.get_by_role("alert")).to_contain_text("line 3")
+    file.write_text(file.read_text().replace(",too many", ""))
+    field(page, "Files").set_input_files(file)
+    expect(field(page, "Type of zip")).to_have_value("varchar")
+    field(page, "Search answer by keywords").check()
+    expect(page.get_by_role("cell", name="answer_bm25")).to_be_visible()
+    assert client.list_collections() == ["books"]
+    button(page, "Import").click()
+    expect(rows_shown(page)).to_have_text("2")
+    saved = download(page, "Parquet", tmp_path)
+    wanted = {"id": [LARGE, LARGE + 1], "zip": ["01234", "99999"]}
+    assert pq.read_table(saved, columns=list(wanted)).to_pydict() == wanted
+
+    client.delete("faq", ids=[LARGE])
+    tabs = field(page, "Views of the collection")
+    link(tabs, "Import").click()
+    expect(rows_shown(page)).to_have_text("1")
+    field(page, "Files").set_input_files(saved)
+    button(page, "Import").click()
+    expect(button(page, f"Row {LARGE}")).to_be_visible()
+    link(tabs, "Search").click()
+    enter(page, "Search for", "password")
+    expect(field(page, "Hits").get_by_role("button")).to_have_text([str(LARGE)])
+    client.close()
+
+
+def test_downloaded_csv_keeps_text_as_text(page, open_server, tmp_path):
+    guarded = [
+        "=1+1",
+        "+1",
+        "-2",
+        "@SUM(A1)",
+        "\t=1",
+        "\r=1",
+        " =1",
+        "01234",
+        "1-2",
+        "1e5",
+        "TRUE",
+        "SEPT2",
+        "#N/A",
+        "'a",
+    ]
+    plain = ["Märchen", 'say "hi",=1\nand go\\', "May I", ""]
+    rows = [
+        {"id": LARGE + i, "vector": [i, 0], "=text": text, "n": -i, "more": {"big": LARGE}}
+        for i, text in enumerate(guarded + plain)
+    ]
+    books(open_server, "sheets", [{"id": 0, "vector": [0, 0]}, *rows]).close()
+    page.goto(f"{open_server.http}/ui/#/collection?db=sheets&name=books&filter=id>0")
+    with download(page, "CSV", tmp_path).open(encoding="utf-8-sig", newline="") as file:
+        assert list(csv.DictReader(file)) == [
+            {"id": f"'{LARGE + i}", "'=text": text, "n": str(-i), "more": f'{{"big":{LARGE}}}'}
+            for i, text in enumerate([f"'{text}" for text in guarded] + plain)
+        ]
+
+
+def test_an_edit_changes_nothing_else(page, open_server):
+    client = books(open_server, "edits")
+    schema = client.create_schema(auto_id=True, enable_dynamic_field=True)
+    schema.add_field("id", DataType.INT64, is_primary=True).add_field("vector", DataType.FLOAT_VECTOR, dim=2)
+    schema.add_field("big", DataType.INT64).add_field("info", DataType.JSON)
+    schema.add_field("list", DataType.ARRAY, element_type=DataType.INT64, max_capacity=4)
+    for name in ("title", "letter", "gone", "theirs"):
+        schema.add_field(name, DataType.VARCHAR, max_length=99, nullable=True)
+    index = client.prepare_index_params("vector", metric_type="L2")
+    client.create_collection("notes", schema=schema, index_params=index, consistency_level="Strong")
+    client.create_partition("notes", "mine")
+    row = {"vector": [0.1, 0.7], "big": LARGE, "info": {"n": LARGE, "x": 1.0, "a": "old"}, "list": [LARGE, 777]}
+    row |= {"letter": "old\r\nlines", "gone": "soon", "zip": "01234", "other": [LARGE, 2.0]}
+    (key,) = client.insert("notes", row, partition_name="mine")["ids"]
+    before = dict(client.get("notes", key)[0])
+    page.goto(f"{open_server.http}/ui/#/collection?db=edits&name=notes")
+    expect(page.get_by_role("cell", name=f"[{LARGE},777]")).to_be_visible()
+    button(page, f"Row {key}").click()
+    button(page, "Edit").click()
+    theirs = {
+        "dbName": "edits",
+        "collectionName": "notes",
+        "updateOnly": True,
+        "data": [{"id": key, "theirs": "meanwhile"}],
+    }
+    assert (
+        page.request.post(f"{open_server.uri}/v2/vectordb/entities/upsert", data=json.dumps(theirs)).json()["code"] == 0
+    )
+    for name, old, new in (("info", "old", "new"), ("letter", "old", "new"), ("list", "777", "8"), ("zip", "0", "9")):
+        field(page, name).fill(field(page, name).input_value().replace(old, new))
+    field(page, "title").fill("null")
+    field(page, "big").fill(str(LARGE + 2))
+    field(page, "gone is null").check()
+    field(page, "New key").fill("added")
+    field(page, "Its value").fill(str(-LARGE))
+    confirm(page, "Save")
+    expect(page.get_by_role("cell", name=str(LARGE + 2))).to_be_visible()
+    wanted = before | {"info": row["info"] | {"a": "new"}, "letter": "new\r\nlines", "list": [LARGE, 8], "zip": "91234"}
+    wanted |= {"title": "null", "big": LARGE + 2, "gone": None, "added": -LARGE, "theirs": "meanwhile"}
+    (after,) = client.query("notes", "id > 0", partition_names=["mine"])
+    assert after == wanted
+    assert repr((after["info"]["x"], after["other"][1])) == "(1.0, 2.0)"
+
+    button(page, f"Row {key}").click()
+    button(page, "Edit").click()
+    client.delete("notes", ids=[key])
+    field(page, "title").fill("too late")
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("can't be updated")
+    client.close()
+
+
+def test_indexes_partitions_and_aliases(page, open_server):
+    client = books(open_server, "upkeep")
+    client.create_collection("others", dimension=2)
+    client.delete("books", ids=[0, 1])
+    client.release_collection("books")
+    page.goto(f"{open_server.http}/ui/#/collections?db=upkeep")
+    expect(page.get_by_role("cell", name="48", exact=True)).to_be_visible()
+    link(page, "books").click()
+    link(page, "Indexes").click()
+    button(page, "Drop vector").click()
+    confirm(page, "Drop", "vector")
+    link(page, "Rows").click()
+    button(page, "Load").click()
+    field(page, "Metric of vector").select_option("IP")
+    confirm(page, "Index and load")
+    expect(button(page, "Row 2")).to_be_visible()
+    link(page, "Indexes").click()
+    button(page, "Replace vector").click()
+    field(page, "Type").select_option("HNSW")
+    field(page, "Parameters").fill('{"M": 8}')
+    confirm(page, "Replace")
+    index = client.describe_index("books", "vector")
+    assert (index["index_type"], index["metric_type"]) == ("HNSW", "IP")
+    button(page, "New index").click()
+    confirm(page, "Create")
+    assert sorted(client.list_indexes("books")) == ["id", "vector"]
+
+    for tab, kind, name in (("Partitions", "partition", "old"), ("Schema", "alias", "latest")):
+        link(page, tab).click()
+        button(page, f"New {kind}").click()
+        field(page, "Name").fill(name)
+        confirm(page, "Create")
+    button(page, "Move latest").click()
+    confirm(page, "Move")
+    assert client.describe_alias("latest")["collection_name"] == "others"
+    link(page, "Partitions").click()
+    button(page, "Release old").click()
+    confirm(page, "Release")
+    button(page, "Drop old").click()
+    confirm(page, "Drop", "old")
+    assert client.list_partitions("books") == ["_default"]
+    client.close()
+
+
+def test_recall_is_measured_against_an_exact_search(page, open_server):
+    client = books(open_server, "recall")
+    schema = client.create_schema().add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("vector", DataType.FLOAT_VECTOR, dim=32)
+    index = client.prepare_index_params("vector", index_type="HNSW", metric_type="L2", M=2, efConstruction=8)
+    client.create_collection("noise", schema=schema, index_params=index)
+    vectors = np.random.default_rng(0).random((5000, 32), np.float32)
+    client.insert("noise", [{"id": i, "vector": vector} for i, vector in enumerate(vectors)])
+    client.flush("noise")
+    wait_for_indexes(client, "noise")
+    poor = {"params": {"ef": 11, "enable_recall_calculation": True}}
+    wait_until(
+        "the index serves", lambda: min(client.search("noise", vectors[:9], search_params=poor).recalls) < 1, timeout=90
+    )
+    client.close()
+    page.goto(f"{open_server.http}/ui/#/collection?db=recall&name=noise&tab=recall")
+
+    def measure(effort, value):
+        field(page, "Effort").select_option(effort)
+        enter(page, "Value", value)
+        row = page.get_by_role("row").filter(has_text=f"{effort} {value}")
+        return float(row.locator("strong").inner_text().removesuffix("%"))
+
+    assert 0 < measure("ef", "11") < 90
+    assert measure("Recall target", "1") == 100
+
+
+def test_the_tutorial_runs_in_the_request_editor(page, open_server):
+    books(open_server, "requests", [{"id": LARGE, "vector": [0, 1], "title": HTML}]).close()
+    page.goto(f"{open_server.http}/ui/#/requests?db=requests")
+    steps, answer = field(page, "Tutorial").get_by_role("button"), field(page, "Answer")
+    answers = ["{}", '"insertCount": 3', "Dune", "Emma", '"rows": 3', '"deleteCount": 2', "Emma", "{}"]
+    expect(steps).to_have_count(len(answers))
+    for step, text in zip(steps.all(), answers, strict=True):
+        step.click()
+        button(page, "Send").click()
+        if field(page, "Route").input_value().endswith(("delete", "drop")):
+            confirm(page, "Send")
+        expect(answer).to_contain_text(text)
+    field(page, "Route").fill("vectordb/entities/get")
+    field(page, "Body").fill(f'{{"dbName": "requests", "collectionName": "books", "id": [{LARGE}]}}')
+    field(page, "Body").press("Control+Enter")
+    expect(answer).to_contain_text(f'"id": {LARGE},')
+    expect(answer).to_contain_text(json.dumps(HTML))
+    field(page, "Body").fill('{"collectionName": "none", "id": [1]}')
+    button(page, "Send").click()
+    expect(answer).to_contain_text("Failed: 100")
+
+
+def test_backups_and_activity_from_before_the_visit_are_shown(page, closed_server, tmp_path):
+    login = f"root:{PASSWORD}"
+    books(closed_server, "earlier", token=login).close()
+    AdminApi(closed_server, login)("backups/create", {"backup": {"name": "first", "location": str(tmp_path / "kept")}})
+    page.goto(f"{closed_server.http}/ui/#/backups")
+    log_in(page, "root", PASSWORD)
+    expect(button(field(page, str(tmp_path / "kept")), "Verify first")).to_be_visible()
+    link(page, "Activity").click()
+    expect(field(page, "Latency of writes").locator("path.series-0")).to_have_attribute("d", re.compile(r"^M"))
 
 
 def test_a_wrong_delete_is_undone_on_the_timeline(page, open_server):

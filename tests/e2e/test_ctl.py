@@ -4,6 +4,7 @@ import json
 import signal
 
 import pytest
+from admin_api import AdminApi
 from cluster import run_cluster
 from pymilvus import MilvusClient
 from server import run_holdfast, wait_until
@@ -95,6 +96,15 @@ def test_any_proxy_has_the_same_status(cluster, client):
         assert {node["node"] for node in seen["nodes"]} == {node.name for node in cluster.nodes}
         assert seen.keys() == status(cluster).keys()
     client.drop_collection("unflushed")
+
+
+def test_answers_about_nodes_and_logs_have_their_schemas(cluster, client):
+    call = AdminApi(cluster["server-1"])
+    channel = settled(cluster)[0]["channel"]
+    for route in ("status", "wal/status", "wal/verify"):
+        call(route)
+    assert call("wal/inspect", {"log": channel})["segments"]
+    assert call("count", {"collection": "books"}) == {"rows": count(client), "is_estimate": False}
 
 
 def test_status_shows_what_it_knows_without_etcd(cluster, client):
