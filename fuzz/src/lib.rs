@@ -9,7 +9,7 @@
 //! | [`segment`]   | `segment_columns`, `segment_keys`, `segment_deletes`, `sealed_open`          |
 //! | [`index`]     | `index_hnsw`, `index_ivf`, `index_sparse`, `index_scalar`                    |
 //! | [`text`]      | `text_index`, `text_analyzer`                                                |
-//! | [`stored`]    | `manifest_decode`, `pointer_decode`, `delete_log`, `catalog_decode`          |
+//! | [`stored`]    | `manifest_decode`, `pointer_decode`, `delete_log`, `encrypted_object`, `catalog_decode`          |
 //! |               | `archive_object`                                                             |
 //! | [`wire`]      | `proto_field_data`, `placeholder`, `proto_schema`, `proto_template`          |
 //! | [`node`]      | `node_request`, `log_node`                                                   |

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_crypto::FixedKeys;
 use holdfast_meta::{
     Catalog, DEFAULT_DATABASE, MemoryStore, MetaStore, NewCollection, Txn, envelope, keys,
 };
@@ -214,6 +215,17 @@ pub fn delete_log(input: &[u8]) {
         assert_eq!(runs, log.len());
         assert_eq!(delete_log::encode(&log), bytes);
     }
+}
+
+/// Decrypts an object of two chunks. Only the unchanged one is accepted.
+pub fn encrypted_object(input: &[u8]) {
+    static VALID: LazyLock<Vec<u8>> =
+        LazyLock::new(|| FixedKeys::data_key(1).encrypt_object(&[7; 4200]).1);
+    let bytes = edits::file(&VALID, input, |_| {});
+    assert_eq!(
+        FixedKeys::data_key(1).decrypt_object(&bytes).is_ok(),
+        bytes == *VALID
+    );
 }
 
 /// A file of records and a flush mark, each with its magic.

@@ -246,6 +246,7 @@ targets! {
     manifest_decode: Form::Edits { head: 0 }, fuzz::stored::manifest;
     pointer_decode: Form::Edits { head: 0 }, fuzz::stored::pointer;
     delete_log: Form::Edits { head: 1 }, fuzz::stored::delete_log;
+    encrypted_object: Form::Edits { head: 0 }, fuzz::stored::encrypted_object;
     archive_object: Form::Edits { head: 1 }, fuzz::stored::archive_object;
     catalog_decode: Form::Edits { head: 1 }, fuzz::stored::catalog;
     proto_field_data: Form::Bytes, fuzz::wire::field_data;

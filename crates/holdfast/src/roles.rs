@@ -352,6 +352,7 @@ impl Process<'_> {
             },
         )
         .with_replicas(nodes.replicas)
+        .with_keys(components.store.keys().clone())
         .with_window_min(config.recovery.window_min_of_tenants())
         .with_limits(config.limits.clone(), reporter.members.clone());
         let region = Region {

@@ -35,7 +35,7 @@ use holdfast_models::Patience;
 use holdfast_node_api::Importer;
 use holdfast_proto::status;
 use holdfast_row_files::Source;
-use holdfast_types::{Failure, FunctionKind, backup::BackupJob};
+use holdfast_types::{Code, Failure, FunctionKind, backup::BackupJob};
 use tokio::time::Instant;
 
 pub use self::workers::ListWorkers;
@@ -118,7 +118,7 @@ impl Executor for Imports {
             "an import has failed; its state says why"
         );
         let reason = status::from_failure(failure).reason;
-        match import_of(&job.work) {
+        let reason = match import_of(&job.work) {
             // It was stopped between two saves.
             Some(Import {
                 rows,
@@ -133,7 +133,17 @@ impl Executor for Imports {
                 format!("{reason}; {rows} rows were stored before, and stay")
             }
             _ => reason,
-        }
+        };
+        // It may quote a row. The message of a lock does not, and can't be encrypted.
+        let Some(import) = import_of(&job.work).filter(|_| failure.code != Code::Locked) else {
+            return reason;
+        };
+        let encrypted = self
+            .proxy
+            .keys
+            .encrypt_text(import.collection, &reason)
+            .await;
+        encrypted.unwrap_or_else(|failure| failure.message)
     }
 }
 

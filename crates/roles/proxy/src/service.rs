@@ -14,6 +14,7 @@ use holdfast_admission::{
     audit::AuditLog,
     limits::{self, LimitOptions, Limiter},
 };
+use holdfast_crypto::Keys;
 use holdfast_members::Members;
 use holdfast_meta::{Catalog, CatalogSnapshot};
 use holdfast_models::ModelServers;
@@ -83,6 +84,7 @@ pub struct Proxy {
     pub(crate) files: Files,
     /// Only the role `admin` may shorten the recovery window of a collection to less.
     pub(crate) window_min: Duration,
+    pub(crate) keys: Keys,
     /// Absent if every call runs here.
     pub(crate) sites: Option<Arc<dyn Sites>>,
     pub(crate) running: Arc<Running>,
@@ -146,6 +148,7 @@ impl Proxy {
             models,
             files,
             window_min: Duration::ZERO,
+            keys: Keys::default(),
             replicas: None,
             sites: None,
             running: Arc::default(),
@@ -178,6 +181,12 @@ impl Proxy {
     #[must_use]
     pub fn with_window_min(self, window_min: Duration) -> Self {
         Self { window_min, ..self }
+    }
+
+    /// Lets it encrypt and read why the imports of encrypted databases have failed.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
     }
 
     /// Sets how reads reach the replicas of a cluster.

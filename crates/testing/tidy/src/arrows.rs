@@ -106,7 +106,7 @@ pub const ARROWS: &[(&str, &str)] = &[
         wal node-api restore"),
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
-    ("proxy", "members types text expr index segment runtime proto meta access jobs node-api models \
+    ("proxy", "crypto members types text expr index segment runtime proto meta access jobs node-api models \
         row-files admission ranking"),
     // REST over the public gRPC service. It knows neither the proxy nor any data.
     ("rest", "types runtime proto"),
@@ -121,7 +121,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("stores", "*"),
     ("region", "crypto *"),
     ("settings", "*"),
-    ("recovery", "*"),
+    ("recovery", "crypto *"),
     // The change stream. Not in the proxy, because it reads the log and the object store.
     ("changes", "*"),
     // A client of the public API, which must work with servers that are not Holdfast.

@@ -11,10 +11,13 @@ use std::{
 
 use anyhow::{Context, ensure};
 use holdfast_access::Access;
-use holdfast_backup::{Backup, Location, Placement, Progress, RestoreTarget};
+use holdfast_backup::{Backup, LeftOut, Location, Placement, Progress, RestoreTarget};
 use holdfast_coordinator::{restore_users, users_of};
+use holdfast_crypto::Keys;
 use holdfast_keys::{KeyService, encrypt_new_server};
-use holdfast_meta::{Catalog, LoadSpec, MetaStore, RedbStore, RestoredCollection, origin::Origin};
+use holdfast_meta::{
+    Catalog, LoadSpec, MemoryStore, MetaStore, RedbStore, RestoredCollection, origin::Origin,
+};
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_settings::Config;
@@ -53,6 +56,7 @@ pub async fn from_backup(
     let locations = Locations::new(&config.store, &unfinished);
     let location = locations.open_here(&from.location).await?;
     let mut backup = location.read(&from.name).await?;
+    Box::pin(leave_out_locked(config, &location, &mut backup)).await?;
     let all: Vec<_> = backup.collections.iter().collect();
     match location.check_objects(&backup, &all).await {
         // The others may be intact.
@@ -114,6 +118,59 @@ pub async fn from_backup(
         rows,
         notes,
     })
+}
+
+/// Removes the databases whose keys are not available. Nothing is written before, so that the command
+/// can be repeated with the right key.
+async fn leave_out_locked(
+    config: &Config,
+    location: &Location,
+    backup: &mut Backup,
+) -> anyhow::Result<()> {
+    let catalog = Catalog::open(Arc::new(MemoryStore::new()), backup.ts).await?;
+    let (keys, clock, shutdown) = (
+        Keys::default(),
+        Arc::new(SystemClock::new()),
+        Shutdown::new(),
+    );
+    let _stop_checking_keys = shutdown.token().drop_guard();
+    KeyService::attach(&config.encryption, &keys, &catalog, clock, &shutdown)?;
+    for database in backup.databases.clone() {
+        let its = Vec::from_iter(
+            backup
+                .collections
+                .iter()
+                .filter(|it| it.meta.database == database.id),
+        );
+        let checking = async {
+            for collection in &its {
+                location.check_keys(backup, collection, &keys).await?;
+            }
+            catalog
+                .properties_for_restore(&database.name, &database.properties)
+                .await
+        };
+        let Err(failure) = checking.await else {
+            continue;
+        };
+        if failure.code != Code::Locked || its.len() == backup.collections.len() {
+            return Err(failure).context(format!("database {} can't be restored", database.name));
+        }
+        let mut names = Vec::from_iter(its.iter().map(|it| it.meta.name.clone()));
+        names.extend(its.is_empty().then(|| "*".to_owned()));
+        backup
+            .left_out
+            .extend(names.into_iter().map(|collection| LeftOut {
+                database: database.name.clone(),
+                collection,
+                reason: failure.message.clone(),
+            }));
+        backup
+            .collections
+            .retain(|it| it.meta.database != database.id);
+        backup.databases.retain(|it| it.id != database.id);
+    }
+    Ok(())
 }
 
 /// The store of the configuration, which no server may have used.
@@ -195,6 +252,7 @@ async fn fill(
     };
     for database in &backup.databases {
         let (name, properties) = (&database.name, &database.properties);
+        let properties = catalog.properties_for_restore(name, properties).await?;
         match catalog.snapshot().database(name) {
             // The default database exists from the start.
             Ok(_) => {

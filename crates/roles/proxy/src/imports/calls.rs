@@ -159,7 +159,10 @@ pub(crate) async fn state(
     caller: &Caller,
     request: milvus::GetImportStateRequest,
 ) -> Result<milvus::GetImportStateResponse, Failure> {
-    let job = proxy.catalog.job(request.task).await?;
+    let mut job = proxy.catalog.job(request.task).await?;
+    if let Some(job) = &mut job {
+        job.reveal(&proxy.keys).await;
+    }
     let found = job.as_ref().and_then(with_import);
     let found = found.filter(|(_, import)| is_visible(proxy, caller, import));
     let found = found.ok_or_else(|| {
@@ -182,7 +185,10 @@ pub(crate) async fn list(
         name => Some(resolve::collection(proxy, caller, &request.db_name, name)?.id),
     };
     let database = caller.database(&request.db_name);
-    let jobs = proxy.catalog.jobs().await?;
+    let mut jobs = proxy.catalog.jobs().await?;
+    for job in &mut jobs {
+        job.reveal(&proxy.keys).await;
+    }
     let imports = jobs.iter().rev().filter_map(with_import);
     let imports = imports.filter(|(_, import)| match collection {
         Some(collection) => import.collection == collection,
