@@ -24,7 +24,7 @@
 //! | [`recent_keys`]   | when a key was last written: the conflict check of read-modify-write     |
 //! | [`channel_state`] | a channel's log applied in memory, for owner and standby alike           |
 //! | [`shard`]         | the segments in memory of one shard, and which reads see which           |
-//! | [`flush`]         | sealing, files, delete logs, the manifest commit                         |
+//! | [`flush`]         | sealing, files, delete logs, parked records, the manifest commit         |
 //! | [`archiver`]      | every record into the object store, and back into a lost log             |
 //! | [`export`]        | a shard as it was at a timestamp, for a backup                           |
 //! | [`checkpoint`]    | where a restart begins to replay                                         |
