@@ -13,7 +13,8 @@ EVERYTHING = (
     "imagePullSecrets[0].name=registry,priorityClassName=high,podLabels.team=search,podAnnotations.note=hello,"
     "extraEnv[0].name=A,extraEnv[0].value=b,extraVolumes[0].name=extra,extraVolumes[0].secret.secretName=extra,"
     "extraVolumeMounts[0].name=extra,extraVolumeMounts[0].mountPath=/extra,serviceAccount.annotations.role=x,"
-    "etcd.nodeSelector.disk=ssd,worker.tolerations[0].operator=Exists,monitoring.tokenSecret=prometheus"
+    "etcd.nodeSelector.disk=ssd,worker.tolerations[0].operator=Exists,monitoring.tokenSecret=prometheus,"
+    "encryption.secret=root-keys"
 )
 CASES = {
     "default": ((), ""),

@@ -65,18 +65,18 @@ impl Provider for KeyFiles {
             let key = decrypt_key(&read(path, keyring).await?, ASSOCIATED, ciphertext);
             key.ok_or_else(|| Denied("the file has the wrong key".to_owned()))
         };
-        let own = match self.path(name) {
-            Ok(path) => with(path).await,
-            Err(unset) => Err(unset),
-        };
         // `key_file` may be a recovery key of any name, and the folder may keep its predecessor.
         let other = match name {
             "default" => self.in_folder(name),
             _ => self.key_file.clone(),
         };
-        match (own, other) {
-            (Err(error), Some(path)) => with(path).await.map_err(|_| error),
-            (own, _) => own,
+        match (self.path(name), other) {
+            (own, None) => with(own?).await,
+            (Err(_), Some(other)) => with(other).await,
+            (Ok(own), Some(other)) => match with(own).await {
+                Ok(key) => Ok(key),
+                Err(error) => with(other).await.map_err(|_| error),
+            },
         }
     }
 }

@@ -1,0 +1,159 @@
+"""Places for root keys. Each has the key `root_key`, which a test can revoke or make unreachable."""
+
+import json
+import os
+import shutil
+import ssl
+import threading
+import urllib.request
+from contextlib import suppress
+from pathlib import Path
+
+import boto3
+import pytest
+from certificates import write_certificates
+from companion import Companion
+from server import free_port, wait_until
+
+
+class KeyFolder:
+    """Key files. Further ones are made by `add`."""
+
+    root_key, denial = "file/shop", "the file is missing"
+
+    def __init__(self, folder: Path):
+        self.folder = folder / "keys"
+        self.folder.mkdir()
+        self.env = {"HOLDFAST_ENCRYPTION__KEY_DIR": str(self.folder)}
+        self.path = self.add("shop")
+        #: What no log may contain.
+        self.secret = self.path.read_bytes()
+
+    def add(self, name: str) -> Path:
+        """Makes the key `file/NAME`."""
+        (self.folder / name).write_bytes(os.urandom(32))
+        return self.folder / name
+
+    def set_revoked(self, is_revoked: bool) -> None:
+        """Removes the file, or brings it back."""
+        if is_revoked:
+            self.path.unlink()
+        else:
+            self.set_down(False)
+
+    def set_down(self, is_down: bool) -> None:
+        """Replaces the file, in one step, by a link that can't be read, or by the key."""
+        new = self.folder / "new"
+        if is_down:
+            new.symlink_to(self.folder)
+        else:
+            new.write_bytes(self.secret)
+        new.rename(self.path)
+
+    def stop(self) -> None:
+        """Nothing runs."""
+
+
+class Kms:
+    """Moto's mock of AWS KMS, in a thread."""
+
+    root_key, denial, secret = "aws-kms/alias/shop", "DisabledException", b"a-secret-key-for-kms"
+
+    def __init__(self, folder: Path):
+        # Here, because it takes seconds, and every test process imports this file.
+        from moto.moto_server.werkzeug_app import create_backend_app
+        from werkzeug.serving import make_server
+
+        self.is_down, moto = False, create_backend_app("kms")
+
+        def answer(environ, start_response):
+            if not self.is_down:
+                return moto(environ, start_response)
+            start_response("400 Bad Request", [])
+            return [b'{"__type": "ThrottlingException"}']
+
+        self.server = make_server("127.0.0.1", free_port(), answer)
+        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        url, region = f"http://127.0.0.1:{self.server.port}", "eu-west-1"
+        login = {"aws_access_key_id": "AKIAKMS", "aws_secret_access_key": self.secret.decode()}
+        self.client = boto3.client("kms", endpoint_url=url, region_name=region, **login)
+        self.key = self.client.create_key()["KeyMetadata"]["KeyId"]
+        self.client.create_alias(AliasName="alias/shop", TargetKeyId=self.key)
+        (folder / "credentials").write_text("[default]\n" + "".join(f"{k} = {v}\n" for k, v in login.items()))
+        settings = {"REGION": region, "ENDPOINT": url, "CREDENTIALS_FILE": folder / "credentials"}
+        self.env = {f"HOLDFAST_ENCRYPTION__AWS_KMS__{name}": str(value) for name, value in settings.items()}
+
+    def set_revoked(self, is_revoked: bool) -> None:
+        """Disables or enables the key."""
+        (self.client.disable_key if is_revoked else self.client.enable_key)(KeyId=self.key)
+
+    def set_down(self, is_down: bool) -> None:
+        """Throttles all requests, which has the same status as a denial."""
+        self.is_down = is_down
+
+    def stop(self) -> None:
+        """Ends the thread."""
+        self.server.shutdown()
+
+
+class Vault(Companion):
+    """A real Vault with TLS, which keeps its data in memory."""
+
+    root_key, denial = "vault/shop", "Vault denies access"
+
+    def __init__(self, folder: Path):
+        super().__init__("Vault", folder / "vault.log")
+        program = shutil.which("vault") or pytest.skip("needs Vault: run `scripts/test release vault`")
+        certs, address = write_certificates(folder / "certs"), f"127.0.0.1:{free_port()}"
+        self.url, self.token_file, self.root = f"https://{address}", folder / "token", ""
+        self.tls = ssl.create_default_context(cafile=certs / "ca.pem")
+        tcp = {"address": address, "tls_cert_file": f"{certs}/server.pem", "tls_key_file": f"{certs}/server.key"}
+        config = {"storage": {"inmem": {}}, "listener": {"tcp": tcp}, "disable_mlock": True, "disable_clustering": True}
+        (folder / "vault.json").write_text(json.dumps(config))
+        settings = {"ADDRESS": self.url, "TOKEN_FILE": self.token_file, "CA_FILE": certs / "ca.pem"}
+        self.env = {f"HOLDFAST_ENCRYPTION__VAULT__{name}": str(value) for name, value in settings.items()}
+        self.spawn([program, "server", f"-config={folder}/vault.json"], {"HOME": str(folder)})
+        try:
+            self._initialize()
+        except BaseException:
+            self.stop()
+            raise
+
+    def _initialize(self) -> None:
+        def answers():
+            self.check_running()
+            with suppress(OSError):
+                return self.call("sys/init", "GET")
+
+        wait_until("Vault answers", answers, 120)
+        made = self.call("sys/init", secret_shares=1, secret_threshold=1)
+        self.root, self.unseal_key = made["root_token"], made["keys"][0]
+        self.set_down(False)
+        self.call("sys/mounts/transit", type="transit")
+        self.call("transit/keys/shop")
+        # With `create`, Vault makes any key that is asked to encrypt.
+        paths = {f"transit/{it}/*": {"capabilities": ["create", "update"]} for it in ("encrypt", "decrypt")}
+        self.call("sys/policies/acl/holdfast", policy=json.dumps({"path": paths}))
+        self.set_revoked(False)
+
+    def call(self, path: str, method: str = "POST", **body):
+        """The answer to a request of the administrator."""
+        data = json.dumps(body).encode() if method == "POST" else None
+        request = urllib.request.Request(f"{self.url}/v1/{path}", data, {"X-Vault-Token": self.root}, method=method)
+        with urllib.request.urlopen(request, timeout=60, context=self.tls) as answer:
+            return json.loads(answer.read() or "{}")
+
+    def set_revoked(self, is_revoked: bool) -> None:
+        """Revokes the token of the server, or gives it a new one."""
+        if is_revoked:
+            self.call("auth/token/revoke", token=self.secret.decode())
+        else:
+            self.secret = self.call("auth/token/create", policies=["holdfast"])["auth"]["client_token"].encode()
+            self.token_file.write_bytes(self.secret + b"\n")
+
+    def set_down(self, is_down: bool) -> None:
+        """Seals or unseals it."""
+        if is_down:
+            self.call("sys/seal")
+        else:
+            self.call("sys/unseal", key=self.unseal_key)

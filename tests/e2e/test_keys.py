@@ -1,0 +1,249 @@
+"""Root keys: who chooses them, and what rotation, revocation, outages and recovery do."""
+
+import base64
+import json
+from contextlib import closing
+
+import markers
+import pytest
+from backups import Operator
+from expect import PARAMETER, refused
+from key_services import KeyFolder, Kms, Vault
+from pymilvus import MilvusClient
+from recovery import wait_for_archive
+from regions import run_regions
+from s3 import BUCKET, S3, S3Proxy
+from server import Server, StartFailed, run_holdfast, wait_until
+from test_encrypted_objects import wait_for_rows
+from test_second_bucket import report
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+
+LOCKED = 2500
+KEY_FILE = "HOLDFAST_ENCRYPTION__KEY_FILE"
+OFTEN = {"HOLDFAST_ENCRYPTION__CHECK_INTERVAL": "200ms"}
+ROWS = range(20)
+
+
+@pytest.fixture
+def service(request, tmp_path):
+    with_keys = getattr(request, "param", KeyFolder)(tmp_path)
+    yield with_keys
+    with_keys.stop()
+
+
+def keys(server: Server, *words: str) -> dict:
+    return json.loads(Operator(server, None).run("keys", *words, "--json"))
+
+
+def status(server: Server, name: str = "shop") -> dict:
+    return next(it for it in keys(server, "status")["databases"] if it["name"] == name)
+
+
+def metric(server: Server, series: str) -> float:
+    lines = server.get("/metrics")[1].splitlines()
+    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"holdfast_{series}"))
+
+
+def wait_for_locked(server: Server, count: int) -> None:
+    wait_until(f"{count} databases are locked", lambda: metric(server, "databases_locked") == count, 120)
+
+
+def shop(server: Server):
+    return closing(MilvusClient(server.uri, db_name="shop", dedicated=True))
+
+
+def create_shop(server: Server, root_keys: str) -> None:
+    """Creates the database, with `ROWS` in `books`. Half of them are flushed."""
+    with closing(MilvusClient(server.uri, dedicated=True)) as client:
+        client.create_database("shop", properties={"cipher.enabled": "true", "cipher.key": root_keys})
+    with shop(server) as client:
+        markers.create(client, "books")
+        client.insert("books", markers.rows(ROWS[:10]))
+        client.flush("books")
+        client.insert("books", markers.rows(ROWS[10:]))
+
+
+@pytest.mark.parametrize("service", [KeyFolder, Kms, pytest.param(Vault, marks=pytest.mark.release)], indirect=True)
+def test_a_revocation_locks_a_database_and_an_outage_does_not(start_server, service):
+    server = start_server(env=service.env | OFTEN | {"HOLDFAST_LOG__LEVEL": "debug"})
+    create_shop(server, service.root_key)
+    with shop(server) as client:
+        with refused(PARAMETER, f"root key {service.root_key}-typo"):
+            client.create_database("typo", properties={"cipher.key": f"{service.root_key}-typo"})
+        assert "typo" not in client.list_databases()
+
+        service.set_down(True)
+        wait_until("checks have failed", lambda: metric(server, 'root_key_requests_total{outcome="outage"') >= 3, 120)
+        assert (metric(server, "databases_key_unreachable"), status(server)["state"]) == (1, "unlocked")
+        client.upsert("books", markers.rows([0]))
+        markers.check(client, "books", ROWS)
+        service.set_down(False)
+
+        service.set_revoked(True)
+        wait_for_locked(server, 1)
+        assert status(server)["state"] == "locked"
+        for call in (
+            lambda: client.query("books", output_fields=["count(*)"]),
+            lambda: client.insert("books", markers.rows([99])),
+            lambda: client.flush("books"),
+            lambda: client.create_collection("more", 2),
+        ):
+            with refused(LOCKED, f"database shop is locked.*{service.denial}"):
+                call()
+        assert server.get("/readyz")[0] == 200
+
+        service.set_revoked(False)
+        wait_for_rows(client, "books", ROWS)
+    shown = server.log.read_bytes() + server.get("/metrics")[1].encode()
+    secret = service.secret
+    forms = (secret, secret.hex().encode(), base64.b64encode(secret), str(list(secret)).encode())
+    assert [form for form in forms if form in shown] == []
+
+
+def test_a_long_outage_locks_and_dropping_needs_no_key(start_server, service):
+    server = start_server(env=service.env | OFTEN | {"HOLDFAST_ENCRYPTION__OUTAGE_GRACE": "500ms"})
+    create_shop(server, service.root_key)
+    service.set_down(True)
+    wait_for_locked(server, 1)
+    with shop(server) as client:
+        client.drop_collection("books")
+        client.drop_database("shop")
+    wait_for_locked(server, 0)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("service", [Vault], indirect=True)
+def test_a_rewrap_lets_vault_retire_a_version(start_server, service):
+    server = start_server(env=service.env | OFTEN | {"HOLDFAST_ENCRYPTION__DEFAULT_KEY": service.root_key})
+    create_shop(server, service.root_key)
+    service.call("transit/keys/shop/rotate")
+    keys(server, "rewrap", "shop")
+    service.call("transit/keys/shop/config", min_decryption_version=2, deletion_allowed=True)
+    with shop(server.restart()) as client:
+        wait_for_rows(client, "books", ROWS)
+    assert "retired this version" in status(server, "default")["problem"]
+    service.call("transit/keys/shop", "DELETE")
+    wait_for_locked(server, 2)
+    assert "no such key" in status(server)["problem"]
+
+
+def test_an_offline_key_recovers_everything_and_a_wrong_one_says_so(start_server, service, tmp_path):
+    server = start_server(env=service.env)
+    create_shop(server, service.root_key)
+    recovery, _ = service.add("recovery"), service.add("next")
+    keys(server, "rewrap", "shop", "--key", "file/next,file/recovery")
+    right = {KEY_FILE: str(recovery.rename(tmp_path / "in-the-safe"))}
+    # The replaced root key opens nothing any more.
+    wrong = {KEY_FILE: str(service.path.rename(tmp_path / "replaced"))}
+    keys(server, "rotate", "shop")
+    found = status(server)
+    assert (found["root_keys"], found["data_key"]) == (["file/next", "file/recovery"], 2)
+    assert {it["data_key"] for it in found["usage"] if it["place"] == "collections"} == {"2"}
+    Operator(server, tmp_path / "backups").create("b")
+    wait_for_archive(server)
+    server.kill9()
+
+    def bootstrap(source, name, env):
+        return run_holdfast(
+            "bootstrap", "--from", str(source), "--data-dir", str(tmp_path / name), env=env, timeout=120
+        )
+
+    for source, name in ((tmp_path / "backups/b", "of-backup"), (server.data_dir, "of-store")):
+        for label, env in (("wrong", wrong), ("missing", {})):
+            done = bootstrap(source, f"{name}-{label}", env)
+            assert done.returncode == 1
+            assert "locked" in done.stderr
+            assert "root key file/recovery" in done.stderr
+        done = bootstrap(source, name, right)
+        assert done.returncode == 0, done.stderr
+        with shop(start_server(name=name, env=right)) as client:
+            wait_for_rows(client, "books", ROWS)
+    assert not (tmp_path / "of-backup-wrong").exists()
+    with shop(start_server(name="of-store-wrong", env=wrong)) as client, refused(LOCKED, "wrong key"):
+        client.query("books", output_fields=["count(*)"])
+    assert markers.leaks(tmp_path) == []
+
+
+def test_only_an_admin_chooses_keys_and_nobody_turns_encryption_off(start_server, service):
+    login = {"HOLDFAST_AUTH__ENABLED": "true", "HOLDFAST_AUTH__ROOT_PASSWORD": "a-long-password"}
+    server = start_server(env=service.env | login | {KEY_FILE: str(service.add("server"))})
+    with closing(MilvusClient(server.uri, token="root:a-long-password")) as root:
+        root.create_user("tenant", "another-password")
+        root.create_role("tenants")
+        root.grant_role("tenant", "tenants")
+        root.grant_privilege_v2("tenants", "CreateDatabase", "*", db_name="*")
+        with closing(MilvusClient(server.uri, token="tenant:another-password")) as tenant:
+            for properties in ({"cipher.key": service.root_key}, {"cipher.enabled": "false"}):
+                with refused(PARAMETER, "role admin"):
+                    tenant.create_database("own", properties=properties)
+            tenant.create_database("own")
+        assert [root.describe_database(it)["cipher.key"] for it in ("default", "own")] == ["file/default"] * 2
+
+        for root_key, problem in (
+            ("shop", "such as file/shop"),
+            ("file/../keys/shop", "a name has only"),
+            ("vault/shop", "vault.address is not set"),
+            ("file/shop,file/absent", "the file is missing"),
+        ):
+            with refused(PARAMETER, problem):
+                root.alter_database_properties("own", {"cipher.key": root_key})
+        with refused(PARAMETER, "can't be turned off"):
+            root.alter_database_properties("own", {"cipher.enabled": "false"})
+        with refused(PARAMETER, "can't be turned off"):
+            root.drop_database_properties("own", ["cipher.enabled", "cipher.key"])
+        root.create_collection("books", 2)
+        with refused(PARAMETER, "encrypted database"):
+            root.rename_collection("books", "books", target_db="own")
+
+
+def test_a_new_server_does_not_start_with_an_unusable_key(start_server, tmp_path):
+    (tmp_path / "text").write_text("0123456789abcdef" * 4)
+    for name, problem in (("absent", "is missing"), ("text", "exactly 32 bytes"), ("own/key", "it is inside")):
+        with pytest.raises(StartFailed, match=problem):
+            start_server(env={KEY_FILE: str(tmp_path / name)})
+
+
+def test_no_record_reaches_the_second_bucket_before_its_keyring(start_server, service, tmp_path, request):
+    s3 = S3(tmp_path).start()
+    request.addfinalizer(s3.stop)
+    proxy = S3Proxy(s3)
+    request.addfinalizer(proxy.stop)
+    second = {"HOLDFAST_SECOND_BUCKET__LOCATION": f"s3://{BUCKET}/second"}
+    server = start_server(env=service.env | s3.env(prefix="first") | s3.behind(proxy) | second)
+
+    def has_encrypted_records() -> bool:
+        store, names = s3.client(), s3.names("second/archive/")
+        return any(b"HFCRYPT1" in store.get_object(Bucket=BUCKET, Key=it)["Body"].read() for it in names)
+
+    wait_until("it has the catalog", lambda: any(it.endswith("complete") for it in s3.names("second/catalog/")), 120)
+    proxy.unavailable_path, proxy.unavailable_for = "second/catalog", ("PUT",)
+    create_shop(server, service.root_key)
+    wait_for_archive(server)
+    lag_ms = report(server)["second_bucket"]["lag_ms"]
+    wait_until("it falls behind", lambda: report(server)["second_bucket"]["lag_ms"] > lag_ms + 1_000, 120)
+    assert not has_encrypted_records()
+    proxy.unavailable_for = ()
+    wait_until("the records arrive", has_encrypted_records, 120)
+
+
+def test_the_check_names_a_site_that_cannot_unwrap(service, tmp_path, request):
+    own = {"east": service.env, "west": {KEY_FILE: str(service.add("west"))}}
+    servers = request.getfixturevalue("_servers")
+    with run_regions(tmp_path, servers, env=OFTEN, prepare=lambda it: it.env.update(own[it.name])) as regions:
+        east, west = regions.sites
+        create_shop(east, service.root_key)
+        regions.add_standby()
+
+        def problems() -> list[str]:
+            findings = json.loads(east.ask("/check")[1])["findings"]
+            return [it["problem"] for it in findings if "unwrap" in it["problem"]]
+
+        [problem] = wait_until("the standby has answered", problems, 120)
+        assert problem.startswith("west can't unwrap the keyring of database shop")
+        with pytest.raises(RuntimeError, match="primary"):
+            west.operate("keys", "rotate", "shop")
+        east.operate("keys", "rewrap", "shop", "--key", "file/shop,file/west")
+        with shop(west) as client:
+            wait_for_rows(client, "books", ROWS)
+        assert problems() == []
