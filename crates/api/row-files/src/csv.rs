@@ -4,7 +4,9 @@
 //! |-----------|---------------------------------------|
 //! | `records` | where lines and values end            |
 //! | `values`  | what the text of a value stands for   |
+//! | `literal` | lists and objects that are not JSON   |
 
+pub(crate) mod literal;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -123,7 +125,7 @@ pub(crate) fn read(
         if rows.skip() {
             continue;
         }
-        rows.line = Some(record.line);
+        rows.line = record.line;
         row.clear();
         row.push('{');
         for (at, (cell, target)) in cells.iter().zip(&targets).enumerate() {

@@ -1,6 +1,10 @@
-//! Rows as JSON objects: in a list, or one on each line.
+//! Rows as JSON objects: in a list, one on each line, or as the features of GeoJSON.
+
+mod features;
+mod lines;
 
 use std::{
+    cell::Cell,
     fmt,
     io::{self, BufRead, BufReader},
 };
@@ -43,45 +47,82 @@ pub(crate) fn read(
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
-    let failure = |error| place::failure(source.name(), &error);
-    let (mut stream, end) = Stream::new(source, memory).map_err(failure)?;
-    let has_lines = has_lines(stream.fill_buf().map_err(failure)?, form);
     let wire = to_wire(schema, "");
     let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
-    let mut refused = None;
-    let text = BufReader::new(Converted::new(stream, nan_as_null()));
-    let mut reader = serde_json::Deserializer::from_reader(text);
-    let mut is_doubtful = has_lines && form == Form::Json;
-    let mut add = |row: &RawValue| {
-        end.reached();
-        if !std::mem::take(&mut is_doubtful) {
-            return rows.add(row.get());
+    each_row(source, form, memory, &mut |row: Row<'_>| {
+        rows.line = row.line;
+        if !row.is_doubtful {
+            return rows.add(row.text);
         }
-        let added = match names_a_field(row.get(), schema) {
-            true => rows.add(row.get()),
+        let added = match names_a_field(row.text, schema) {
+            true => rows.add(row.text),
             false => Err(rows.wrong(0, "it names no field of the collection")),
         };
         added.map_err(|failure| {
             Failure::new(failure.code, format!("{}. {LAYOUTS}", failure.message))
         })
+    })?;
+    rows.finish()
+}
+
+/// A row as a file has it.
+#[derive(Clone, Copy)]
+pub(crate) struct Row<'r> {
+    pub(crate) text: &'r str,
+    /// The line in which it begins, from 1.
+    pub(crate) line: u64,
+    /// Whether it is the object at the top of a `.json` file, which may be something else.
+    pub(crate) is_doubtful: bool,
+}
+
+/// Calls `each` with the rows of a file, whatever its layout.
+pub(crate) fn each_row(
+    source: &Source,
+    form: Form,
+    memory: &mut Memory,
+    each: &mut dyn FnMut(Row<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let name = source.name();
+    let failure = |error| place::failure(name, &error);
+    let (mut stream, end) = Stream::new(source, memory).map_err(failure)?;
+    let begin = stream.fill_buf().map_err(failure)?;
+    let has_features =
+        form == Form::Json && (name.ends_with(".geojson") || features::is_collection(begin));
+    let has_lines = !has_features && has_lines(begin, form);
+    let (mut refused, ends) = (None, Cell::new(0));
+    let text = BufReader::new(Converted::new(stream, nan_as_null()));
+    let mut reader = serde_json::Deserializer::from_reader(lines::Counted { text, ends: &ends });
+    let mut is_doubtful = has_lines && form == Form::Json;
+    let mut add = |row: &RawValue| {
+        end.reached();
+        let line = lines::first_of(row.get(), &ends);
+        let feature = has_features.then(|| features::row_of(row.get()));
+        let feature = feature.transpose().map_err(|error| {
+            Failure::invalid(format!(
+                "file {name}, line {line}: it is not a GeoJSON feature: {error}"
+            ))
+        })?;
+        each(Row {
+            text: feature.as_deref().unwrap_or(row.get()),
+            line,
+            is_doubtful: std::mem::take(&mut is_doubtful),
+        })
     };
-    let done = match has_lines {
-        false => {
-            let list = List {
-                add: &mut add,
-                refused: &mut refused,
-            };
-            reader.deserialize_any(list).and_then(|()| reader.end())
-        }
-        true => reader
-            .into_iter::<Box<RawValue>>()
-            .try_for_each(|row| keep(&mut refused, add(&row?))),
+    let done = if has_lines {
+        let mut rows = reader.into_iter::<Box<RawValue>>();
+        rows.try_for_each(|row| keep(&mut refused, add(&row?)))
+    } else {
+        let list = List {
+            add: &mut add,
+            refused: &mut refused,
+        };
+        let done = match has_features {
+            true => features::read(&mut reader, list),
+            false => reader.deserialize_any(list),
+        };
+        done.and_then(|()| reader.end())
     };
-    match (refused, done) {
-        (Some(refused), _) => Err(refused),
-        (None, Err(error)) => Err(unreadable(source.name(), &error)),
-        (None, Ok(())) => rows.finish(),
-    }
+    refused.map_or_else(|| done.map_err(|error| unreadable(name, &error)), Err)
 }
 
 /// Whether a text that begins like this is a sequence of rows rather than a list of them. Programs
@@ -188,10 +229,11 @@ pub(crate) struct RowsOfFile<'a> {
     selection: Selection,
     /// The number of the next row.
     next: u64,
-    /// The line in which the next row begins, if that is known.
-    pub(crate) line: Option<u64>,
+    /// The line in which the next row begins.
+    pub(crate) line: u64,
     piece: JsonRows<'a>,
-    rows: usize,
+    /// The line of each row of the piece.
+    lines: Vec<u64>,
     /// Maximum rows of a piece.
     rows_max: usize,
     each: Each<'a>,
@@ -210,9 +252,9 @@ impl<'a> RowsOfFile<'a> {
             schema,
             selection: selection.for_file(None),
             next: 0,
-            line: None,
+            line: 1,
             piece: JsonRows::new(schema, RowForm::File),
-            rows: 0,
+            lines: Vec::new(),
             rows_max,
             each,
         }
@@ -233,11 +275,11 @@ impl<'a> RowsOfFile<'a> {
         if number < selected.start {
             return Ok(());
         }
-        let added = self.piece.add(self.rows, row);
-        added.map_err(|problem| self.wrong(number, &of_field(problem)))?;
-        self.rows += 1;
+        let added = self.piece.add(self.lines.len(), row);
+        self.lines.push(self.line);
+        added.map_err(|problem| self.wrong_in_piece(&of_field(problem)))?;
         if self.piece.bytes() >= PIECE_BYTES
-            || self.rows == self.rows_max
+            || self.lines.len() == self.rows_max
             || self.next == selected.end
         {
             self.end_piece()?;
@@ -251,35 +293,61 @@ impl<'a> RowsOfFile<'a> {
     }
 
     fn wrong(&self, row: u64, problem: &str) -> Failure {
-        let line = self.line.map(|line| format!(", line {line}"));
-        let line = line.unwrap_or_default();
-        Failure::invalid(format!("file {}{line}, row {row}: {problem}", self.name))
+        self.wrong_at(self.line, row, problem)
+    }
+
+    /// The failure of the last row of the piece. That an earlier row lacks a field shows only when a
+    /// later one has it, or at the end, so the problem may name that row.
+    fn wrong_in_piece(&self, problem: &str) -> Failure {
+        let earlier = problem
+            .strip_suffix(" leaves it out, and others have it")
+            .and_then(|start| {
+                let (field, at) = start.rsplit_once(": row ")?;
+                let at = at
+                    .parse::<usize>()
+                    .ok()
+                    .filter(|at| *at < self.lines.len())?;
+                Some((
+                    at,
+                    format!("{field}: it is required, and the row leaves it out"),
+                ))
+            });
+        let (at, problem) = earlier.unwrap_or_else(|| (self.lines.len() - 1, problem.to_owned()));
+        self.wrong_at(
+            self.lines[at],
+            self.next - (self.lines.len() - at) as u64,
+            &problem,
+        )
+    }
+
+    fn wrong_at(&self, line: u64, row: u64, problem: &str) -> Failure {
+        Failure::invalid(format!(
+            "file {}, line {line}, row {row}: {problem}",
+            self.name
+        ))
     }
 
     /// Returns how many rows the file has.
     pub(crate) fn finish(mut self) -> Result<u64, Failure> {
-        if self.rows > 0 {
+        if !self.lines.is_empty() {
             self.end_piece()?;
         }
         Ok(self.next)
     }
 
     fn end_piece(&mut self) -> Result<(), Failure> {
-        let rows = std::mem::take(&mut self.rows);
+        let rows = self.lines.len();
         let piece = JsonRows::new(self.schema, RowForm::File);
         let piece = std::mem::replace(&mut self.piece, piece);
         let first = self.next - rows as u64;
-        let columns = piece.finish(rows).map_err(|problem| {
-            let last = self.next - 1;
-            Failure::invalid(format!(
-                "file {}, rows {first} to {last}: field {problem}",
-                self.name
-            ))
-        })?;
+        let columns = piece
+            .finish(rows)
+            .map_err(|problem| self.wrong_in_piece(&format!("field {problem}")))?;
         (self.each)(Piece {
             first,
             rows: u32::try_from(rows).expect("a piece has few rows"),
             columns,
+            lines: std::mem::take(&mut self.lines),
         })
     }
 }
@@ -377,7 +445,7 @@ mod tests {
         check_refused(
             "a.json",
             b"[{\"id\": 1}, {\"id\": \"x\"}]",
-            "file a.json, row 1: field id: ",
+            "file a.json, line 1, row 1: field id: ",
         );
         check_refused("a.json", b"[{\"id\": 1}, {\"id\"", "file a.json: ");
         check_refused("a.json", b"{\"columns\": []}", "\"rows\"");

@@ -76,6 +76,7 @@ pub(crate) fn read(
         name: (*name).to_owned(),
         target,
         is_json: false,
+        is_wkb: false,
     });
     let table = Table::new(&name, columns.collect(), schema);
     let row_bytes = files.iter().map(|(_, header)| match header.element {

@@ -4,6 +4,7 @@
 //! |----------|---------------------------------------------------------------|
 //! | `footer` | the end of a file, which describes the rest                   |
 //! | `schema` | which columns a file has, and that they are not nested deeply |
+//! | `logical` | times of Spark, UUIDs and geometries                         |
 //! | `pandas` | the index of a data frame                                     |
 //! | `pages`  | reads and verifies pages, and reserves their memory           |
 //! | `header` | the header of a page                                          |
@@ -12,6 +13,7 @@
 mod codec;
 mod footer;
 mod header;
+mod logical;
 mod pages;
 mod pandas;
 mod schema;
@@ -23,12 +25,12 @@ use ::parquet::{
         ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
     },
     basic::{ConvertedType, Type},
-    file::metadata::ParquetMetaData,
+    file::metadata::{FileMetaData, ParquetMetaData},
     schema::types::SchemaDescriptor,
 };
 use arrow_array::{Array, ArrayRef, cast::AsArray};
-use arrow_schema::{ArrowError, DataType as Arrow, Field, Schema};
-use holdfast_types::{CollectionSchema, Failure};
+use arrow_schema::{ArrowError, DataType as Arrow};
+use holdfast_types::{CollectionSchema, DataType, Failure};
 
 use crate::{
     Selection,
@@ -38,6 +40,7 @@ use crate::{
     place,
     source::Source,
     table::{Column, Table},
+    write::SCHEMA_KEY,
 };
 use pages::Pages;
 use pandas::RangeIndex;
@@ -67,7 +70,7 @@ pub(crate) fn read(
     let described = metadata.file_metadata().schema_descr();
     let index = RangeIndex::of(metadata.file_metadata());
     let (columns, index) =
-        columns_of(described, index, schema).map_err(|problem| damaged(&problem))?;
+        columns_of(metadata.file_metadata(), index, schema).map_err(|problem| damaged(&problem))?;
     let fixed = fixed_bytes(described, &columns).map_err(|problem| damaged(&problem))?;
     let mut cover = |more| pages.cover_beside(fixed * BATCH_ROWS as u64 + more);
     cover(0).map_err(|error| place::failure(source.name(), &error))?;
@@ -76,7 +79,14 @@ pub(crate) fn read(
     let found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), plain.clone());
     let found = found.map_err(|error| damaged(&error))?;
     // Text stays in its pages. A short text that is repeated a million times takes no memory.
-    let options = plain.with_schema(Arc::new(with_views(found.schema(), &columns)));
+    let is_bytes = |at: usize| {
+        columns[at].is_wkb || columns[at].target == Target::Nothing || is_dense_vector(&columns[at])
+    };
+    let options = plain.with_schema(Arc::new(logical::types(
+        found.schema(),
+        described,
+        is_bytes,
+    )));
     let known = ArrowReaderMetadata::try_new(Arc::clone(&metadata), options);
     let known = known.map_err(|error| damaged(&error))?;
     if known.schema().fields().len() != described.root_schema().get_fields().len() {
@@ -128,7 +138,8 @@ pub(crate) fn read(
             while selected.start < end {
                 let (first, end) = (selected.start, selected.end.min(end));
                 let batch = batch.slice((first - next) as usize, (end - first) as usize);
-                let mut values = batch.columns().to_vec();
+                let values = logical::with_uuids_as_text(batch.columns(), described);
+                let mut values = values.map_err(|error| damaged(&error))?;
                 values.extend(index.as_ref().map(|index| index.column(first..end)));
                 table.divide(&values, first, &mut cover, each)?;
                 selected = selection.next_rows(end);
@@ -157,11 +168,11 @@ fn spans(metadata: &ParquetMetaData) -> Vec<(Range<usize>, Range<u64>)> {
 
 /// The columns of a file. If the index is returned, it has the values of a field, and is the last one.
 fn columns_of<'s>(
-    described: &SchemaDescriptor,
+    file: &FileMetaData,
     index: Option<RangeIndex>,
     schema: &'s CollectionSchema,
 ) -> Result<(Vec<Column<'s>>, Option<RangeIndex>), String> {
-    let found = described.root_schema().get_fields();
+    let found = file.schema().get_fields();
     let mut names: Vec<&str> = found.iter().map(|column| column.name()).collect();
     let index = index.filter(|index| {
         let is_field = schema.field(&index.name).is_some_and(|f| !f.auto_id);
@@ -169,15 +180,33 @@ fn columns_of<'s>(
     });
     names.extend(index.as_ref().map(|index| &*index.name));
     let targets = names::targets(&names, schema, pandas::is_unnamed_index)?;
-    let columns = names.iter().zip(targets).enumerate();
-    let columns = columns.map(|(at, (name, target))| Column {
-        name: (*name).to_owned(),
-        target,
-        is_json: found
-            .get(at)
-            .is_some_and(|column| column.get_basic_info().converted_type() == ConvertedType::JSON),
-    });
-    let columns = columns.collect();
+    let geometries = logical::geometries(file);
+    let is_export = logical::note(file, SCHEMA_KEY).is_some();
+    let mut columns = Vec::with_capacity(names.len());
+    for (at, (name, target)) in names.iter().zip(targets).enumerate() {
+        let fills =
+            |wanted: DataType| matches!(target, Target::Field(field) if field.data_type == wanted);
+        let column = found.get(at).filter(|_| target != Target::Nothing);
+        let geometry = column.and_then(|column| geometries.get(column.name()));
+        if let Some(Err(problem)) = geometry
+            && fills(DataType::Geometry)
+        {
+            return Err(format!("column {}: {problem}", shown(name)));
+        }
+        if column.is_some_and(|column| logical::has_variant(column)) {
+            return Err(format!(
+                "column {}: it has the type VARIANT: cast it to JSON",
+                shown(name)
+            ));
+        }
+        let declared = column.map(|column| column.get_basic_info().converted_type());
+        columns.push(Column {
+            name: (*name).to_owned(),
+            target,
+            is_json: declared == Some(ConvertedType::JSON) || (is_export && fills(DataType::Json)),
+            is_wkb: geometry.is_some() || fills(DataType::Geometry),
+        });
+    }
     Ok((columns, index))
 }
 
@@ -205,28 +234,6 @@ fn fixed_bytes(described: &SchemaDescriptor, columns: &[Column]) -> Result<u64, 
 
 fn is_dense_vector(column: &Column) -> bool {
     matches!(column.target, Target::Field(field) if field.data_type.is_dense_vector())
-}
-
-/// The same types, with text and bytes that are not copied out of their pages. Only vectors are bytes.
-fn with_views(schema: &Schema, columns: &[Column]) -> Schema {
-    fn viewed(field: &Field) -> Field {
-        let data_type = match field.data_type() {
-            Arrow::Utf8 | Arrow::Binary => Arrow::Utf8View,
-            Arrow::List(item) => Arrow::List(Arc::new(viewed(item))),
-            Arrow::Map(entry, is_sorted) => Arrow::Map(Arc::new(viewed(entry)), *is_sorted),
-            Arrow::Struct(members) => Arrow::Struct(members.iter().map(|m| viewed(m)).collect()),
-            other => other.clone(),
-        };
-        field.clone().with_data_type(data_type)
-    }
-    let fields = schema.fields().iter().zip(columns);
-    let fields = fields.map(|(field, column)| match field.data_type() {
-        Arrow::Binary if is_dense_vector(column) => {
-            Field::clone(field).with_data_type(Arrow::BinaryView)
-        }
-        _ => viewed(field),
-    });
-    Schema::new(fields.collect::<Vec<_>>())
 }
 
 /// Refuses bytes that are not valid text. The decoder checks only columns that the file declares as

@@ -39,6 +39,30 @@ pub struct Piece {
     pub rows: u32,
     /// The columns that the file has, as in the request of an insert.
     pub columns: Vec<FieldData>,
+    /// The line in which each row begins, from 1. Empty for a file that is not text.
+    pub lines: Vec<u64>,
+}
+
+impl Piece {
+    /// The checks of an insert count the rows of the request. This names the row of the file, and its line.
+    #[must_use]
+    pub fn locate(&self, mut failure: Failure, file: &str) -> Failure {
+        for label in ["row number=", "row number: ", "but row "] {
+            let Some((before, after)) = failure.message.rsplit_once(label) else {
+                continue;
+            };
+            let end = after.find(|c: char| !c.is_ascii_digit());
+            let (row, rest) = after.split_at(end.unwrap_or(after.len()));
+            if let Ok(row) = row.parse::<u32>() {
+                failure.message = format!("{before}{label}{}{rest}", self.first + u64::from(row));
+                return failure.within(match self.lines.get(row as usize) {
+                    Some(line) => format!("file {file}, line {line}"),
+                    None => format!("file {file}"),
+                });
+            }
+        }
+        failure.within(format!("file {file}, rows from {} on", self.first))
+    }
 }
 
 /// The format of a file, as given by its name.
@@ -46,7 +70,8 @@ pub struct Piece {
 pub enum Form {
     /// `.parquet`.
     Parquet,
-    /// `.json`: a list of rows, an object with that list under `rows`, or a row on each line.
+    /// `.json` or `.geojson`: a list of rows, an object with that list under `rows`, a row on each line,
+    /// or a `FeatureCollection`.
     Json,
     /// `.jsonl` or `.ndjson`: a row on each line, or a list of rows.
     JsonLines,
@@ -71,7 +96,7 @@ impl Form {
         Ok(match end.unwrap_or_default() {
             // The pandas manual calls a file with gzip pages `df.parquet.gzip`.
             "parquet" => Self::Parquet,
-            "json" => Self::Json,
+            "json" | "geojson" => Self::Json,
             "jsonl" | "ndjson" => Self::JsonLines,
             "csv" | "tsv" | "txt" => Self::Csv,
             "npy" if !is_packed => Self::NumPy,
@@ -79,7 +104,7 @@ impl Form {
                 return Err(Failure::new(
                     holdfast_types::Code::Unsupported,
                     format!(
-                        "file {name}: only files whose names end with .parquet, .npy, .json, .jsonl, .csv, .tsv or .txt can be imported, those of text also with .gz or .zst after that"
+                        "file {name}: only files whose names end with .parquet, .npy, .json, .jsonl, .geojson, .csv, .tsv or .txt can be imported, those of text also with .gz or .zst after that"
                     ),
                 ));
             }
@@ -160,6 +185,33 @@ mod tests {
     use holdfast_types::{FieldId, FunctionId, FunctionSchema};
 
     use super::*;
+
+    #[test]
+    fn messages_name_the_row_of_the_file() {
+        let check = |message: &str, expect: &str| {
+            let piece = Piece {
+                first: 1_000,
+                rows: 8,
+                columns: Vec::new(),
+                lines: Vec::new(),
+            };
+            let failure = piece.locate(Failure::invalid(message), "a.json");
+            assert_eq!(failure.message, expect);
+        };
+        check(
+            "value 300 out of range[field=n][row number=7]",
+            "file a.json: value 300 out of range[field=n][row number=1007]",
+        );
+        check(
+            "length of varchar field t exceeds max length, row number: 0, length: 9",
+            "file a.json: length of varchar field t exceeds max length, row number: 1000, length: 9",
+        );
+        check(
+            "no empty text, but row 1 has none",
+            "file a.json: no empty text, but row 1001 has none",
+        );
+        check("wrong", "file a.json, rows from 1000 on: wrong");
+    }
 
     #[test]
     fn numpy_files_of_the_same_rows_are_a_group() {

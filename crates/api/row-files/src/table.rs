@@ -7,10 +7,12 @@
 //! |-----------|-------------------------------------------------|
 //! | `column`  | columns that are copied                         |
 //! | `structs` | lists of structs that are copied                |
+//! | `encoded` | WKB, and the vectors of Spark ML                |
 //! | `as_json` | any value as JSON, and the memory that it takes |
 
-mod as_json;
+pub(crate) mod as_json;
 mod column;
+mod encoded;
 mod structs;
 
 use std::io;
@@ -39,6 +41,8 @@ pub(crate) struct Column<'s> {
     pub(crate) target: Target<'s>,
     /// Whether the file says that its texts are JSON.
     pub(crate) is_json: bool,
+    /// Whether its bytes are geometries.
+    pub(crate) is_wkb: bool,
 }
 
 /// Reserves this much memory besides that of the file's reader, in place of what it was given
@@ -97,6 +101,7 @@ impl<'s> Table<'s> {
                 first,
                 rows: u32::try_from(end - begin).expect("a piece has few rows"),
                 columns: self.convert(piece.collect(), first, end - begin)?,
+                lines: Vec::new(),
             })?;
             begin = end;
         }
@@ -113,20 +118,26 @@ impl<'s> Table<'s> {
         let has_keys = piece.iter().any(|(c, _)| c.target == Target::DynamicKey);
         let (mut columns, mut others) = (Vec::new(), Vec::new());
         for (column, values) in piece {
+            let wrong = |WrongValue { row, problem }| {
+                self.wrong(
+                    first + row as u64,
+                    &format!("field {}: {problem}", column.name),
+                )
+            };
+            let values = match values.as_binary_view_opt().filter(|_| column.is_wkb) {
+                Some(bytes) => encoded::geometries(bytes).map_err(wrong)?,
+                None => values,
+            };
             let copied = match column.target {
                 Target::Field(field) if !(field.is_dynamic && has_keys) => {
-                    column::convert(field, &values)
+                    column::convert(field, &values, column.is_json)
                 }
                 Target::Struct(parent, schema) => structs::convert(parent, schema, &values),
                 _ => None,
             };
             match copied {
                 None => others.push((column, values)),
-                Some(Ok(data)) => columns.push(data),
-                Some(Err(WrongValue { row, problem })) => {
-                    let problem = format!("field {}: {problem}", column.name);
-                    return Err(self.wrong(first + row as u64, &problem));
-                }
+                Some(data) => columns.push(data.map_err(wrong)?),
             }
         }
         if !others.is_empty() {
@@ -152,18 +163,19 @@ impl<'s> Table<'s> {
             }
         });
         let around: Vec<(String, &str)> = around.collect();
-        let mut text = String::new();
+        let mut text = Vec::<u8>::new();
         for row in 0..rows {
             let wrong = |problem: String| self.wrong(first + row as u64, &problem);
             text.clear();
             for ((column, values), (before, after)) in piece.iter().zip(&around) {
-                text.extend([if text.is_empty() { "{" } else { "," }, before]);
+                text.push(if text.is_empty() { b'{' } else { b',' });
+                text.extend(before.bytes());
                 write_value(&mut text, column, values, row)
                     .map_err(|problem| wrong(format!("field {}: {problem}", column.name)))?;
-                text.push_str(after);
+                text.extend(after.bytes());
             }
-            text.push('}');
-            let added = read.add(row, &text);
+            text.push(b'}');
+            let added = read.add(row, &String::from_utf8_lossy(&text));
             added.map_err(|problem| wrong(of_field(problem)))?;
         }
         let columns = read.finish(rows);
@@ -176,7 +188,7 @@ impl<'s> Table<'s> {
 }
 
 fn write_value(
-    out: &mut String,
+    out: &mut Vec<u8>,
     column: &Column,
     values: &dyn Array,
     row: usize,
@@ -185,6 +197,12 @@ fn write_value(
         Target::Field(field) => Some(&field.data_type),
         Target::Struct(..) | Target::DynamicKey | Target::Nothing => None,
     };
+    if let Some(kind) = data_type.and_then(DataType::vector)
+        && let Some(vectors) = encoded::spark_vectors(values)
+        && vectors.is_valid(row)
+    {
+        return encoded::write_spark_vector(out, vectors, row, kind);
+    }
     let is_json = match data_type.map(DataType::category) {
         Some(Category::Json | Category::Array | Category::Vector) => true,
         Some(
@@ -199,8 +217,8 @@ fn write_value(
     };
     match values.as_string_view_opt() {
         Some(texts) if is_json && texts.is_valid(row) => match texts.value(row).trim() {
-            "" => out.push_str("null"),
-            text => out.push_str(checked(text)?),
+            "" => out.extend(b"null"),
+            text => out.extend(checked(text)?.bytes()),
         },
         // A struct has a member for each index that any row has.
         _ if data_type == Some(&DataType::SPARSE_VECTOR) => {

@@ -73,7 +73,11 @@ pub(crate) fn read_files(
     let (mut memory, mut pieces) = (Memory::new(&budget), Vec::new());
     let all = crate::Selection::starting_at(from);
     let rows = read(&group, options, schema, all, &mut memory, &mut |piece| {
-        pieces.push(piece);
+        // So that the pieces of different formats can be compared.
+        pieces.push(Piece {
+            lines: Vec::new(),
+            ..piece
+        });
         Ok(())
     })?;
     Ok((rows, pieces))

@@ -19,13 +19,19 @@ use ::parquet::{
     arrow::ArrowWriter,
     basic::{Compression, ZstdLevel},
     errors::ParquetError,
-    file::properties::{EnabledStatistics, WriterProperties},
+    file::{
+        metadata::KeyValue,
+        properties::{EnabledStatistics, WriterProperties},
+    },
 };
 use arrow_array::{ArrayRef, RecordBatch, new_empty_array};
 use arrow_schema::{Schema, SchemaRef};
-use holdfast_proto::milvus::schema::FieldData;
+use holdfast_proto::milvus::schema::{CollectionSchema, FieldData};
 use holdfast_types::{FieldSchema, columns::arrow_type};
+use prost::Message;
 
+/// The key of the metadata that [`Writer::describe`] adds.
+pub(crate) const SCHEMA_KEY: &str = "holdfast.schema";
 /// A row group of Parquet is in memory until it has this many bytes.
 const ROW_GROUP_BYTES: usize = 64 << 20;
 
@@ -100,6 +106,16 @@ impl Writer {
             }
         };
         Ok(Self { fields, sink })
+    }
+
+    /// Stores the schema of the collection in a Parquet file, as its message in hexadecimal, so that an
+    /// import can create the same one.
+    pub fn describe(&mut self, schema: &CollectionSchema) {
+        if let Sink::Parquet(writer, _) = &mut self.sink {
+            let bytes = schema.encode_to_vec().into_iter();
+            let text: String = bytes.map(|byte| format!("{byte:02x}")).collect();
+            writer.append_key_value_metadata(KeyValue::new(SCHEMA_KEY.to_owned(), text));
+        }
     }
 
     /// Adds the rows of an answer.

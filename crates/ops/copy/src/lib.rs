@@ -8,9 +8,9 @@
 //! |---------------|-------------------------------------------------------------|
 //! | `databases`   | [`run`]: chooses databases and collections                  |
 //! | `collection`  | the steps for one collection, and resuming them             |
-//! | `definitions` | schema, properties, partitions, indexes, aliases, loading   |
+//! | `definitions` | schema, properties, partitions, indexes, aliases            |
 //! | `compare`     | compares the rows of both sides, and updates the target     |
-//! | `loading`     | loads both sides, and puts their load state back |
+//! | `loading`     | loads both sides, and puts their load state back            |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
 //! | `report`      | what was copied, and what was not                           |

@@ -66,7 +66,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The format of backups. Both the coordinator and `holdfast bootstrap` use it.
     ("backup", "types crypto proto meta storage"),
     // The rows of files, for bulk imports. A separate crate for its decoders.
-    ("row-files", "types runtime proto"),
+    ("row-files", "types geometry runtime proto"),
     // The traits through which services reach each other, so that no service uses another. `wal` for
     // the rows of a write, which travel as they are logged.
     ("node-api", "types expr index segment proto wal"),

@@ -167,6 +167,6 @@ impl<R: BufRead> Records<R> {
 
 fn wrong_quote(line: u64, problem: &str) -> io::Error {
     io::Error::other(format!(
-        "line {line}: a quote opens a value here, which {problem}. Put the whole value in quotes, and write each quote within it twice"
+        "line {line}: a quote opens a value here, which {problem}. Put the whole value in quotes, and write each quote within it twice: in Spark, escape='\"'"
     ))
 }

@@ -66,7 +66,7 @@ fn a_wrong_line_is_refused_with_its_place_and_cause() {
         ),
         ("id,text\n1,a,\n", "line 2: it has 3 values"),
         ("id,vector\n1,\"[1], 2\"\n", "line 2, row 0: field vector: "),
-        ("id,vector\n1,[0.5 1.5]\n", "json.dumps"),
+        ("id;vector\n1;[0,5 1,5]\n", "json.dumps"),
         ("id,color\n1,red\n", "column \"color\": "),
         ("ID,text\n1,a\n", "the field is called id"),
         ("id,text,text\n1,a,b\n", "twice"),

@@ -3,11 +3,11 @@
 use holdfast_types::{Category, FieldSchema};
 use serde_json::Value;
 
-use super::records::Cell;
-use crate::{
-    json::checked,
-    names::{Target, can_be_null, shown},
+use super::{
+    literal::{as_json, as_typed_json},
+    records::Cell,
 };
+use crate::names::{Target, can_be_null, shown};
 
 /// How a file writes null.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub(super) fn write(
     let field = match target {
         Target::Field(field) => field,
         Target::Struct(..) => {
-            row.push_str(if is_null { "null" } else { checked(text)? });
+            row.push_str(&as_typed_json(if is_null { "null" } else { text }, 2)?);
             return Ok(());
         }
         // Nothing says which type a dynamic key has, so it is text, as in Milvus.
@@ -58,7 +58,10 @@ pub(super) fn write(
         }
         Category::Timestamp | Category::Geometry => row.push_str(&Value::from(text).to_string()),
         Category::Bool => row.push_str(&Value::from(text.to_ascii_lowercase()).to_string()),
-        Category::Json | Category::Array | Category::Vector => row.push_str(checked(text)?),
+        Category::Array if field.data_type.element_or_self().is_text() => {
+            row.push_str(&as_typed_json(text, 1)?)
+        }
+        Category::Json | Category::Array | Category::Vector => row.push_str(&as_json(text)?),
     }
     Ok(())
 }

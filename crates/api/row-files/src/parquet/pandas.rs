@@ -33,8 +33,7 @@ impl RangeIndex {
             #[serde(borrow)]
             index_columns: [&'a RawValue; 1],
         }
-        let mut notes = file.key_value_metadata()?.iter();
-        let frame = notes.find(|note| note.key == "pandas")?.value.as_deref()?;
+        let frame = super::logical::note(file, "pandas")?;
         let [index] = serde_json::from_str::<Frame>(frame).ok()?.index_columns;
         let index: Self = serde_json::from_str(index.get()).ok()?;
         let (length, step) = (index.stop.checked_sub(index.start)?, index.step);

@@ -1,24 +1,28 @@
-//! Values of columns as JSON, and the memory that they take.
+//! Values of columns as JSON, for imports and exports, and the memory that they take.
 
 use std::{fmt::Debug, ops::Range};
 
 use arrow_array::{
     Array,
     cast::AsArray,
-    temporal_conversions::as_datetime,
     types::{
-        ArrowTimestampType, Date32Type, Decimal128Type, Decimal256Type, Float16Type, Float32Type,
-        Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, TimestampMicrosecondType,
-        TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type,
-        UInt16Type, UInt32Type, UInt64Type,
+        Date32Type, Decimal128Type, Decimal256Type, Float16Type, Float32Type, Float64Type,
+        Int8Type, Int16Type, Int32Type, Int64Type, Time32MillisecondType, Time64MicrosecondType,
+        Time64NanosecondType, TimestampMicrosecondType, TimestampMillisecondType,
+        TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type,
+        UInt64Type,
     },
 };
-use arrow_schema::{DataType as Arrow, TimeUnit};
-use serde_json::Value;
+use arrow_schema::{
+    DataType as Arrow,
+    TimeUnit::{Microsecond, Millisecond, Nanosecond, Second},
+};
+use holdfast_proto::json::write::put;
+use serde::Serialize;
 
 /// What becomes of the members of an object that are null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Nulls {
+pub(crate) enum Nulls {
     Kept,
     LeftOut,
 }
@@ -28,61 +32,70 @@ pub(super) enum Nulls {
 ///
 /// # Errors
 /// The end of an error message.
-pub(super) fn write(
-    out: &mut String,
+pub(crate) fn write(
+    out: &mut Vec<u8>,
     column: &dyn Array,
     row: usize,
     nulls: Nulls,
 ) -> Result<(), String> {
     if is_null(column, row) {
-        out.push_str("null");
+        out.extend(b"null");
         return Ok(());
     }
-    let separate = |out: &mut String| {
-        if !out.ends_with(['[', '{']) {
-            out.push(',');
-        }
-    };
     match column.data_type() {
         Arrow::List(_) => {
             let list = column.as_list::<i32>();
-            out.push('[');
-            for at in range(list.value_offsets(), row) {
-                separate(out);
-                write(out, list.values(), at, nulls)?;
-            }
-            out.push(']');
+            let (items, all) = (list.values().as_ref(), range(list.value_offsets(), row));
+            separated(out, *b"[]", all, |out, at| write(out, items, at, nulls))
         }
         Arrow::Struct(fields) => {
-            out.push('{');
-            for (field, values) in fields.iter().zip(column.as_struct().columns()) {
-                if nulls == Nulls::Kept || !is_null(values, row) {
-                    separate(out);
-                    out.extend([&*quoted(field.name()), ":"]);
-                    write(out, values, row, nulls)?;
-                }
-            }
-            out.push('}');
+            let members = fields.iter().zip(column.as_struct().columns());
+            let members = members
+                .filter(|(_, values)| nulls == Nulls::Kept || !is_null(values.as_ref(), row));
+            separated(out, *b"{}", members, |out, (field, values)| {
+                key(out, field.name());
+                write(out, values, row, nulls)
+            })
         }
         Arrow::Map(..) => {
             let map = column.as_map();
-            out.push('{');
-            for at in range(map.value_offsets(), row) {
-                separate(out);
-                let key = single(map.keys(), at)?;
-                let key = if key.starts_with('"') {
-                    key
-                } else {
-                    quoted(&key)
-                };
-                out.extend([&*key, ":"]);
-                write(out, map.values(), at, nulls)?;
-            }
-            out.push('}');
+            separated(out, *b"{}", range(map.value_offsets(), row), |out, at| {
+                let begin = out.len();
+                single(out, map.keys(), at)?;
+                if out[begin] != b'"' {
+                    out.insert(begin, b'"');
+                    out.push(b'"');
+                }
+                out.push(b':');
+                write(out, map.values(), at, nulls)
+            })
         }
-        _ => out.push_str(&single(column, row)?),
+        _ => single(out, column, row),
     }
+}
+
+/// Writes items between brackets, with commas between them.
+pub(crate) fn separated<T>(
+    out: &mut Vec<u8>,
+    [open, close]: [u8; 2],
+    items: impl IntoIterator<Item = T>,
+    mut write: impl FnMut(&mut Vec<u8>, T) -> Result<(), String>,
+) -> Result<(), String> {
+    out.push(open);
+    for (at, item) in items.into_iter().enumerate() {
+        if at > 0 {
+            out.push(b',');
+        }
+        write(out, item)?;
+    }
+    out.push(close);
     Ok(())
+}
+
+/// Begins a member of an object.
+pub(crate) fn key(out: &mut Vec<u8>, name: &str) {
+    put(out, name);
+    out.push(b':');
 }
 
 /// Whether a row has no value. Data frames have NaN for that.
@@ -98,72 +111,70 @@ pub(super) fn is_null(column: &dyn Array, row: usize) -> bool {
 }
 
 /// A value that is neither a list nor an object.
-fn single(column: &dyn Array, row: usize) -> Result<String, String> {
+fn single(out: &mut Vec<u8>, column: &dyn Array, row: usize) -> Result<(), String> {
     macro_rules! value {
         ($kind:ty) => {
-            column.as_primitive::<$kind>().value(row)
+            value!($kind, value)
+        };
+        ($kind:ty, $form:ident) => {
+            column.as_primitive::<$kind>().$form(row)
         };
     }
-    Ok(match column.data_type() {
-        Arrow::Boolean => column.as_boolean().value(row).to_string(),
-        Arrow::Int8 => value!(Int8Type).to_string(),
-        Arrow::Int16 => value!(Int16Type).to_string(),
-        Arrow::Int32 => value!(Int32Type).to_string(),
-        Arrow::Int64 => value!(Int64Type).to_string(),
-        Arrow::UInt8 => value!(UInt8Type).to_string(),
-        Arrow::UInt16 => value!(UInt16Type).to_string(),
-        Arrow::UInt32 => value!(UInt32Type).to_string(),
-        Arrow::UInt64 => value!(UInt64Type).to_string(),
-        Arrow::Float16 => finite(value!(Float16Type).to_f64())?,
-        Arrow::Float32 => finite(value!(Float32Type))?,
-        Arrow::Float64 => finite(value!(Float64Type))?,
-        Arrow::Decimal128(..) => column.as_primitive::<Decimal128Type>().value_as_string(row),
-        Arrow::Decimal256(..) => column.as_primitive::<Decimal256Type>().value_as_string(row),
-        Arrow::Utf8View => quoted(column.as_string_view().value(row)),
-        Arrow::Date32 => date(column.as_primitive::<Date32Type>().value_as_date(row), "")?,
+    match column.data_type() {
+        Arrow::Boolean => put(out, &column.as_boolean().value(row)),
+        Arrow::Int8 => put(out, &value!(Int8Type)),
+        Arrow::Int16 => put(out, &value!(Int16Type)),
+        Arrow::Int32 => put(out, &value!(Int32Type)),
+        Arrow::Int64 => put(out, &value!(Int64Type)),
+        Arrow::UInt8 => put(out, &value!(UInt8Type)),
+        Arrow::UInt16 => put(out, &value!(UInt16Type)),
+        Arrow::UInt32 => put(out, &value!(UInt32Type)),
+        Arrow::UInt64 => put(out, &value!(UInt64Type)),
+        Arrow::Float16 => finite(out, value!(Float16Type).to_f64())?,
+        Arrow::Float32 => finite(out, value!(Float32Type))?,
+        Arrow::Float64 => finite(out, value!(Float64Type))?,
+        Arrow::Decimal128(..) => out.extend(value!(Decimal128Type, value_as_string).bytes()),
+        Arrow::Decimal256(..) => out.extend(value!(Decimal256Type, value_as_string).bytes()),
+        Arrow::Utf8 => put(out, column.as_string::<i32>().value(row)),
+        Arrow::Utf8View => put(out, column.as_string_view().value(row)),
+        Arrow::Date32 => date(out, value!(Date32Type, value_as_date), "")?,
+        Arrow::Time32(Millisecond) => date(out, value!(Time32MillisecondType, value_as_time), "")?,
+        Arrow::Time64(Microsecond) => date(out, value!(Time64MicrosecondType, value_as_time), "")?,
+        Arrow::Time64(Nanosecond) => date(out, value!(Time64NanosecondType, value_as_time), "")?,
         Arrow::Timestamp(unit, zone) => {
-            let zone = if zone.is_some() { "Z" } else { "" };
-            match unit {
-                TimeUnit::Second => time::<TimestampSecondType>(column, row, zone),
-                TimeUnit::Millisecond => time::<TimestampMillisecondType>(column, row, zone),
-                TimeUnit::Microsecond => time::<TimestampMicrosecondType>(column, row, zone),
-                TimeUnit::Nanosecond => time::<TimestampNanosecondType>(column, row, zone),
-            }?
+            let time = match unit {
+                Second => value!(TimestampSecondType, value_as_datetime),
+                Millisecond => value!(TimestampMillisecondType, value_as_datetime),
+                Microsecond => value!(TimestampMicrosecondType, value_as_datetime),
+                Nanosecond => value!(TimestampNanosecondType, value_as_datetime),
+            };
+            date(out, time, if zone.is_some() { "Z" } else { "" })?;
         }
         other => {
             return Err(format!(
                 "values of the type {other} can't be stored there: write them as text or numbers"
             ));
         }
-    })
-}
-
-fn quoted(text: &str) -> String {
-    Value::from(text).to_string()
-}
-
-fn finite<N: Copy + Debug + Into<f64>>(number: N) -> Result<String, String> {
-    match number.into().is_finite() {
-        true => Ok(format!("{number:?}")),
-        false => Err(format!("{number:?} is not a finite number")),
     }
+    Ok(())
 }
 
-fn time<T: ArrowTimestampType>(
-    column: &dyn Array,
-    row: usize,
-    zone: &str,
-) -> Result<String, String> {
-    date(
-        as_datetime::<T>(column.as_primitive::<T>().value(row)),
-        zone,
-    )
+fn finite<N: Copy + Debug + Into<f64> + Serialize>(
+    out: &mut Vec<u8>,
+    number: N,
+) -> Result<(), String> {
+    if !number.into().is_finite() {
+        return Err(format!("{number:?} is not a finite number"));
+    }
+    put(out, &number);
+    Ok(())
 }
 
 /// The `Debug` output of dates and times is ISO 8601.
-fn date(date: Option<impl Debug>, zone: &str) -> Result<String, String> {
+fn date(out: &mut Vec<u8>, date: Option<impl Debug>, zone: &str) -> Result<(), String> {
     let date = date.ok_or("the date is out of range")?;
-    Ok(format!("\"{date:?}{zone}\""))
+    put(out, &format!("{date:?}{zone}"));
+    Ok(())
 }
 
 fn range(offsets: &[i32], row: usize) -> Range<usize> {

@@ -42,13 +42,17 @@ const NULL: &str = "null";
 
 /// The values of a field. Rows without one are left out, and counted. `None` for a column of another
 /// type, and for one without any value, whose type says nothing.
+///
+/// pymilvus writes the text `null` for no value. It is a value if the file `declares_json`.
 pub(super) fn convert(
     field: &FieldSchema,
     column: &ArrayRef,
+    declares_json: bool,
 ) -> Option<Result<FieldData, WrongValue>> {
     let is_json = [DataType::Json, DataType::SPARSE_VECTOR].contains(&field.data_type);
+    let keeps_null = declares_json && field.data_type == DataType::Json && !field.is_dynamic;
     let texts = column.as_string_view_opt();
-    let texts = texts.filter(|_| is_json && can_be_null(field));
+    let texts = texts.filter(|_| is_json && !keeps_null && can_be_null(field));
     let is_valid = |row| {
         !is_null(column, row)
             && texts.is_none_or(|texts| !["", NULL].contains(&texts.value(row).trim()))

@@ -53,7 +53,7 @@ fn elements(field: &FieldSchema, lists: &ListArray) -> Result<Option<Vec<Field>>
             continue;
         }
         let member = structs.as_struct().column_by_name(field.short_name());
-        let Some(copied) = member.and_then(|member| column::convert(field, member)) else {
+        let Some(copied) = member.and_then(|member| column::convert(field, member, false)) else {
             return Ok(None);
         };
         let copied = copied.map_err(|WrongValue { row: at, problem }| {

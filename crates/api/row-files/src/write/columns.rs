@@ -9,13 +9,11 @@ use arrow_array::{
 };
 use arrow_buffer::OffsetBuffer;
 use arrow_schema::Field;
-use holdfast_proto::{elements, field_data, milvus::schema::FieldData};
+use holdfast_proto::{elements, field_data, json::write::put_sparse, milvus::schema::FieldData};
 use holdfast_types::{
     DataType, FieldSchema, VectorType,
     limits::{MAX_ARRAY_CAPACITY, MAX_VARCHAR_LENGTH},
 };
-
-use super::lines;
 
 /// Takes the column of a field out of an answer.
 pub(super) fn take(
@@ -87,12 +85,8 @@ fn elements_of<T: ArrowPrimitiveType>(column: &ArrayRef) -> ArrayRef {
 /// Each vector as a text like `{"7":0.5}`.
 fn sparse(column: &ArrayRef) -> io::Result<ArrayRef> {
     let text = |bytes: &[u8]| -> io::Result<String> {
-        let entries = elements::sparse(bytes).map_err(io::Error::other)?;
         let mut text = Vec::new();
-        lines::separated(&mut text, *b"{}", entries, |out, (index, value)| {
-            out.extend(format!("\"{index}\":").bytes());
-            lines::float(out, value)
-        })?;
+        put_sparse(&mut text, bytes);
         String::from_utf8(text).map_err(io::Error::other)
     };
     let vectors = column.as_binary::<i32>().iter();

@@ -17,7 +17,8 @@ use holdfast_proto::{
             milvus_service_client::MilvusServiceClient,
         },
         schema::{
-            FieldData, TemplateValue, field_data::Field, scalar_field::Data, template_value::Val,
+            self as wire, FieldData, TemplateValue, field_data::Field, scalar_field::Data,
+            template_value::Val,
         },
     },
     schema::{field_to_domain, struct_to_domain},
@@ -64,6 +65,7 @@ pub(super) struct Pages<S, I> {
     /// Whether rows may expire before they are read. Those of a past moment never do.
     pub(super) may_expire: bool,
     client: MilvusServiceClient<InterceptedService<S, I>>,
+    schema: wire::CollectionSchema,
     /// What all pages ask for.
     request: QueryRequest,
     key: String,
@@ -95,12 +97,15 @@ where
             collection_name: name.clone(),
             expr: export.filter.trim().to_owned(),
             partition_names: export.partitions.clone(),
-            // In other zones, the text of a time may lack the seconds of its offset. The count needs
-            // the same zone, for the times in the filter.
-            query_params: vec![kv::pair("iterator", "true"), kv::pair("timezone", "UTC")],
+            query_params: vec![kv::pair("iterator", "true")],
             consistency_level: ConsistencyLevel::Strong.into(),
             ..QueryRequest::default()
         };
+        // A filter means what it does in a query, in the zone of the collection. Otherwise UTC is safest:
+        // before 0.4.0, answers in other zones lose the seconds of historical offsets.
+        if request.expr.is_empty() {
+            request.query_params.push(kv::pair("timezone", "UTC"));
+        }
         // First, so that the fields and partitions below include all that existed at the timestamp.
         let mut count = request.clone();
         count.output_fields = vec!["count(*)".to_owned()];
@@ -121,7 +126,12 @@ where
         check(described.status.as_ref())?;
         let id = kv::pair("collection_id", described.collection_id.to_string());
         request.query_params.push(id);
-        let schema = described.schema.unwrap_or_default();
+        let mut schema = described.schema.unwrap_or_default();
+        // Only these say what the values mean.
+        schema.properties.clone_from(&described.properties);
+        schema
+            .properties
+            .retain(|property| ["timezone", "ttl_field"].contains(&&*property.key));
         let (mut fields, mut left_out) = (Vec::new(), Vec::new());
         for field in &schema.fields {
             match field.is_function_output {
@@ -140,7 +150,7 @@ where
         }
         request.output_fields = fields.iter().map(|field| field.name.clone()).collect();
         let exported = CollectionSchema {
-            description: schema.description,
+            description: String::new(),
             fields: fields.clone(),
             structs,
             functions: Vec::new(),
@@ -173,6 +183,7 @@ where
             key: key.name.clone(),
             fields,
             left_out,
+            schema,
             at: Timestamp(counted.session_ts),
             read_until: counted.session_ts.max(described.update_timestamp),
             rows: rows.unsigned_abs(),
@@ -190,7 +201,9 @@ where
         file: impl Write + Send + 'static,
         format: Format,
     ) -> io::Result<Writer> {
-        Writer::new(file, format, self.fields.clone())
+        let mut writer = Writer::new(file, format, self.fields.clone())?;
+        writer.describe(&self.schema);
+        Ok(writer)
     }
 
     /// Fails unless the pages had all rows.

@@ -106,7 +106,7 @@ impl Rows {
             effort: paid.map_or(Effort::Check, |paid| Effort::Import(Arc::clone(paid))),
         };
         let ready = prepare(proxy, meta, router, new).await;
-        ready.map_err(|failure| in_file(failure, &self.file, self.piece.first))
+        ready.map_err(|failure| self.piece.locate(failure, &self.file))
     }
 }
 
@@ -136,46 +136,9 @@ fn key_of(blocks: &[i64], row: u64) -> i64 {
     first.map_or(within, |first| first + within)
 }
 
-/// The checks of an insert count the rows of the request. This names the row of the file.
-fn in_file(mut failure: Failure, file: &str, first: u64) -> Failure {
-    for label in ["row number=", "row number: ", "but row "] {
-        let Some((before, after)) = failure.message.split_once(label) else {
-            continue;
-        };
-        let end = after.find(|c: char| !c.is_ascii_digit());
-        let (row, rest) = after.split_at(end.unwrap_or(after.len()));
-        if let Ok(row) = row.parse::<u64>() {
-            failure.message = format!("{before}{label}{}{rest}", first + row);
-            return failure.within(format!("file {file}"));
-        }
-    }
-    failure.within(format!("file {file}, rows from {first} on"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn messages_name_the_row_of_the_file() {
-        let check = |message: &str, expect: &str| {
-            let failure = in_file(Failure::invalid(message), "a.json", 1_000);
-            assert_eq!(failure.message, expect);
-        };
-        check(
-            "value 300 out of range[field=n][row number=7]",
-            "file a.json: value 300 out of range[field=n][row number=1007]",
-        );
-        check(
-            "length of varchar field t exceeds max length, row number: 0, length: 9",
-            "file a.json: length of varchar field t exceeds max length, row number: 1000, length: 9",
-        );
-        check(
-            "no empty text, but row 1 has none",
-            "file a.json: no empty text, but row 1001 has none",
-        );
-        check("wrong", "file a.json, rows from 1000 on: wrong");
-    }
 
     #[test]
     fn each_row_keeps_its_key() {

@@ -126,7 +126,7 @@ async fn a_wrong_row_is_found_before_any_is_written() {
         panic!("it has not failed")
     };
     assert!(
-        reason.contains("file a.jsonl, row 20000: field n"),
+        reason.contains("file a.jsonl, line 20001, row 20000: field n"),
         "{reason}"
     );
     assert!(world.requests().is_empty());
