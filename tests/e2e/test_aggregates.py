@@ -153,6 +153,17 @@ def test_aggregates_agree_with_sqlite(client, table):
         assert [tuple(row[column] for column in columns) for row in found] == table.sql(sql), sql
 
 
+def test_groups_are_ordered_by_their_aggregates(client, simple):
+    client.add_collection_field(simple, "sold", DataType.BOOL, nullable=True)
+    rows = enumerate([(True, 1), (True, 2), (True, 3), (False, 9), (None, 3), (None, 4)])
+    client.insert(simple, [{"id": key, "vector": [0.0] * 4, "sold": sold, "n": n} for key, (sold, n) in rows])
+    for order, expected in [("sum(n):desc", [(False, 9), (None, 7)]), ("count(*):desc", [(True, 6), (None, 7)])]:
+        groups = client.query(
+            simple, "", ["sold", "sum(n)"], group_by_fields=["sold"], order_by_fields=[order], limit=2
+        )
+        assert list(groups) == [{"sold": sold, "sum(n)": total} for sold, total in expected]
+
+
 def test_a_sum_is_right_or_an_error(client, simple):
     big = 2**63 - 1
     client.insert(simple, [{"id": i, "vector": [0, 0, 0, 1], "n": n} for i, n in enumerate([big, big, -big])])

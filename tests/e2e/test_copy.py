@@ -282,3 +282,18 @@ def test_a_file_resource_that_the_target_lacks_is_named(client, name, target):
     assert done.returncode == 1
     assert "stop not found" in done.stdout and "File resources are not copied" in done.stdout
     assert not client.has_collection(name)
+
+
+def test_a_partly_loaded_source_is_copied_and_stays_so(client, name, target):
+    create_small(client, name)
+    client.create_partition(name, "cold")
+    client.insert(name, small([1]))
+    client.insert(name, small([2]), partition_name="cold")
+    client.release_partitions(name, ["cold"])
+    assert "give --load" in str(target.copy(name, fails=True))
+    target.copy(name, "--load")
+    for side in (client, target.client):
+        states = [side.get_load_state(name, partition)["state"].name for partition in ("_default", "cold")]
+        assert states == ["Loaded", "NotLoad"]
+    target.client.load_partitions(name, ["cold"])
+    assert [one["id"] for one in rows(target.client, name)] == [1, 2]

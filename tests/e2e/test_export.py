@@ -226,12 +226,12 @@ def test_rows_are_chosen_and_never_left_out_in_silence(exports, tmp_path):
     assert list(read(tmp_path / "new" / "parts.parquet")["id"]) == [1_000]
 
 
-def test_times_in_the_filter_are_in_utc(exports, tmp_path):
+def test_times_in_the_filter_are_in_the_zone_of_the_collection(exports, tmp_path):
     client = exports.client
     create_small(client, "zoned", properties={"timezone": "Asia/Tokyo"})
     client.add_collection_field("zoned", "seen", DataType.TIMESTAMPTZ, nullable=True)
     client.insert("zoned", [{"id": hour, "v": [0, 1], "seen": f"2025-01-01T{hour:02}:00:00Z"} for hour in range(24)])
-    done = exports.run("zoned", tmp_path, "--filter", "seen >= ISO '2025-01-01 22:00:00'")
+    done = exports.run("zoned", tmp_path, "--filter", "seen >= ISO '2025-01-02 07:00:00'")
     assert list(read(done["file"])["id"]) == [22, 23]
 
 

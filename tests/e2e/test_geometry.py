@@ -8,6 +8,7 @@ import math
 import os
 import random
 
+import numpy as np
 import pytest
 import shapely
 from conftest import wait_for_indexes
@@ -145,6 +146,57 @@ def test_distances_are_metres_on_a_sphere(client, name):
     hits = client.search(name, [[0, 0]], filter=condition, limit=3)[0]
     assert [hit["id"] for hit in hits] == sorted(near)[:3]
     assert client.delete(name, filter=condition)["delete_count"] == len(near)
+
+
+@pytest.mark.parametrize(
+    ("corner", "centre"), [((10, 58), (12.3, 60.4)), ((176, -30), (-179, -28)), ((0, 85), (170, 89))]
+)
+def test_every_shape_is_measured_in_metres(client, name, corner, centre):
+    rng = random.Random(SEED)
+    shapes = shapely.from_wkt([shape(rng, kind) for kind in KINDS * 6])
+    shapes = shapely.transform(shapes[shapely.is_valid(shapes)], lambda points: points + corner)
+    create(client, name, [one.wkt for one in shapes])
+
+    def metres(one):
+        """To the nearest of many points along the edges, which are at most 112 m apart."""
+        (x, y), (x0, y0) = np.radians(shapely.get_coordinates(one.segmentize(0.001))).T, np.radians(centre)
+        angles = np.arccos(np.clip(np.sin(y) * np.sin(y0) + np.cos(y) * np.cos(y0) * np.cos(x - x0), -1, 1))
+        return 0 if one.intersects(shapely.Point(centre)) else 6_371_000 * angles.min()
+
+    distances = [metres(one) for one in shapes]
+    for key, distance in enumerate(distances):
+        near = f"id == {key} and st_dwithin(place, '{shapely.Point(centre)}', {{}})"
+        assert found(client, name, near.format(distance + 1)) == {key}, shapes[key]
+        assert distance < 60 or not found(client, name, near.format(distance - 60)), shapes[key]
+
+
+def test_small_rows_are_located_in_a_detailed_area(client, name):
+    rng = random.Random(SEED)
+    area = shapely.Point(0, 0).buffer(4, quad_segs=100) - shapely.Point(1, 0).buffer(2, quad_segs=100)
+    # Some are level with a corner of the area.
+    points = [shapely.Point(rng.uniform(-4, 4), rng.choice([0, rng.uniform(-4, 4)])) for _ in range(200)]
+    shapes = points[:150] + [point.buffer(0.1, quad_segs=1) for point in points[150:]]
+    create(client, name, [one.wkt for one in shapes])
+    for relation, given in [("within", area), ("intersects", area.reverse())]:
+        expected = set(np.flatnonzero(getattr(shapely, relation)(shapes, given)))
+        assert found(client, name, f"st_{relation}(place, '{given.wkt}')") == expected
+
+
+def test_geojson_and_the_texts_of_postgis_are_read(client, name):
+    rng = random.Random(SEED)
+    shapes = shapely.set_srid(shapely.from_wkt([*(shape(rng, kind) for kind in KINDS), "POINT Z (1 2 3)"]), 4326)
+    hexadecimal = shapely.to_wkb(shapes, hex=True, include_srid=True)
+    texts = [*shapely.to_geojson(shapes), *hexadecimal, *(f"SRID=4326;{one.wkt}" for one in shapes)]
+    create(client, name, texts)
+    stored = shapely.from_wkt([row["place"] for row in client.query(name, "id >= 0", ["place"])])
+    assert list(stored) == list(shapes) * 3
+    assert 0 in found(client, name, f"st_equals(place, '{texts[0]}')")
+    for text, words in [
+        ("SRID=3857;POINT (1 2)", "coordinate system is 3857"),
+        ('{"type": "LineString", "coordinates": [1, 2, 3, 4]}', "other lists of numbers"),
+    ]:
+        with refused(PARAMETER, words):
+            client.insert(name, [{"id": 99, "vector": [0, 0], "place": text}])
 
 
 def test_wrong_geometries_and_calls_are_refused(client, name):

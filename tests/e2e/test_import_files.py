@@ -157,7 +157,7 @@ REFUSED = {
     "title.csv": ("Our shop\n\n" + csv(), "no title above it"),
     "thousands.csv": ("id;vector;stock\n1;[1,2];2.000\n", "between thousands"),
     "decimal-comma.csv": ("id;vector;price\n1;[1,2];9,5\n", "decimal point"),
-    "numpy-list.csv": (FRAME.assign(vector=FRAME["vector"].map(np.array)).to_csv(index=False), "json.dumps"),
+    "comma-list.csv": ("id;vector\n1;[0,5 2]\n", "json.dumps"),
     "windows.csv": ((HEAD + "1;[1,2];Zoë\n").encode("cp1252"), "line 2: it is not UTF-8"),
     "cut.csv.gz": (gzip.compress(csv().encode())[:-9], "can't be decompressed"),
     "large.csv.gz": (gzip.compress(HEAD.encode() + b"\n" * BYTES_MAX), "import.file_bytes_max"),

@@ -129,3 +129,15 @@ def test_a_function_that_is_added_later_fills_the_rows_that_exist(client, name):
     client.add_function_field(name, output, function(token_level="char", hash_function="sha1"), index)
     client.insert(name, [{"id": 2, "text": FOX, "v": [1, 0]}])
     wait_until("all rows have a signature", lambda: len(client.search(name, [FOX], anns_field="signature")[0]) == 3)
+
+
+def test_an_index_without_parameters_finds_edited_texts(client, name):
+    schema, _ = texts_schema(client, "signature", DataType.BINARY_VECTOR, 4096)
+    schema.add_function(function())
+    index = client.prepare_index_params()
+    index.add_index("signature", index_type="MINHASH_LSH")
+    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
+    text = " ".join(map(str, range(30)))
+    client.insert(name, [{"id": 1, "text": text}])
+    [[hit]] = client.search(name, [f"{text} 30"])
+    assert 0.9 < hit["distance"] < 1

@@ -155,13 +155,26 @@ def test_the_zone_is_that_of_the_request_the_collection_or_its_database(client, 
     client.drop_database(database)
 
 
+def test_fields_and_filters_read_the_forms_of_common_tools(client, name):
+    create(client, name, {"timezone": "Asia/Tokyo"})
+    forms = ["2025-05-01", "2025-04-30T15:00Z", "2025-04-30 16:00:00 +0100", "2025-04-30 15:00:00 UTC", "@1746025200"]
+    client.insert(name, rows(forms))
+    assert times(client, name) == ["2025-05-01T00:00:00+09:00"] * len(forms)
+    for condition in [*(f"t == ISO '{form}'" for form in forms), "t + INTERVAL 'P1W' == ISO '2025-05-08'"]:
+        assert len(keys(client, name, condition)) == len(forms)
+    # Tokyo's offset had seconds then.
+    client.upsert(name, rows(["1880-01-01T00:00:00Z"]))
+    client.upsert(name, rows(times(client, name)))
+    assert times(client, name, timezone="UTC")[0] == "1880-01-01T00:00:00Z"
+
+
 def test_hits_are_grouped_by_time_and_mistakes_are_refused(client, name):
     with refused(PARAMETER, "invalid timestamp string: 'noon'"):
         create(client, name, default_value="noon")
     create(client, name)
     client.insert(name, rows([NOON, "2025-05-01T20:00:00+08:00", None, "2025-05-01T12:00:00.000001Z"]))
     assert [hit["id"] for hit in client.search(name, [[0, 0]], group_by_field="t")[0]] == [0, 2, 3]
-    for text in ["2025-05-01", "2025-02-29 00:00:00", "2025-05-01T00:00:00+15:00"]:
+    for text in ["01/05/2025", "2025-02-29 00:00:00", "2025-05-01T00:00:00+15:00"]:
         with refused(PARAMETER, r"got invalid timestamptz string .*\[field=t\]\[row number=1\]"):
             client.insert(name, rows([NOON, text]))
     with refused(PARAMETER, "unsupported field for extraction: week"):
