@@ -36,7 +36,7 @@ def shoot(page, scheme):
 def tour(page):
     field(page, "Files").set_input_files({"name": "faq.csv", "mimeType": "text/csv", "buffer": FAQ})
     field(page, "Search answer by keywords").check()
-    expect(page.get_by_role("cell", name="answer_bm25")).to_be_visible()
+    expect(page.get_by_role("cell", name="answer_bm25", exact=True)).to_be_visible()
     schema = shoot(page, "light")
     button(page, "Create a sample").click()
     confirm(page, "Create")

@@ -11,7 +11,6 @@ import pyarrow.parquet as pq
 import pytest
 from admin_api import AdminApi
 from browser import button, confirm, enter, field, link, log_in, new_page, run_chromium
-from conftest import wait_for_indexes
 from playwright.sync_api import expect
 from pymilvus import DataType, MilvusClient
 from server import Server, wait_until
@@ -210,8 +209,9 @@ def test_a_file_becomes_a_collection_and_a_file_again(page, open_server, tmp_pat
     file.write_text(file.read_text().replace(",too many", ""))
     field(page, "Files").set_input_files(file)
     expect(field(page, "Type of zip")).to_have_value("varchar")
-    field(page, "Search answer by keywords").check()
-    expect(page.get_by_role("cell", name="answer_bm25")).to_be_visible()
+    expect(field(page, "Search answer by keywords")).to_be_checked()
+    enter(page, "Field for answer", "reply")
+    expect(page.get_by_role("cell", name="reply_bm25", exact=True)).to_be_visible()
     assert client.list_collections() == ["books"]
     button(page, "Import").click()
     expect(rows_shown(page)).to_have_text("2")
@@ -321,7 +321,7 @@ def test_indexes_partitions_and_aliases(page, open_server):
     client.delete("books", ids=[0, 1])
     client.release_collection("books")
     page.goto(f"{open_server.http}/ui/#/collections?db=upkeep")
-    expect(page.get_by_role("cell", name="48", exact=True)).to_be_visible()
+    expect(page.get_by_role("row", name="books").get_by_role("cell", name="48", exact=True)).to_be_visible()
     link(page, "books").click()
     link(page, "Indexes").click()
     button(page, "Drop vector").click()
@@ -368,7 +368,6 @@ def test_recall_is_measured_against_an_exact_search(page, open_server):
     vectors = np.random.default_rng(0).random((5000, 32), np.float32)
     client.insert("noise", [{"id": i, "vector": vector} for i, vector in enumerate(vectors)])
     client.flush("noise")
-    wait_for_indexes(client, "noise")
     poor = {"params": {"ef": 11, "enable_recall_calculation": True}}
     wait_until(
         "the index serves", lambda: min(client.search("noise", vectors[:9], search_params=poor).recalls) < 1, timeout=90

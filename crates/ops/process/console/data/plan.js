@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { badge, button, code, input, muted, notice, select, table } from "../lib/widgets.js";
+import { badge, button, checkbox, code, input, labelled, muted, notice, select, table } from "../lib/widgets.js";
 
 /**
  * Options of an import, by the names of columns.
@@ -41,6 +41,58 @@ export const noChoices = () => ({
   rename: Object.create(null),
 });
 
+/** Each is labelled with its flag of `holdfast import` too, because the server's advice names those. */
+const OPTIONS = [
+  ["key", "Key column", "Inferred"],
+  ["type", "Types", "zip=varchar, year=int64"],
+  ["exclude", "Columns to leave out", "notes, source"],
+  ["partition", "Partition", "_default"],
+  ["metric", "Metric of vectors", "COSINE"],
+  ["separator", "Separator in CSV", "A character, or tab"],
+  ["null", "Text for null in CSV", "An empty cell"],
+  ["timezone", "Time zone", "UTC"],
+  ["analyzer", "Analyzer", "standard"],
+  ["model_server", "Model server", "openai or tei"],
+  ["model", "Embedding model", ""],
+];
+
+/**
+ * The options that are typed. They also help with a file from which no schema can be inferred.
+ * @param {() => void} onchange
+ */
+export function moreOptions(onchange) {
+  const controls = OPTIONS.map(([name, , placeholder]) => input({ name, placeholder, onchange }));
+  const generates = input({ type: "checkbox", onchange });
+  const fields = OPTIONS.map(([name, label], at) => labelled(`${label} (--${name.replace("_", "-")})`, controls[at]));
+  const list = (text = "") =>
+    text
+      .split(",")
+      .map((it) => it.trim())
+      .filter(Boolean);
+  return {
+    element: h(
+      "details",
+      {},
+      h("summary", {}, "More options"),
+      h("div", { class: "options" }, fields, checkbox("Generate the keys", generates)),
+    ),
+    /** @param {Choices} choices those of the table */
+    over(choices) {
+      const { type, exclude, ...others } = Object.fromEntries(
+        controls.filter((it) => it.value).map((it) => [it.name, it.value]),
+      );
+      const types = list(type).map((pair) => pair.split(/\s*=\s*/).concat(""));
+      return {
+        ...choices,
+        ...((others.key || generates.checked) && { key: undefined, generate_key: generates.checked }),
+        ...others,
+        types: { ...choices.types, ...Object.fromEntries(types) },
+        exclude: [...choices.exclude, ...list(exclude)],
+      };
+    },
+  };
+}
+
 /**
  * @param {ImportPlan} plan
  * @param {Choices} choices which the controls change
@@ -60,6 +112,15 @@ export function planTable(plan, choices, onChange) {
   const set = (list, column, isIn) => {
     choices[list] = choices[list].filter((it) => it !== column).concat(isIn ? [column] : []);
   };
+  /** @type {(column: string, isLeftOut: boolean) => void} The server refuses options about a column that is left out. */
+  const leaveOut = (column, isLeftOut) => {
+    set("exclude", column, isLeftOut);
+    set("text", column, false);
+    set("embed", column, false);
+    delete choices.types[column];
+    delete choices.rename[column];
+    if (choices.key === column) delete choices.key;
+  };
   const included = (/** @type {Planned} */ { column }) =>
     column === null
       ? muted("–")
@@ -67,7 +128,7 @@ export function planTable(plan, choices, onChange) {
           "label",
           { class: "check" },
           wired(input({ type: "checkbox", checked: !choices.exclude.includes(column) }), `Import ${column}`, (box) =>
-            set("exclude", column, !box.checked),
+            leaveOut(column, !box.checked),
           ),
           column,
         );
@@ -88,15 +149,20 @@ export function planTable(plan, choices, onChange) {
     wired(input({ type: "radio", name: "key", checked: key }), `${name} is the key`, () =>
       Object.assign(choices, { key: column ?? undefined, generate_key: column === null }),
     );
-  /** @type {(list: "text" | "embed", by: string) => (field: Planned) => Child} */
-  const searched =
-    (list, by) =>
-    ({ column, type }) =>
+  /** @type {(list: "text" | "embed", by: string, ending: string) => (field: Planned) => Child} */
+  const searched = (list, by, ending) => {
+    // The server may have chosen a column by itself, which stays when another is added.
+    const has = (/** @type {Planned} */ { name }) =>
+      plan.fields.some((it) => it.column === null && it.name === name + ending);
+    const chosen = new Set([...choices[list], ...plan.fields.filter(has).flatMap((it) => it.column ?? [])]);
+    return ({ column, type }) =>
       column !== null &&
       /^(varchar|text)/.test(type) &&
-      wired(input({ type: "checkbox", checked: choices[list].includes(column) }), `Search ${column} by ${by}`, (box) =>
-        set(list, column, box.checked),
-      );
+      wired(input({ type: "checkbox", checked: chosen.has(column) }), `Search ${column} by ${by}`, (box) => {
+        chosen[box.checked ? "add" : "delete"](column);
+        choices[list] = [...chosen].filter((it) => !choices.exclude.includes(it));
+      });
+  };
   const generateKey = () => {
     Object.assign(choices, { key: undefined, generate_key: true });
     onChange();
@@ -118,8 +184,8 @@ export function planTable(plan, choices, onChange) {
       ["Field", name],
       ["Type", type],
       isNew && ["Key", key],
-      isNew && ["Keyword search", searched("text", "keywords")],
-      isNew && ["Embed", searched("embed", "meaning")],
+      isNew && ["Keyword search", searched("text", "keywords", "_bm25")],
+      isNew && ["Embed", searched("embed", "meaning", "_embedding")],
       [
         "Notes",
         (it) => [!!it.dim && badge(count(it.dim, "dimension")), it.nullable && badge("nullable"), muted(it.note)],

@@ -8,33 +8,23 @@ import { messageOf } from "../lib/loading.js";
 import { go, href, hrefOf, targetOf } from "../lib/route.js";
 import { button, card, heading, input, labelled, muted, notice, progress } from "../lib/widgets.js";
 import { databasePicker } from "./collections.js";
-import { noChoices, planTable } from "./plan.js";
+import { moreOptions, noChoices, planTable } from "./plan.js";
 import { createSample } from "./sample.js";
 
 /** A preview sends the files, so larger ones get one only on request. */
 const PREVIEW_BYTES_MAX = 64 << 20;
-
-/** @type {[key: string, label: string, placeholder: string][]} */
-const OPTIONS = [
-  ["partition", "Partition", "_default"],
-  ["metric", "Metric of vectors", "COSINE"],
-  ["separator", "Separator in CSV", "Inferred"],
-  ["null", "Text for null in CSV", "An empty cell"],
-  ["timezone", "Zone of times without one", "UTC"],
-  ["model_server", "Model server", "Its name in the settings"],
-  ["model", "Embedding model", ""],
-];
 
 /**
  * @param {File[]} files
  * @param {Row} options
  * @param {AbortSignal} signal
  * @param {(text: string, percent: number) => void} onProgress
- * @returns {Promise<ImportPlan>}
+ * @returns {Promise<{plan?: ImportPlan, done?: ImportPlan, failed?: {message: string}}>}
  */
 async function send(files, options, signal, onProgress) {
   const head = JSON.stringify({ ...options, files: files.map(({ name, size }) => ({ name, bytes: size })) });
-  const lastLine = (/** @type {string} */ text) => JSON.parse(text.split("\n").at(-2) ?? "{}");
+  const lines = (/** @type {string} */ text) => text.split("\n").slice(0, -1);
+  const lastLine = (/** @type {string} */ text) => JSON.parse(lines(text).at(-1) ?? "{}");
   const answer = await transfer("import", new Blob([head, "\n", ...files]), (request) => {
     signal.addEventListener("abort", () => request.abort());
     request.upload.addEventListener("progress", ({ loaded, total }) =>
@@ -46,9 +36,7 @@ async function send(files, options, signal, onProgress) {
         onProgress(`${state.stage}: ${count(state.rows, "row")}`, state.total ? (100 * state.rows) / state.total : 0);
     });
   });
-  const { done, failed } = lastLine(answer);
-  if (!done) throw new Error(failed?.message ?? "The import was interrupted. Start it again.");
-  return done;
+  return Object.assign({}, ...lines(answer).map((line) => JSON.parse(line)));
 }
 
 /**
@@ -62,31 +50,25 @@ export function upload({ dbName, collectionName }, picker) {
     h("div"),
     muted("Parquet, CSV, JSON or JSON Lines"),
   ];
-  const files = () => [...(file.files ?? [])];
-  const size = () => files().reduce((sum, it) => sum + it.size, 0);
+  /** @type {File[]} */
+  let files = [];
+  const size = () => files.reduce((sum, it) => sum + it.size, 0);
   const changed = () => size() <= PREVIEW_BYTES_MAX && run(true);
   const onFiles = () => {
-    choices = noChoices();
+    [files, choices] = [[...(file.files ?? [])], noChoices()];
+    // Otherwise a file that was corrected could not be chosen again.
+    file.value = "";
     running.abort();
-    fill(
-      chosen,
-      `${files()
-        .map((it) => it.name)
-        .join(", ")} (${bytes(size())})`,
-    );
+    fill(chosen, `${files.map((it) => it.name).join(", ")} (${bytes(size())})`);
     fill(shown);
     fill(outcome);
-    for (const action of actions) action.disabled = !files().length;
+    for (const action of actions) action.disabled = !files.length;
     changed();
   };
   /** @type {HTMLInputElement} */
   const file = input({ type: "file", multiple: true, "aria-label": "Files", onchange: onFiles });
   const name = input({ value: collectionName, placeholder: "The name of the file", onchange: changed });
-  const more = OPTIONS.map(([key, label, placeholder]) => ({
-    key,
-    label,
-    control: input({ placeholder, onchange: changed }),
-  }));
+  const more = moreOptions(changed);
   const actions = [button("Preview", () => run(true)), button("Import", () => run(false), "primary")];
   for (const action of actions) action.disabled = true;
 
@@ -100,14 +82,12 @@ export function upload({ dbName, collectionName }, picker) {
 
   /** @param {boolean} isPreview */
   async function run(isPreview) {
-    if (!files().length) return;
+    if (!files.length) return;
     running.abort();
     running = new AbortController();
     const { signal } = running;
-    const given = more.filter(({ control }) => control.value).map(({ key, control }) => [key, control.value]);
     const options = {
-      ...Object.fromEntries(given),
-      ...choices,
+      ...more.over(choices),
       database: dbName,
       collection: name.value || undefined,
       dry_run: isPreview,
@@ -124,13 +104,17 @@ export function upload({ dbName, collectionName }, picker) {
     fill(outcome, h("div", { class: "row" }, state, button("Stop", stop, "quiet")));
     for (const part of [form, shown, ...actions]) part.inert = !isPreview;
     try {
-      const plan = await send(files(), options, signal, (text, percent) =>
+      const { plan, done, failed } = await send(files, options, signal, (text, percent) =>
         fill(state, progress(percent, "Progress"), text),
       );
+      // A row may be refused after the schema is known, which the user can then correct.
+      if (plan) {
+        name.placeholder = plan.collection;
+        fill(shown, planTable(plan, choices, changed));
+      }
+      if (!done) throw new Error(failed?.message ?? "The import was interrupted. Start it again.");
       fill(outcome);
-      name.placeholder = plan.collection;
-      if (isPreview) fill(shown, planTable(plan, choices, changed));
-      else finish(plan);
+      if (!isPreview) finish(done);
     } catch (error) {
       if (!signal.aborted) fill(outcome, notice(messageOf(error), "bad"));
       if (!form.isConnected && !isPreview) toast(messageOf(error), "bad");
@@ -143,16 +127,7 @@ export function upload({ dbName, collectionName }, picker) {
     { class: "stack padded" },
     h("label", { class: "drop" }, icon("upload"), h("strong", {}, "Choose files, or drop them here"), chosen, file),
     !collectionName && h("div", { class: "fields" }, picker, labelled("Collection", name)),
-    h(
-      "details",
-      {},
-      h("summary", {}, "More options"),
-      h(
-        "div",
-        { class: "options" },
-        more.map(({ label, control }) => labelled(label, control)),
-      ),
-    ),
+    more.element,
   );
   return card("From this computer", [
     form,
