@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 PROJECT = Path(__file__).resolve().parents[2]
 PAGE = "docs/reference/configuration.md"
 MARK = "<!-- `just configs` generates the rest of this page from the code. -->\n"
-ROLES = ("proxy", "coordinator", "stream-node", "query-node", "worker", "log-node")
+MEMBERS = ("proxy", "coordinator", "stream-node", "query-node", "worker")
+ROLES = (*MEMBERS, "log-node")
 
 
 class Table(NamedTuple):
@@ -34,6 +35,10 @@ TABLES = [
     Table("tls", "base/tls/src/options.rs", "Options"),
     Table("peer_tls", "base/tls/src/options.rs", "PeerOptions"),
     Table("auth", "api/access/src/options.rs", "Options"),
+    Table("auth.oidc", "api/access/src/oidc/options.rs", "OidcOptions"),
+    Table("encryption", "ops/keys/src/options.rs", "Options", MEMBERS),
+    Table("encryption.vault", "ops/keys/src/options.rs", "VaultOptions", MEMBERS),
+    Table("encryption.aws_kms", "ops/keys/src/options.rs", "KmsOptions", MEMBERS),
     Table("etcd", "persistence/meta-etcd/src/options.rs", "Options"),
     Table("etcd.tls", "persistence/meta-etcd/src/options.rs", "Tls"),
     Table("store", "ops/stores/src/store.rs", "StoreConfig"),
@@ -52,12 +57,7 @@ TABLES = [
     Table("recovery", "roles/restore/src/window.rs", "RecoveryOptions", ["proxy", "coordinator"]),
     Table("second_bucket", "ops/stores/src/second_bucket.rs", "SecondBucketConfig", ["coordinator"]),
     Table("scrub", "roles/restore/src/scrub/options.rs", "ScrubOptions", ["coordinator"]),
-    Table(
-        "region",
-        "cluster/sites/src/options.rs",
-        "Options",
-        ["proxy", "coordinator", "stream-node", "query-node", "worker"],
-    ),
+    Table("region", "cluster/sites/src/options.rs", "Options", MEMBERS),
     Table("stream_node", "roles/stream-node/src/options.rs", "Options", ["stream-node"]),
     Table("query_node", "roles/query-node/src/options.rs", "Options", ["query-node"]),
     Table("worker", "roles/worker/src/options.rs", "Options", ["coordinator", "worker"]),
@@ -70,8 +70,8 @@ TABLES = [
 
 #: The page shows these first.
 COMMON = {
-    "The server": "data_dir grpc_address http_address memory_budget cpu_threads log.filter log.format",
-    "Security": "auth.enabled auth.root_password tls.cert_file tls.key_file audit.file",
+    "The server": "data_dir grpc_address http_address memory_budget log.filter",
+    "Security": "auth.enabled auth.root_password tls.cert_file tls.key_file encryption.key_file audit.file",
     "Storage": "store.kind store.s3.bucket store.s3.prefix store.s3.endpoint store.s3.region store.cache_bytes_max",
     "Disaster recovery": "recovery.window recovery.history_bytes_max second_bucket.location region.standby_of",
     "Imports and models": "import.location models.openai_url",
@@ -95,7 +95,7 @@ READERS = {
     "shutdown_delay": {"proxy"},
     "log_node_": {"log-node"},
     "weight": {"stream-node", "query-node", "worker"},
-    **{start: set(ROLES) - {"log-node"} for start in ("rpc_", "channels", "session_ttl")},
+    **{start: set(MEMBERS) for start in ("rpc_", "channels", "session_ttl")},
 }
 
 FIELD = re.compile(r"((?:^ {4}///.*\n)+)(?:^ {4}[^p/].*\n)*^ {4}pub\S* (\w+):", re.MULTILINE)
