@@ -16,7 +16,8 @@ use holdfast_coordinator::{restore_users, users_of};
 use holdfast_crypto::Keys;
 use holdfast_keys::{KeyService, encrypt_new_server};
 use holdfast_meta::{
-    Catalog, LoadSpec, MemoryStore, MetaStore, RedbStore, RestoredCollection, origin::Origin,
+    Catalog, FormatLevel, LoadSpec, MemoryStore, MetaStore, RedbStore, RestoredCollection,
+    origin::Origin,
 };
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
@@ -127,7 +128,9 @@ async fn leave_out_locked(
     location: &Location,
     backup: &mut Backup,
 ) -> anyhow::Result<()> {
-    let catalog = Catalog::open(Arc::new(MemoryStore::new()), backup.ts).await?;
+    let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
+    meta.txn(FormatLevel::for_new_store()).await.map(drop)?;
+    let catalog = Catalog::open(meta, backup.ts).await?;
     let (keys, clock, shutdown) = (
         Keys::default(),
         Arc::new(SystemClock::new()),

@@ -110,7 +110,8 @@ impl Flusher {
             {
                 continue;
             }
-            let changed = match deletes.may_change(entry) {
+            let bounds = self.store().bounds(entry).await?;
+            let changed = match deletes.may_change(entry, &bounds) {
                 false => None,
                 true if request.reads_files => {
                     deletes.all.file_for(self.store(), pool, entry).await?
