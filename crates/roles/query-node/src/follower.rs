@@ -215,12 +215,12 @@ impl Follower {
         shard: &Arc<ServedShard>,
         manifest: &Manifest,
     ) -> Result<(), Failure> {
-        let lacking = Lacking {
+        let lagging = Lagging {
             shard: Arc::clone(shard),
             next: manifest.covers_lsn.next(),
             upto: manifest.last_lsn(),
         };
-        let to = Receivers::Lacking(Arc::new([(shard.id, lacking)].into()));
+        let to = Receivers::Lagging(Arc::new([(shard.id, lagging)].into()));
         for entry in &manifest.parked {
             let entries = parked_records(self.manifests.store(), entry).await?;
             self.deliver_chunk(entries, &to).await?;
