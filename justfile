@@ -140,8 +140,8 @@ bench-growth *flags:
 # Format all code
 format:
     cargo fmt --all
-    .venv/bin/ruff format tests examples benches deploy docs
-    .venv/bin/ruff check --fix tests examples benches deploy docs
+    .venv/bin/ruff format tests examples benches deploy docs/tools
+    .venv/bin/ruff check --fix tests examples benches deploy docs/tools
 
 # Write the settings page and the files in configs/ again, from the code
 configs:
