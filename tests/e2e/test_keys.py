@@ -66,7 +66,7 @@ def create_shop(server: Server, root_keys: str) -> None:
 
 @pytest.mark.parametrize("service", [KeyFolder, Kms, pytest.param(Vault, marks=pytest.mark.release)], indirect=True)
 def test_a_revocation_locks_a_database_and_an_outage_does_not(start_server, service):
-    server = start_server(env=service.env | OFTEN | {"HOLDFAST_LOG__LEVEL": "debug"})
+    server = start_server(env=service.env | OFTEN | {"HOLDFAST_LOG__FILTER": "debug"})
     create_shop(server, service.root_key)
     with shop(server) as client:
         with refused(PARAMETER, f"root key {service.root_key}-typo"):
@@ -195,6 +195,19 @@ def test_only_an_admin_chooses_keys_and_nobody_turns_encryption_off(start_server
         root.create_collection("books", 2)
         with refused(PARAMETER, "encrypted database"):
             root.rename_collection("books", "books", target_db="own")
+
+
+def test_a_copy_is_plain_only_on_request(start_server, service):
+    source, target = start_server(env=service.env), start_server(name="target")
+    create_shop(source, service.root_key)
+    copy = ("copy", "--from", source.uri)
+    with pytest.raises(RuntimeError, match="encrypted at the source"):
+        Operator(target, None).run(*copy)
+    with shop(target) as client:
+        assert client.list_collections() == []
+        client.alter_database_properties("shop", {"cipher.enabled": "false"})
+        Operator(target, None).run(*copy)
+        wait_for_rows(client, "books", ROWS)
 
 
 def test_a_new_server_does_not_start_with_an_unusable_key(start_server, tmp_path):

@@ -1,6 +1,7 @@
 //! Chooses the databases and collections to copy, and creates the databases.
 
 use anyhow::ensure;
+use holdfast_proto::milvus::common::KeyValuePair;
 use holdfast_proto::milvus::milvus::{
     AlterDatabaseRequest, CreateDatabaseRequest, DescribeDatabaseRequest, ListDatabasesRequest,
     ShowCollectionsRequest,
@@ -172,6 +173,10 @@ async fn create(
         }
     };
     let present = target.ask(describe).await?.unwrap_or_default().properties;
+    let (cipher, properties): (Vec<_>, Vec<_>) = properties
+        .into_iter()
+        .partition(|p| p.key.starts_with("cipher."));
+    keep_encrypted(target, &cipher, &present, is_new, notes).await?;
     for property in properties.into_iter().filter(|p| !present.contains(p)) {
         let (key, value) = (&property.key, &property.value);
         let left_out = format!("database {name}: property {key}={value} is left out");
@@ -193,6 +198,42 @@ async fn create(
                 notes.fail(format!("{left_out}: {refused}"));
             }
         }
+    }
+    Ok(())
+}
+
+/// Lets the rows of an encrypted database into a plain one only if that says `cipher.enabled=false`.
+async fn keep_encrypted(
+    target: &Server,
+    of_source: &[KeyValuePair],
+    of_target: &[KeyValuePair],
+    is_new: bool,
+    notes: &mut Notes,
+) -> anyhow::Result<()> {
+    let find = |all: &[KeyValuePair], key: &str| all.iter().find(|p| p.key == key).cloned();
+    if !find(of_source, "cipher.enabled").is_some_and(|p| p.value.eq_ignore_ascii_case("true")) {
+        return Ok(());
+    }
+    let root_keys = find(of_source, "cipher.key");
+    if is_new && let Some(property) = root_keys.clone() {
+        let alter = AlterDatabaseRequest {
+            db_name: target.database.clone(),
+            properties: vec![property],
+            ..AlterDatabaseRequest::default()
+        };
+        if target.ask(alter).await?.is_ok() {
+            return Ok(());
+        }
+    }
+    let name = &target.database;
+    ensure!(
+        find(of_target, "cipher.enabled").is_some(),
+        "it is encrypted at the source, and not at the target: run `holdfast keys encrypt {name}` there, or set its property cipher.enabled=false, and copy again"
+    );
+    if root_keys != find(of_target, "cipher.key") {
+        notes.push(format!(
+            "database {name}: it does not have the root keys of the source"
+        ));
     }
     Ok(())
 }

@@ -136,8 +136,10 @@ impl Region {
         if self.catalog.snapshot().database(database).is_err() {
             let properties = match &salvaged.database_definition {
                 bytes if bytes.is_empty() => Vec::new(),
-                bytes => Pair::list(database_from_bytes(bytes).map_err(damaged)?.properties),
+                bytes => database_from_bytes(bytes).map_err(damaged)?.properties,
             };
+            let usable = self.catalog.properties_for_restore(database, &properties);
+            let properties = Pair::list(usable.await?);
             self.coordinator
                 .create_database(database, &properties)
                 .await?;
