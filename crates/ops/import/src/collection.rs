@@ -1,0 +1,173 @@
+//! Describes, creates, indexes and loads the collection of an import.
+
+use anyhow::{Context, ensure};
+use holdfast_client::{
+    described,
+    server::{Collection, PAUSE, Refused, request},
+};
+use holdfast_proto::{
+    kv::{self, pair},
+    milvus::{
+        common::{ConsistencyLevel, KeyValuePair, LoadState},
+        milvus::DescribeDatabaseRequest,
+        schema::{self as wire, FunctionType},
+    },
+};
+use holdfast_types::{CollectionSchema, FieldSchema, VectorType, Zone};
+use prost::Message;
+
+use crate::{Options, Stage, infer::UNKNOWN_DIM, report::Observer};
+
+pub(crate) const TIMEZONE: &str = "timezone";
+/// The code of `DescribeIndex` for a collection without any.
+const NO_INDEX: i32 = 700;
+
+/// A collection that exists.
+pub(crate) struct Existing {
+    pub(crate) id: i64,
+    pub(crate) schema: CollectionSchema,
+    pub(crate) properties: Vec<KeyValuePair>,
+}
+
+pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
+    let refused = error.downcast_ref::<Refused>();
+    refused.is_some_and(|it| it.grpc == tonic::Code::PermissionDenied)
+}
+
+pub(crate) async fn find(at: Collection<'_>) -> anyhow::Result<Option<Existing>> {
+    if !at.server.call(request!(HasCollectionRequest, at)).await?.value {
+        return Ok(None);
+    }
+    let found = at.server.call(request!(DescribeCollectionRequest, at)).await?;
+    Ok(Some(Existing {
+        id: found.collection_id,
+        schema: described::schema(&found.schema.unwrap_or_default())?,
+        properties: found.properties,
+    }))
+}
+
+/// The zone of a collection with these properties.
+pub(crate) async fn zone(at: Collection<'_>, properties: &[KeyValuePair]) -> anyhow::Result<Zone> {
+    if let Some(name) = kv::get(properties, TIMEZONE) {
+        return Ok(Zone::named(name)?);
+    }
+    let describe = DescribeDatabaseRequest {
+        db_name: at.server.database.clone(),
+        ..Default::default()
+    };
+    let database = at.server.call(describe).await?;
+    Ok(Zone::named(kv::get(&database.properties, TIMEZONE).unwrap_or("UTC"))?)
+}
+
+pub(crate) async fn create(at: Collection<'_>, mut schema: wire::CollectionSchema, options: &Options) -> anyhow::Result<Existing> {
+    at.name.clone_into(&mut schema.name);
+    let properties = std::mem::take(&mut schema.properties);
+    loop {
+        let create = request!(CreateCollectionRequest, at,
+            schema: schema.encode_to_vec().into(),
+            properties: properties.clone(),
+            consistency_level: ConsistencyLevel::Bounded.into(),
+        );
+        let Err(refused) = at.server.ask(create).await? else {
+            return find(at).await?.context("the collection was dropped meanwhile");
+        };
+        let (before, reason) = (schema.clone(), refused.to_string());
+        adapt_to_model(&mut schema, &reason, options);
+        if schema == before {
+            let is_of_model = !options.embed.is_empty() && reason.contains("model");
+            let error = anyhow::Error::from(refused);
+            return Err(match is_of_model {
+                true => error.context("--embed needs models.openai_url or models.tei_embedding_url in the server's settings, and --model if that server has several models"),
+                false => error,
+            });
+        }
+    }
+}
+
+/// No call tells which model server there is, or the dimension of its vectors. But the server tries
+/// the model before it creates a collection, and its refusal says both.
+fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &Options) {
+    let dim = reason.split_once("the model answers with vectors of ");
+    let dim = dim.and_then(|(_, rest)| rest.split(' ').next());
+    let tries_tei = reason.contains("models.openai_url") && options.model.is_none() && options.model_server.is_none();
+    let unknown = [pair("dim", UNKNOWN_DIM.to_string())];
+    for function in &mut schema.functions {
+        let mut fields = schema.fields.iter_mut();
+        if function.r#type() == FunctionType::TextEmbedding
+            && let Some(output) = fields.find(|it| function.output_field_names.contains(&it.name))
+            && output.type_params == unknown
+        {
+            match dim {
+                Some(dim) => output.type_params = vec![pair("dim", dim)],
+                None if tries_tei => function.params = vec![pair("provider", "tei")],
+                None => {}
+            }
+        }
+    }
+}
+
+pub(crate) async fn ensure_partition(at: Collection<'_>, name: &str) -> anyhow::Result<()> {
+    let create = request!(CreatePartitionRequest, at, partition_name: name.to_owned());
+    match at.server.call(create).await {
+        // It may exist. If not, the first insert says so.
+        Err(error) if is_denied(&error) => Ok(()),
+        other => other.map(drop),
+    }
+}
+
+/// Gives each vector field an index unless it has one, and loads the collection.
+pub(crate) async fn make_searchable(at: Collection<'_>, schema: &CollectionSchema, options: &Options, observer: Observer<'_>) -> anyhow::Result<()> {
+    let indexes = match at.server.ask(request!(DescribeIndexRequest, at)).await? {
+        Err(refused) if refused.codes.0 == NO_INDEX => Vec::new(),
+        answer => answer?.index_descriptions,
+    };
+    for field in schema.vectors() {
+        let metric = metric(field, schema, options);
+        let Some(index) = indexes.iter().find(|it| it.field_name == field.name) else {
+            let params = vec![pair("index_type", "AUTOINDEX"), pair("metric_type", metric)];
+            let create = request!(CreateIndexRequest, at, field_name: field.name.clone(), extra_params: params);
+            at.server.call(create).await?;
+            continue;
+        };
+        let found = kv::get(&index.params, "metric_type").unwrap_or(&metric);
+        ensure!(
+            found == metric || options.metric.is_none() || !field.data_type.is_dense_vector(),
+            "--metric: the field {} already has an index with the metric {found}",
+            field.name
+        );
+    }
+    let mut has_asked = false;
+    loop {
+        observer(Stage::Loading.at(0, None))?;
+        match at.server.call(request!(GetLoadStateRequest, at)).await?.state() {
+            LoadState::Loaded => return Ok(()),
+            LoadState::Loading => tokio::time::sleep(PAUSE / 5).await,
+            LoadState::NotExist | LoadState::NotLoad => {
+                ensure!(!has_asked, "the collection was released or dropped meanwhile");
+                at.server.call(request!(LoadCollectionRequest, at)).await?;
+                has_asked = true;
+            }
+        }
+    }
+}
+
+fn metric(field: &FieldSchema, schema: &CollectionSchema, options: &Options) -> String {
+    let metric = match field.data_type.element_or_self().vector() {
+        _ if schema.bm25_of(field.id).is_some() => "BM25",
+        _ if schema.minhash_of(field.id).is_some() => "MHJACCARD",
+        Some(VectorType::Sparse) => "IP",
+        Some(VectorType::Binary) => "HAMMING",
+        Some(VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8) | None => options.metric.as_deref().unwrap_or("COSINE"),
+    };
+    let prefix = if field.data_type.is_vector_array() { "MAX_SIM_" } else { "" };
+    format!("{prefix}{}", metric.to_uppercase())
+}
+
+/// Sets properties, or removes them. Returns whether the server allowed that.
+pub(crate) async fn alter(at: Collection<'_>, set: &[(&str, &str)], remove: &[&str]) -> anyhow::Result<bool> {
+    let alter = request!(AlterCollectionRequest, at,
+        properties: kv::to_wire(set.iter().copied()),
+        delete_keys: remove.iter().map(|it| (*it).to_owned()).collect(),
+    );
+    Ok(at.server.ask(alter).await?.is_ok())
+}

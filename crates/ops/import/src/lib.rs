@@ -1,0 +1,40 @@
+//! Infers a schema from files, and loads their rows through the public API.
+//!
+//! `holdfast import` runs this on the user's machine, and the server runs it for an upload. Either way
+//! it is an ordinary client, so the privileges and limits of inserts apply.
+//!
+//! | module       | responsibility                                          |
+//! |--------------|---------------------------------------------------------|
+//! | `steps`      | [`run`]: survey, plan, check, create, write             |
+//! | `options`    | what users choose                                       |
+//! | `files`      | finds, identifies and reads the files                   |
+//! | `kinds`      | what one value looks like                               |
+//! | `profile`    | what the values of each column look like                |
+//! | `types`      | the type that holds all values of a column              |
+//! | `names`      | valid names for columns and files                       |
+//! | `infer`      | the schema of a new collection                          |
+//! | `layout`     | which column fills which field                          |
+//! | `report`     | the plan and the outcome, as users see them             |
+//! | `collection` | describes, creates, indexes and loads the collection    |
+//! | `keys`       | primary keys for rows that have none                    |
+//! | `write`      | inserts the rows, and skips those of an earlier run     |
+
+mod collection;
+mod files;
+mod infer;
+mod keys;
+mod kinds;
+mod layout;
+mod names;
+mod options;
+mod profile;
+mod report;
+mod steps;
+mod types;
+mod write;
+
+pub use files::{Input, find};
+pub use names::collection_name;
+pub use options::Options;
+pub use report::{Event, Plan, PlannedField, Report, Stage};
+pub use steps::run;

@@ -1,0 +1,96 @@
+//! What users choose about an import.
+
+use std::collections::BTreeMap;
+
+use anyhow::{bail, ensure};
+use holdfast_row_files::CsvOptions;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// Overrides of what an import infers. Columns are named as in the files.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Options {
+    /// The database, if it is not `default`.
+    pub database: Option<String>,
+    /// The collection, if it is not named after the first file. It is created unless it exists.
+    pub collection: Option<String>,
+    /// The partition. It is created unless it exists.
+    pub partition: Option<String>,
+    /// Only infer the schema and check the rows.
+    pub dry_run: bool,
+    /// The column with the primary key.
+    pub key: Option<String>,
+    /// Use no column as the primary key.
+    pub generate_key: bool,
+    /// Columns to search by keywords, with BM25.
+    pub text: Vec<String>,
+    /// Their analyzer, such as `english`, or its definition in JSON.
+    pub analyzer: Option<String>,
+    /// Columns to search by meaning, with vectors from the model server.
+    pub embed: Vec<String>,
+    /// `openai` or `tei`, if the server has both.
+    pub model_server: Option<String>,
+    /// The name of the embedding model.
+    pub model: Option<String>,
+    /// Types of columns, such as `varchar` or `array<int64>`.
+    pub types: BTreeMap<String, String>,
+    /// Field names for columns.
+    pub rename: BTreeMap<String, String>,
+    /// Columns to leave out.
+    pub exclude: Vec<String>,
+    /// The metric of dense vectors, if it is not `COSINE`.
+    pub metric: Option<String>,
+    /// The separator of CSV files.
+    pub separator: Option<String>,
+    /// The text that stands for null in CSV files.
+    pub null: Option<String>,
+    /// The time zone of a new collection, in which times without an offset are read.
+    pub timezone: Option<String>,
+}
+
+impl Options {
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.key.is_none() || !self.generate_key,
+            "give either --key or --generate-key"
+        );
+        if let Some(metric) = &self.metric {
+            ensure!(
+                ["COSINE", "IP", "L2"].contains(&&*metric.to_uppercase()),
+                "--metric: {metric:?} is not COSINE, IP or L2"
+            );
+        }
+        for (flag, column) in self.columns() {
+            ensure!(
+                flag == "--exclude" || !self.exclude.contains(column),
+                "{flag}: the column {column:?} is also given to --exclude"
+            );
+        }
+        Ok(())
+    }
+
+    /// Each column that an option names, with its flag.
+    pub(crate) fn columns(&self) -> Vec<(&'static str, &String)> {
+        let mut all = Vec::new();
+        all.extend(self.key.iter().map(|it| ("--key", it)));
+        all.extend(self.text.iter().map(|it| ("--text", it)));
+        all.extend(self.embed.iter().map(|it| ("--embed", it)));
+        all.extend(self.types.keys().map(|it| ("--type", it)));
+        all.extend(self.rename.keys().map(|it| ("--rename", it)));
+        all.extend(self.exclude.iter().map(|it| ("--exclude", it)));
+        all
+    }
+
+    pub(crate) fn csv(&self) -> anyhow::Result<CsvOptions> {
+        let separator = match self.separator.as_deref().unwrap_or(",").as_bytes() {
+            b"tab" | b"\\t" => b'\t',
+            [byte] if CsvOptions::is_separator(*byte) => *byte,
+            _ => bail!("--separator: it takes one ASCII character, or the word tab"),
+        };
+        Ok(CsvOptions {
+            separator,
+            null_key: self.null.clone().unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,227 @@
+//! What the values of each column look like. All rows count, so the last one can change a type.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    fmt,
+    sync::Arc,
+};
+
+use holdfast_proto::json::{read::plain, scalar};
+use holdfast_row_files::{Cell, Position, survey};
+use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
+use holdfast_types::Failure;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    files::{Files, with_flags},
+    kinds::{self, Kind},
+    report::{Observer, Stage},
+};
+
+/// JSON rows may have any number of different keys.
+const COLUMNS_MAX: usize = 4_096;
+const NAME_BYTES_MAX: usize = 1_024;
+
+/// A value that a message quotes.
+#[derive(Clone, Debug)]
+pub(crate) struct Example {
+    /// Its file, and its line or row.
+    pub(crate) place: String,
+    text: String,
+}
+
+impl fmt::Display for Example {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &*self.text {
+            "" => write!(f, "the value in {}", self.place),
+            text => write!(f, "{text:?} in {}", self.place),
+        }
+    }
+}
+
+/// The values of one column, in all files.
+#[derive(Default)]
+pub(crate) struct Column {
+    pub(crate) name: String,
+    /// How many values have each kind, and the first of them.
+    pub(crate) kinds: BTreeMap<Kind, (u64, Example)>,
+    pub(crate) bytes: u64,
+    pub(crate) bytes_max: usize,
+    /// The length of the first list.
+    pub(crate) length: Option<usize>,
+    /// The first list with another length.
+    pub(crate) other_length: Option<(usize, Example)>,
+    pub(crate) length_max: usize,
+    /// The first value that is null or blank.
+    pub(crate) blank: Option<Example>,
+    /// Whether it has values of a CSV file.
+    pub(crate) is_untyped: bool,
+    /// Present if it may be the primary key.
+    pub(crate) keys: Option<Distinct>,
+}
+
+impl Column {
+    /// The number of values that are not null.
+    pub(crate) fn values(&self) -> u64 {
+        self.kinds.values().map(|it| it.0).sum()
+    }
+
+    pub(crate) fn example(&self, kind: Kind) -> Option<&Example> {
+        self.kinds.get(&kind).map(|it| &it.1)
+    }
+
+    /// Whether all values, if there are any, have one of these kinds.
+    pub(crate) fn has_only(&self, kinds: &[Kind]) -> bool {
+        let mut found = self.kinds.keys();
+        found.all(|it| *it == Kind::Nan || kinds.contains(it))
+    }
+
+    fn add(&mut self, cell: &Cell<'_>, text: Option<&str>, example: &dyn Fn() -> Example) {
+        let found = kinds::of(cell);
+        if found.is_none() || text.is_some_and(|it| it.trim().is_empty()) {
+            self.blank.get_or_insert_with(example);
+        }
+        let Some((kind, length)) = found else {
+            return;
+        };
+        let text = text.unwrap_or_default();
+        self.kinds.entry(kind).or_insert_with(|| (0, example())).0 += 1;
+        self.bytes += text.len() as u64;
+        self.bytes_max = self.bytes_max.max(text.len());
+        self.is_untyped |= matches!(cell, Cell::Untyped(_));
+        if let Some(length) = length {
+            self.length_max = self.length_max.max(length);
+            if *self.length.get_or_insert(length) != length {
+                self.other_length.get_or_insert_with(|| (length, example()));
+            }
+        }
+        if let Some(keys) = &mut self.keys {
+            let is_number = matches!(kind, Kind::Integer | Kind::LongInteger | Kind::Double);
+            let number = is_number.then(|| scalar::integer(text.trim()).ok());
+            keys.add(text, number.flatten(), example);
+        }
+    }
+}
+
+/// Finds values that repeat, as far as there is memory for their hashes.
+pub(crate) struct Distinct {
+    seen: Option<(HashSet<u64>, Reservation)>,
+    budget: Arc<MemoryBudget>,
+    last: Option<i64>,
+    is_ascending: bool,
+    /// How many values have occurred before, and the first of them.
+    pub(crate) repeated: Option<(u64, Example)>,
+}
+
+impl Distinct {
+    fn new(budget: &Arc<MemoryBudget>) -> Self {
+        Self {
+            seen: Some((HashSet::new(), budget.charge(MemoryKind::Build, 0))),
+            budget: Arc::clone(budget),
+            last: None,
+            is_ascending: true,
+            repeated: None,
+        }
+    }
+
+    /// Whether every repetition was found.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.seen.is_some() || self.is_ascending
+    }
+
+    fn add(&mut self, text: &str, number: Option<i64>, example: &dyn Fn() -> Example) {
+        /// While the table doubles, the old one is in memory too.
+        const BYTES_PER_KEY: u64 = 32;
+        const BYTES_MAX: u64 = 256 << 20;
+        self.is_ascending &= number > std::mem::replace(&mut self.last, number);
+        let Some((seen, held)) = &mut self.seen else {
+            return;
+        };
+        if seen.len() == seen.capacity() {
+            let needed = seen.len() as u64 * BYTES_PER_KEY;
+            // The reader needs memory too.
+            if needed > BYTES_MAX.min(self.budget.available(MemoryKind::Build) / 2) {
+                self.seen = None;
+                return;
+            }
+            held.resize(needed);
+        }
+        let digits = number.map(|it| it.to_string());
+        if !seen.insert(xxh3_64(digits.as_deref().unwrap_or(text).as_bytes())) {
+            self.repeated.get_or_insert_with(|| (0, example())).0 += 1;
+        }
+    }
+}
+
+/// The columns of all files, in the order in which they first occur.
+#[derive(Default)]
+pub(crate) struct Profile {
+    pub(crate) columns: Vec<Column>,
+    pub(crate) rows: u64,
+    /// A last row of a CSV file that seems to sum up the others.
+    pub(crate) total_row: Option<Example>,
+}
+
+impl Profile {
+    /// Reads all files, and sets their row counts. `may_be_key` gets the name of a column, and whether it
+    /// is the first.
+    pub(crate) fn read(
+        files: &mut Files,
+        may_be_key: &dyn Fn(&str, bool) -> bool,
+        observer: Observer<'_>,
+    ) -> anyhow::Result<Self> {
+        let (mut profile, mut numbers) = (Self::default(), HashMap::<String, usize>::new());
+        for at in 0..files.groups.len() {
+            let (group, mut next_report, mut total) = (&files.groups[at], 0, None);
+            let mut visit = |position: Position, name: &str, cell: Cell<'_>| {
+                if position.row >= next_report {
+                    next_report = position.row + 1_024;
+                    observer(Stage::Reading.at(profile.rows + position.row, None))?;
+                }
+                let text = match cell {
+                    Cell::Untyped(text) | Cell::Text(text) => Some(text.into()),
+                    Cell::Json(text) => plain(text).ok(),
+                    _ => None,
+                };
+                let example = || Example {
+                    place: format!("file {}, {position}", group.name),
+                    text: text.iter().flat_map(|it| it.chars()).take(40).collect(),
+                };
+                let number = numbers.get(name).copied().unwrap_or(numbers.len());
+                if number == numbers.len() {
+                    if number == COLUMNS_MAX || name.len() > NAME_BYTES_MAX {
+                        return Err(Failure::invalid(format!(
+                            "{}: there may be {COLUMNS_MAX} columns, with names of {NAME_BYTES_MAX} bytes. Put further keys into an object",
+                            example().place
+                        )));
+                    }
+                    numbers.insert(name.to_owned(), number);
+                    profile.columns.push(Column {
+                        name: name.to_owned(),
+                        keys: may_be_key(name, number == 0).then(|| Distinct::new(&files.budget)),
+                        ..Column::default()
+                    });
+                }
+                if let Cell::Untyped(text) = cell
+                    && ["total", "totals", "grand total", "sum"].iter().any(|it| text.eq_ignore_ascii_case(it))
+                {
+                    total = Some((position.row, example()));
+                }
+                profile.columns[number].add(&cell, text.as_deref(), &example);
+                Ok(())
+            };
+            let rows = survey(&files.open(group)?, &files.csv, &mut files.memory(), &mut visit);
+            let rows = rows.map_err(with_flags)?;
+            if let Some((_, example)) = total.filter(|it| it.0 + 1 == rows) {
+                profile.total_row = Some(example);
+            }
+            files.groups[at].rows = rows;
+            profile.rows += rows;
+        }
+        Ok(profile)
+    }
+
+    pub(crate) fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|it| it.name == name)
+    }
+}

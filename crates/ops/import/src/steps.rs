@@ -1,0 +1,210 @@
+//! The steps of an import. Nothing is created or stored before all rows have passed their checks.
+
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use holdfast_client::server::{Collection, Server};
+use holdfast_proto::{
+    field_data::{absent_column, struct_to_columns, to_column_in},
+    kv::{self, pair},
+    milvus::schema::{self as wire, FieldData},
+    schema::{check_name, to_domain},
+};
+use holdfast_row_files::exported_schema;
+use holdfast_runtime::MemoryBudget;
+use holdfast_types::{CollectionSchema, Failure, Zone};
+use tokio::runtime::Handle;
+
+use crate::{
+    Event, Input, Options, Plan, Report, Stage,
+    collection::{self, Existing, TIMEZONE},
+    files::{Files, Group},
+    infer,
+    keys::{self, GIVEN_KEYS},
+    layout::{self, Layout},
+    names,
+    profile::Profile,
+    report::Observer,
+    write::Writer,
+};
+
+/// Imports files. It blocks, so call it on a thread of a runtime that may. `observer` stops it by
+/// returning a failure.
+///
+/// # Errors
+/// A file can't be read, a row does not fit, or the server refuses a call.
+pub fn run(
+    server: &Server,
+    inputs: &[Input],
+    options: &Options,
+    budget: &Arc<MemoryBudget>,
+    observer: &dyn Fn(Event) -> Result<(), Failure>,
+) -> anyhow::Result<Report> {
+    options.check()?;
+    let first = inputs.first().context("there are no files to import")?;
+    let name = options.collection.clone().unwrap_or_else(|| names::collection_name(&first.name()));
+    check_name("collection", &name)?;
+    let server = server.in_database(options.database.as_deref().unwrap_or("default"));
+    let at = Collection { server: &server, name: &name };
+    let runtime = Handle::current();
+    let existing = runtime.block_on(collection::find(at))?;
+    observer(Stage::Reading.at(0, None))?;
+    let mut files = Files {
+        csv: options.csv()?,
+        groups: Group::all(inputs, options.partition.as_deref().unwrap_or_default())?,
+        columns: Arc::new(options.exclude.iter().map(|it| (it.clone(), None)).collect()),
+        budget: Arc::clone(budget),
+    };
+    let planned = plan(at, existing.as_ref(), &mut files, options, observer)?;
+    observer(Event::Plan(planned.plan.clone()))?;
+    check_rows(&files, &planned.schema, &planned.zone, observer)?;
+    let mut report = Report {
+        plan: planned.plan,
+        dry_run: options.dry_run,
+        written: 0,
+        skipped: 0,
+    };
+    if options.dry_run {
+        return Ok(report);
+    }
+
+    let target = match existing {
+        Some(existing) => existing,
+        None => runtime.block_on(collection::create(at, planned.new, options))?,
+    };
+    report.plan.fields = planned.layout.fields(&target.schema, true);
+    if let Some(partition) = &options.partition {
+        runtime.block_on(collection::ensure_partition(at, partition))?;
+    }
+    match runtime.block_on(collection::make_searchable(at, &target.schema, options, observer)) {
+        Err(error) if report.plan.exists && collection::is_denied(&error) => {
+            report.plan.notes.push(format!("The collection is left indexed and loaded as it was, because {error}."));
+        }
+        other => other?,
+    }
+    let writer = Writer { at, target: &target, files: &files, options, observer };
+    if report.plan.rows > 0 {
+        writer.run(planned.has_keys, &mut report)?;
+    }
+    Ok(report)
+}
+
+struct Planned {
+    plan: Plan,
+    /// The schema and the properties to create the collection with, unless it exists.
+    new: wire::CollectionSchema,
+    schema: CollectionSchema,
+    zone: Zone,
+    layout: Layout,
+    /// Whether the files have the primary key.
+    has_keys: bool,
+}
+
+fn plan(at: Collection<'_>, existing: Option<&Existing>, files: &mut Files, options: &Options, observer: Observer<'_>) -> anyhow::Result<Planned> {
+    let exported = exported_schema(&files.open(&files.groups[0])?[0], &mut files.memory())?;
+    let may_be_key = |column: &str, is_first| match (existing, &options.key, &exported) {
+        (Some(Existing { schema, .. }), ..) => layout::field_for(column, schema, options) == Some(&*schema.primary().name),
+        (None, Some(key), _) => key == column,
+        (None, None, Some(schema)) => schema.fields.iter().any(|it| it.is_primary_key && it.name == column),
+        (None, None, None) => !options.generate_key && names::key_rank(column, is_first).is_some(),
+    };
+    let (profile, mut notes) = (Profile::read(files, &may_be_key, observer)?, Vec::new());
+    ensure!(
+        profile.rows > 0 || exported.is_some(),
+        "file {}: it has no rows",
+        files.groups[0].name
+    );
+    layout::check_columns(&profile, options, &mut notes)?;
+    let mut new = wire::CollectionSchema::default();
+    let (schema, properties) = match existing {
+        Some(existing) => {
+            if options.analyzer.is_some() || options.model.is_some() {
+                notes.push("The collection keeps the analyzer and the model that it has.".to_owned());
+            }
+            (existing.schema.clone(), &existing.properties)
+        }
+        None => {
+            new = infer::schema(&profile, exported, options, &mut notes)?;
+            // Other properties of an exported collection, such as a TTL or quotas, are not about its rows.
+            new.properties.retain(|it| it.key == TIMEZONE && options.timezone.is_none());
+            new.properties.extend(options.timezone.iter().map(|it| pair(TIMEZONE, it)));
+            (to_domain(&new)?, &new.properties)
+        }
+    };
+    let zone = Handle::current().block_on(collection::zone(at, properties))?;
+    ensure!(
+        options.timezone.as_ref().is_none_or(|it| it == zone.name()),
+        "--timezone: the collection exists, and has the zone {}",
+        zone.name()
+    );
+    let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
+    files.columns = Arc::new(layout.changed.clone());
+    let key = schema.primary();
+    let key_column = layout.column_of(&key.name).and_then(|it| profile.column(it));
+    if let Some(column) = key_column.filter(|_| key.auto_id) {
+        let name = &column.name;
+        ensure!(
+            existing.is_none() || kv::get(properties, GIVEN_KEYS).is_some_and(|it| it.eq_ignore_ascii_case("true")),
+            "the collection generates its keys. Give the column {name:?} to --exclude, or set the property {GIVEN_KEYS} to keep its values"
+        );
+        ensure!(
+            column.values() == profile.rows,
+            "only some rows have the key {name:?}. Import them separately, or give the column to --exclude"
+        );
+    }
+    if key.auto_id {
+        new.properties.push(pair(GIVEN_KEYS, "true"));
+        if key_column.is_none() {
+            new.properties.extend(keys::numbering(files));
+        }
+    }
+    if existing.is_some() {
+        notes.push(match key_column {
+            Some(_) => format!("Rows replace those with the same {}.", key.name),
+            None => "The rows have no key, so they are added, unless a file with exactly this content was imported before.".to_owned(),
+        });
+    }
+    Ok(Planned {
+        plan: Plan {
+            database: at.server.database.clone(),
+            collection: at.name.to_owned(),
+            exists: existing.is_some(),
+            rows: profile.rows,
+            fields: layout.fields(&schema, existing.is_some()),
+            notes,
+        },
+        has_keys: key_column.is_some(),
+        new,
+        schema,
+        zone,
+        layout,
+    })
+}
+
+/// Converts all rows as the server will.
+fn check_rows(files: &Files, schema: &CollectionSchema, zone: &Zone, observer: Observer<'_>) -> anyhow::Result<()> {
+    let (mut done, total) = (0, Some(files.rows()));
+    files.read(schema, u64::MAX, &mut |group, mut piece| {
+        let checked = check_piece(std::mem::take(&mut piece.columns), piece.rows as usize, schema, zone);
+        checked.map_err(|failure| piece.locate(failure, &group.name))?;
+        done += u64::from(piece.rows);
+        Ok(observer(Stage::Checking.at(done, total))?)
+    })
+}
+
+fn check_piece(columns: Vec<FieldData>, rows: usize, schema: &CollectionSchema, zone: &Zone) -> Result<(), Failure> {
+    for field in &schema.fields {
+        let is_optional = field.nullable || field.auto_id || schema.function_of(field.id).is_some();
+        if !is_optional && !columns.iter().any(|it| it.field_name == field.top_name()) {
+            absent_column(field, 1)?;
+        }
+    }
+    for data in columns {
+        if let Some(parent) = schema.struct_named(&data.field_name) {
+            struct_to_columns(data, parent, schema, rows)?;
+        } else if let Some(field) = schema.field(&data.field_name).or(schema.dynamic()) {
+            to_column_in(data, field, rows, zone)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Inserts the rows, and skips those of an earlier run.
+//!
+//! Every row has the same key in each run, so writing it again is harmless. Skipping only saves time and
+//! calls to a model. Pieces are written in order, so that the last row of a key wins.
+
+use std::collections::{BTreeSet, HashMap};
+
+use anyhow::{Context, ensure};
+use holdfast_client::{
+    described,
+    server::{Collection, request},
+};
+use holdfast_proto::{
+    field_data::restored_rows,
+    kv,
+    milvus::schema::{
+        LongArray, StringArray, TemplateArrayValue, TemplateValue, field_data::Field,
+        scalar_field::Data, template_array_value, template_value::Val,
+    },
+};
+use holdfast_row_files::Piece;
+use holdfast_types::FunctionKind;
+use tokio::runtime::Handle;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    Options, Report, Stage,
+    collection::{Existing, alter},
+    files::{Files, Group},
+    keys::{self, GIVEN_KEYS},
+    report::Observer,
+};
+
+/// Collection property: which import is unfinished, and how many of its rows are stored.
+const CHECKPOINT: &str = "import.checkpoint";
+/// Checkpoints of one import. Each changes the catalog.
+const CHECKPOINTS_MAX: u64 = 20;
+/// Collection property: an import has set [`GIVEN_KEYS`], and removes it at its end.
+const TEMPORARY: &str = "import.allows_keys";
+/// A model on a CPU embeds this many texts well within the timeout of a call.
+const EMBEDDED_ROWS_MAX: u64 = 256;
+
+/// Where primary keys come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    File,
+    /// See [`keys`].
+    Derived,
+    /// The server generates them, because this user may not allow others.
+    Server,
+}
+
+/// Writes the rows of files to a collection.
+pub(crate) struct Writer<'a> {
+    pub(crate) at: Collection<'a>,
+    pub(crate) target: &'a Existing,
+    pub(crate) files: &'a Files,
+    pub(crate) options: &'a Options,
+    pub(crate) observer: Observer<'a>,
+}
+
+impl Writer<'_> {
+    /// Writes all rows, and counts them in the report. `has_keys` says whether the files have the key.
+    pub(crate) fn run(&self, has_keys: bool, report: &mut Report) -> anyhow::Result<()> {
+        let (runtime, Existing { schema, properties, .. }) = (Handle::current(), self.target);
+        let mut leftovers = BTreeSet::new();
+        let keys = runtime.block_on(self.choose_keys(has_keys, &mut leftovers))?;
+        if keys == Keys::Server {
+            report.plan.notes.push(format!(
+                "This user may not set {GIVEN_KEYS}, so the server has generated the keys. The same import stores these rows again if it is repeated after ten minutes."
+            ));
+        }
+        let (total, identity) = (self.files.rows(), self.identity());
+        let checkpoint = kv::get(properties, CHECKPOINT).inspect(|_| leftovers.extend([CHECKPOINT]));
+        let checkpoint = checkpoint.and_then(|it| it.strip_prefix(&identity)?.parse().ok());
+        let mut stored_until = match keys {
+            Keys::File => checkpoint.unwrap_or(0),
+            Keys::Derived if report.plan.exists => total,
+            Keys::Derived | Keys::Server => 0,
+        };
+        let mut next_checkpoint = total / CHECKPOINTS_MAX;
+        let embeds = schema.functions_of(FunctionKind::TextEmbedding).next().is_some();
+        let rows_max = if embeds { EMBEDDED_ROWS_MAX } else { u64::MAX };
+        (self.observer)(Stage::Writing.at(0, Some(total)))?;
+        self.files.read(schema, rows_max, &mut |group, mut piece| {
+            let rows = u64::from(piece.rows);
+            let done = report.written + report.skipped + rows;
+            if keys == Keys::Derived {
+                piece.columns.push(keys::column(schema.primary(), properties, group, &piece));
+            }
+            if done <= stored_until && runtime.block_on(self.is_stored(&piece)) {
+                report.skipped += rows;
+            } else {
+                runtime.block_on(self.insert(group, piece, keys))?;
+                report.written += rows;
+                if keys == Keys::File {
+                    // This piece may have replaced rows of later ones, so none of those is skipped.
+                    let went_back = std::mem::take(&mut stored_until) > done;
+                    if went_back || (next_checkpoint..total).contains(&done) {
+                        next_checkpoint = done + total / CHECKPOINTS_MAX;
+                        let value = format!("{identity}{done}");
+                        match runtime.block_on(alter(self.at, &[(CHECKPOINT, &value)], &[]))? {
+                            true => leftovers.extend([CHECKPOINT]),
+                            false => next_checkpoint = total,
+                        }
+                    }
+                }
+            }
+            Ok((self.observer)(Stage::Writing.at(done, Some(total)))?)
+        })?;
+        let leftovers = Vec::from_iter(leftovers);
+        if !leftovers.is_empty() && !runtime.block_on(alter(self.at, &[], &leftovers))? {
+            report.plan.notes.push(format!("The server has refused to remove the properties {leftovers:?}."));
+        }
+        Ok(())
+    }
+
+    /// Tells this import from those of other files, options or collections.
+    fn identity(&self) -> String {
+        let files = Vec::from_iter(self.files.groups.iter().map(|it| it.fingerprint));
+        let all = format!("{} {files:?} {:?}", self.target.id, self.options);
+        format!("{:x}=", xxh3_64(all.as_bytes()))
+    }
+
+    async fn choose_keys(&self, has_keys: bool, leftovers: &mut BTreeSet<&'static str>) -> anyhow::Result<Keys> {
+        let is_on = |key| kv::get(&self.target.properties, key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        if is_on(TEMPORARY) {
+            leftovers.extend([GIVEN_KEYS, TEMPORARY]);
+        }
+        if has_keys {
+            return Ok(Keys::File);
+        }
+        if !is_on(GIVEN_KEYS) {
+            if !alter(self.at, &[(GIVEN_KEYS, "true"), (TEMPORARY, "true")], &[]).await? {
+                return Ok(Keys::Server);
+            }
+            leftovers.extend([GIVEN_KEYS, TEMPORARY]);
+        }
+        Ok(Keys::Derived)
+    }
+
+    /// Whether the collection is known to have all keys of a piece. Rows may have been deleted since an
+    /// earlier run, and the user may not be allowed to ask.
+    async fn is_stored(&self, piece: &Piece) -> bool {
+        let key = &self.target.schema.primary().name;
+        let column = piece.columns.iter().find(|it| it.field_name == *key);
+        let Some(Field::Scalars(scalars)) = column.and_then(|it| it.field.as_ref()) else {
+            return false;
+        };
+        let (distinct, keys) = match &scalars.data {
+            Some(Data::LongData(keys @ LongArray { data })) => (BTreeSet::from_iter(data).len(), template_array_value::Data::LongData(keys.clone())),
+            Some(Data::StringData(keys @ StringArray { data })) => (BTreeSet::from_iter(data).len(), template_array_value::Data::StringData(keys.clone())),
+            _ => return false,
+        };
+        let val = Some(Val::ArrayVal(TemplateArrayValue { data: Some(keys) }));
+        let query = request!(QueryRequest, self.at,
+            expr: format!("{key} in {{keys}}"),
+            expr_template_values: HashMap::from([("keys".to_owned(), TemplateValue { val })]),
+        );
+        let found = described::count(self.at.server, query).await;
+        found.is_ok_and(|found| found == distinct as u64)
+    }
+
+    async fn insert(&self, group: &Group, piece: Piece, keys: Keys) -> anyhow::Result<()> {
+        let (first, rows) = (piece.first, piece.rows);
+        let server = self.at.server.with_idempotency_key(match keys {
+            Keys::Server => format!("import-{:x}-{first}", group.fingerprint),
+            Keys::File | Keys::Derived => String::new(),
+        });
+        let insert = request!(InsertRequest, self.at,
+            base: Some(restored_rows()),
+            partition_name: self.options.partition.clone().unwrap_or_default(),
+            fields_data: piece.columns,
+            num_rows: rows,
+        );
+        let stored = server.call(insert).await.with_context(|| {
+            format!("the import has stopped after {first} rows of {}, and continues when you run it again", group.name)
+        })?;
+        ensure!(stored.insert_cnt == i64::from(rows), "the server has stored {} of {rows} rows", stored.insert_cnt);
+        Ok(())
+    }
+}
