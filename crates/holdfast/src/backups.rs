@@ -33,7 +33,6 @@ pub(crate) async fn backup(
     flags: &RemoteFlags,
     command: BackupCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let at = |name: String, location: String| BackupName { location, name };
     let local = match &command {
         BackupCommand::List { local, .. }
         | BackupCommand::Show { local, .. }
@@ -43,31 +42,26 @@ pub(crate) async fn backup(
         | BackupCommand::Delete { .. } => None,
     };
     let task = match command {
-        BackupCommand::Create { name, create } => BackupTask::Create(create.named(name)),
+        BackupCommand::Create { name, create } => BackupTask::Create(create.named(name)?),
         BackupCommand::Schedule { command } => {
             return Ok((schedules::run(flags, command).await?, Ok(())));
         }
-        BackupCommand::List { place, .. } => BackupTask::List {
-            location: place.location(),
+        BackupCommand::List { location, from, .. } => BackupTask::List {
+            location: location.or(from).unwrap_or_default(),
             name: None,
         },
-        BackupCommand::Show { name, place, .. } => BackupTask::List {
-            location: place.location(),
-            name: Some(name),
-        },
-        BackupCommand::Verify {
-            name,
-            place,
-            restore,
-            ..
-        } => {
-            let backup = at(name, place.location());
-            match restore {
-                true => BackupTask::VerifyByRestore(backup),
-                false => BackupTask::Verify(backup),
-            }
+        BackupCommand::Show { backup, .. } => {
+            let BackupName { location, name } = backup.resolve()?;
+            let name = Some(name);
+            BackupTask::List { location, name }
         }
-        BackupCommand::Delete { name, place } => BackupTask::Delete(at(name, place.location())),
+        BackupCommand::Verify {
+            backup, restore, ..
+        } => match restore {
+            true => BackupTask::VerifyByRestore(backup.resolve()?),
+            false => BackupTask::Verify(backup.resolve()?),
+        },
+        BackupCommand::Delete { backup } => BackupTask::Delete(backup.resolve()?),
     };
     run(flags, local.as_ref(), task).await
 }

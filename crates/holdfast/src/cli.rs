@@ -1,6 +1,7 @@
 //! The command line.
 
 mod backups;
+mod help;
 
 use std::{
     net::SocketAddr,
@@ -25,6 +26,7 @@ pub(crate) use backups::{
 /// A distributed vector database that is compatible with Milvus.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast", version = VERSION, arg_required_else_help = true)]
+#[command(help_template = help::template())]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -42,6 +44,30 @@ pub(crate) enum Command {
     },
     /// Run one or more roles of a cluster in this process.
     Server(ServerFlags),
+    /// Load files into a collection, with an inferred schema. Run it again to continue after an
+    /// interruption.
+    Import {
+        #[command(flatten)]
+        import: Box<crate::import::ImportFlags>,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
+    /// Find the rows that best match a text or a vector.
+    Search {
+        #[command(flatten)]
+        search: crate::rows::SearchFlags,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
+    /// Show or count the rows that match a filter.
+    Query {
+        #[command(flatten)]
+        query: crate::rows::QueryFlags,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
+    /// Show the nodes, the collections with their rows, and any problems.
+    Status(RemoteFlags),
     /// Inspect and manage a running cluster. `status` and `check` are also for a standalone server.
     Ctl {
         #[command(flatten)]
@@ -106,7 +132,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         copy: Box<crate::copy::CopyFlags>,
     },
-    /// Print the inserts, deletes and definitions of a collection in order, as JSON Lines.
+    /// Print the inserts, deletes and schema changes of a collection in order, as JSON Lines.
     Changes {
         #[command(flatten)]
         server: RemoteFlags,
@@ -209,7 +235,7 @@ pub(crate) struct StoreFlags {
     pub(crate) config: Option<PathBuf>,
     /// Test this backup location instead of the store: s3://bucket/prefix, or its name in the
     /// settings.
-    #[arg(long, value_name = "URL|NAME")]
+    #[arg(long = "location", alias = "place", value_name = "URL|NAME")]
     pub(crate) place: Option<String>,
     /// Print JSON.
     #[arg(long)]
@@ -398,13 +424,26 @@ pub(crate) struct ClusterFlags {
     pub(crate) http_address: Option<SocketAddr>,
     /// The public gRPC API of a standalone server, or of any proxy of a cluster, in place of
     /// --config, --etcd and --http-address. A Unix socket is named as unix:PATH.
-    #[arg(long, value_name = "HOST:PORT", global = true)]
+    #[arg(long, value_name = "HOST:PORT", global = true, help_heading = backups::CONNECTION)]
     pub(crate) server: Option<String>,
     #[command(flatten)]
     pub(crate) login: backups::LoginFlags,
     /// Print JSON.
     #[arg(long, global = true)]
     pub(crate) json: bool,
+}
+
+impl From<RemoteFlags> for ClusterFlags {
+    fn from(remote: RemoteFlags) -> Self {
+        Self {
+            config: None,
+            etcd: None,
+            http_address: None,
+            server: Some(remote.server),
+            login: remote.login,
+            json: remote.json,
+        }
+    }
 }
 
 impl ClusterFlags {

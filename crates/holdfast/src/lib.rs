@@ -8,6 +8,8 @@
 //! | `program`           | runs the command that it names                                    |
 //! | `ctl`               | commands for operators of a cluster                               |
 //! | `backups`           | backups and restores                                              |
+//! | `import`            | loads files into a collection                                     |
+//! | `rows`              | searches and queries                                              |
 //! | `export`            | writes a collection to a file                                     |
 //! | `copy`              | copies collections from another server                            |
 //! | `changes`           | prints the changes of a collection                                |
@@ -40,6 +42,7 @@ mod copy;
 mod ctl;
 mod export;
 mod host;
+mod import;
 mod jobs;
 mod keys;
 mod kubernetes;
@@ -48,6 +51,7 @@ mod program;
 mod region;
 mod reload;
 mod roles;
+mod rows;
 mod scrub;
 mod server;
 mod site;

@@ -9,8 +9,8 @@ use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
 
 use crate::{
-    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, jobs, keys, kubernetes,
-    region, reload, scrub, server, standalone, store_check, trim, upgrade,
+    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, import, jobs, keys, kubernetes,
+    region, reload, rows, scrub, server, standalone, store_check, trim, upgrade,
 };
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.
@@ -71,6 +71,16 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
         cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
         cli::Command::Export { server, export } => answer(export::run(&server, export)),
+        cli::Command::Import { server, import } => {
+            print(&runtime(None)?.block_on(import::run(&server, *import))?)
+        }
+        cli::Command::Search { server, search } => {
+            print(&runtime(Some(1))?.block_on(rows::search(&server, &search))?)
+        }
+        cli::Command::Query { server, query } => {
+            print(&runtime(Some(1))?.block_on(rows::query(&server, &query))?)
+        }
+        cli::Command::Status(server) => answer(ctl::run(&server.into(), cli::CtlCommand::Status)),
         cli::Command::Copy { server, copy } => answer(copy::run(server, *copy)),
         cli::Command::Changes { server, changes } => {
             runtime(None)?.block_on(changes::run(&server, changes))
@@ -170,7 +180,7 @@ fn runtime(threads: Option<usize>) -> anyhow::Result<tokio::runtime::Runtime> {
 
 /// Writes to standard output, without terminal control characters. A reader that has closed the
 /// pipe is not an error.
-fn print(text: &str) -> anyhow::Result<()> {
+pub(crate) fn print(text: &str) -> anyhow::Result<()> {
     let text = escape::lines(text, "\n");
     match std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {

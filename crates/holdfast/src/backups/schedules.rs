@@ -40,7 +40,8 @@ pub(crate) enum ScheduleCommand {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("when").required(true))]
 pub(crate) struct AddFlags {
-    /// Name of the schedule. Its backups get names like NAME-20270105T100000Z.
+    /// The location of its backups, and its name. They get names like NAME-20270105T100000Z.
+    #[arg(value_name = "[LOCATION/]NAME")]
     name: String,
     /// Interval between backups, such as 1h.
     #[arg(long, value_name = "DURATION", group = "when")]
@@ -52,8 +53,9 @@ pub(crate) struct AddFlags {
     /// this, all are kept.
     #[arg(long, value_name = "RULES")]
     keep: Option<Retention>,
-    /// Interval between trial restores of the newest backup, such as 7d.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    /// Interval between test restores of the newest backup, such as 7d.
+    #[arg(long = "test-restore-every", alias = "trial-every")]
+    #[arg(value_name = "DURATION", value_parser = parse_duration)]
     trial_every: Option<Duration>,
     /// A cheaper storage class for the objects that only old backups need, such as STANDARD_IA,
     /// NEARLINE or Cool.
@@ -78,7 +80,15 @@ pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow
     let list = || client.call(method::SCHEDULES_LIST, pb::ListSchedules {});
     let answer = match command {
         ScheduleCommand::Add(add) => {
-            let (name, replaces) = (add.name.clone(), add.replace);
+            let (name, replaces) = (
+                add.name
+                    .trim_end_matches('/')
+                    .rsplit('/')
+                    .next()
+                    .unwrap_or_default()
+                    .to_owned(),
+                add.replace,
+            );
             let schedule = to_wire(*add)?;
             match client.call(method::SCHEDULES_ADD, schedule.clone()).await {
                 // The server says this only of a valid schedule, so a typo removes nothing.
@@ -98,9 +108,9 @@ pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow
 fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {
     ensure!(
         add.trial_every.is_none_or(|every| every.as_secs() > 0),
-        "--trial-every: it must be at least 1s; leave it out for no trials"
+        "--test-restore-every: it must be at least 1s; leave it out for none"
     );
-    let template = add.create.named(add.name);
+    let template = add.create.named(add.name)?;
     // Only the server knows the provider of a named location.
     let provider = Provider::of_url(&template.backup.location);
     let providers = provider.map_or(Provider::ALL.to_vec(), |(provider, _)| vec![provider]);

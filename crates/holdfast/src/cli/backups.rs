@@ -13,6 +13,13 @@ use holdfast_types::{
 
 use crate::backups::schedules::ScheduleCommand;
 
+/// The heading in `--help` of the flags that all commands share.
+pub(super) const CONNECTION: &str = "Connection";
+/// How every command names a backup.
+const BACKUP: &str = "[LOCATION/]NAME";
+const BACKUP_HELP: &str = "The backup, such as /mnt/backups/nightly, s3://bucket/prefix/nightly, or offsite/nightly for a \
+    location in the server's settings. A name alone is a backup in the server's own store";
+
 /// Selects the server that runs a command.
 #[derive(Debug, Args)]
 pub(crate) struct RemoteFlags {
@@ -22,6 +29,7 @@ pub(crate) struct RemoteFlags {
         long,
         value_name = "HOST:PORT",
         global = true,
+        help_heading = CONNECTION,
         env = "HOLDFAST_SERVER",
         default_value = "127.0.0.1:19530"
     )]
@@ -29,7 +37,7 @@ pub(crate) struct RemoteFlags {
     #[command(flatten)]
     pub(crate) login: LoginFlags,
     /// Print JSON.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = 900)]
     pub(crate) json: bool,
 }
 
@@ -43,16 +51,16 @@ impl RemoteFlags {
 #[derive(Debug, Args)]
 pub(crate) struct LoginFlags {
     /// File with `user:password` or an API key.
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it requires TLS.
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true)]
     pub(crate) ca_file: Option<PathBuf>,
     /// Client certificate, in PEM, if the server requires one.
-    #[arg(long, value_name = "FILE", global = true, requires_all = ["key_file", "ca_file"])]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, requires_all = ["key_file", "ca_file"])]
     cert_file: Option<PathBuf>,
     /// Private key of --cert-file.
-    #[arg(long, value_name = "FILE", global = true, requires = "cert_file")]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, requires = "cert_file")]
     key_file: Option<PathBuf>,
 }
 
@@ -74,7 +82,7 @@ impl LoginFlags {
 pub(crate) enum BackupCommand {
     /// Back everything up as it is now, without stopping anything.
     Create {
-        /// Name of the backup.
+        #[arg(value_name = BACKUP, help = BACKUP_HELP)]
         name: String,
         #[command(flatten)]
         create: CreateFlags,
@@ -86,27 +94,28 @@ pub(crate) enum BackupCommand {
     },
     /// List the backups at a location.
     List {
-        #[command(flatten)]
-        place: Place,
+        /// A folder, s3://bucket/prefix or the name of a location in the server's settings. Without
+        /// this, the server's own store.
+        #[arg(value_parser = parse_place)]
+        location: Option<String>,
+        /// The same, as earlier releases took it.
+        #[arg(long, hide = true, value_parser = parse_place, conflicts_with = "location")]
+        from: Option<String>,
         #[command(flatten)]
         local: LocalFlags,
     },
     /// Show what is in a backup.
     Show {
-        /// Name of the backup.
-        name: String,
         #[command(flatten)]
-        place: Place,
+        backup: Named,
         #[command(flatten)]
         local: LocalFlags,
     },
     /// Read a whole backup, and name everything that is missing, altered or truncated.
     Verify {
-        /// Name of the backup.
-        name: String,
         #[command(flatten)]
-        place: Place,
-        /// Then do a trial restore of each collection, compare all rows with those in the backup,
+        backup: Named,
+        /// Then do a test restore of each collection, compare all rows with those in the backup,
         /// and drop it again. That takes memory and disk for the largest collection.
         #[arg(long)]
         restore: bool,
@@ -115,20 +124,19 @@ pub(crate) enum BackupCommand {
     },
     /// Delete a backup, and the objects that no other backup at its location needs.
     Delete {
-        /// Name of the backup.
-        name: String,
         #[command(flatten)]
-        place: Place,
+        backup: Named,
     },
 }
 
 /// What a backup has, and where it goes.
 #[derive(Debug, Args)]
 pub(crate) struct CreateFlags {
-    /// Where to keep it: a folder on the server's machine (in a cluster, one that all coordinators
+    /// The location, if the name does not begin with it:
+    /// a folder on the server's machine (in a cluster, one that all coordinators
     /// share), s3://bucket/prefix (or gs://, az://), or the name of a location in the server's settings. An empty or
     /// new location, or one that already holds backups, in which case only what is new is copied.
-    /// Without this, the backup stays in the server's own store and names its objects instead of
+    /// Without any, the backup stays in the server's own store and names its objects instead of
     /// copying them. That takes a moment, and protects against mistakes, but not against the loss
     /// of the store.
     #[arg(long, value_name = "FOLDER|URL|NAME", value_parser = parse_place)]
@@ -146,7 +154,7 @@ pub(crate) struct CreateFlags {
     /// Copy all objects, including those already at the location: for a bucket that deletes,
     /// archives or unlocks objects by their age. Lifecycle rules that can be read have the same
     /// effect.
-    #[arg(long, requires = "to")]
+    #[arg(long)]
     full: bool,
     /// Maximum copy rate in bytes per second, such as 50MB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
@@ -155,15 +163,19 @@ pub(crate) struct CreateFlags {
 
 impl CreateFlags {
     /// The backup of this name.
-    pub(crate) fn named(self, name: String) -> NewBackup {
-        let location = self.to.unwrap_or_default();
-        NewBackup {
-            backup: BackupName { location, name },
+    pub(crate) fn named(self, name: String) -> anyhow::Result<NewBackup> {
+        let backup = resolve(name, self.to)?;
+        anyhow::ensure!(
+            !self.full || !backup.location.is_empty(),
+            "--full needs a location: give LOCATION/NAME, or --to"
+        );
+        Ok(NewBackup {
+            backup,
             with_users: !self.no_users && self.collection.is_empty() && self.database.is_empty(),
             is_full: self.full,
             scopes: self.collection.into_iter().chain(self.database).collect(),
             bytes_per_second: self.rate,
-        }
+        })
     }
 }
 
@@ -179,19 +191,29 @@ pub(crate) struct LocalFlags {
     pub(crate) config: Option<PathBuf>,
 }
 
-/// A backup location.
+/// An existing backup.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Place {
-    /// Where the backups are: a folder, s3://bucket/prefix or the name of a location in the
-    /// server's settings. Without this, the server's own store.
-    #[arg(long, value_name = "FOLDER|URL|NAME", value_parser = parse_place)]
+pub(crate) struct Named {
+    #[arg(value_name = BACKUP, help = BACKUP_HELP)]
+    name: String,
+    /// The location, as earlier releases took it.
+    #[arg(long, hide = true, value_parser = parse_place)]
     from: Option<String>,
 }
 
-impl Place {
-    /// What the server calls it.
-    pub(crate) fn location(self) -> String {
-        self.from.unwrap_or_default()
+impl Named {
+    pub(crate) fn resolve(self) -> anyhow::Result<BackupName> {
+        resolve(self.name, self.from)
+    }
+}
+
+/// The backup `LOCATION/NAME`, or `NAME` at the location that a flag gives.
+fn resolve(name: String, location: Option<String>) -> anyhow::Result<BackupName> {
+    match location {
+        Some(location) => Ok(BackupName { location, name }),
+        None => {
+            parse_backup(&name).map_err(|problem| anyhow::anyhow!("backup {name:?}: {problem}"))
+        }
     }
 }
 
@@ -285,9 +307,7 @@ pub(crate) enum RestoreCommand {
 /// The backup to restore from, or the moment to go back to.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Source {
-    /// The backup: its location as for `backup create --to`, a slash, and its name. Only its name
-    /// if it is in the server's own store.
-    #[arg(long, value_name = "[PLACE/]NAME", value_parser = parse_backup, required_unless_present = "at")]
+    #[arg(long, value_name = BACKUP, help = BACKUP_HELP, value_parser = parse_backup, required_unless_present = "at")]
     pub(crate) from: Option<BackupName>,
     /// Instead of a backup, a moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["from", "rate"])]
@@ -340,7 +360,7 @@ pub(crate) struct HistoryFlags {
 pub(crate) struct BootstrapFlags {
     /// A backup: a folder or s3://bucket/prefix, a slash, and its name. Or the object store of a
     /// server or a cluster that lost everything else: its folder or s3://bucket/prefix.
-    #[arg(long, value_name = "FOLDER|URL")]
+    #[arg(long, value_name = "LOCATION[/NAME]")]
     pub(crate) from: String,
     /// The data directory to create for a new standalone server. It must be empty or not exist.
     /// Without this, the metadata of a cluster are bootstrapped in its etcd.
@@ -421,7 +441,7 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
     };
     if name.is_empty() || location.ends_with(":/") {
         return Err(
-            "it takes the place of the backup, a slash and its name, such as /backups/nightly; or only the name if it is in the server's own store",
+            "it takes the location of the backup, a slash and its name, such as /backups/nightly; or only the name if it is in the server's own store",
         );
     }
     Ok(BackupName {

@@ -170,7 +170,7 @@ const DENIED: &str = "permission_denied";
 /// Why a call has failed.
 pub(crate) struct Refusal {
     /// The kind of failure, for programs and the audit log.
-    code: &'static str,
+    pub(crate) code: &'static str,
     pub(crate) status: Status,
 }
 

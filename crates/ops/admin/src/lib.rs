@@ -13,6 +13,8 @@
 //! | [`channels`]     | adds channels                                                  |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`export`]       | writes a collection to a file                                  |
+//! | `upload`         | imports the files in a request                                 |
+//! | [`rows`]         | searches and queries for the command line                      |
 //! | [`scrub`]        | verifies and repairs the stores of all sites                   |
 //! | [`upgrade`]      | shows the format level, and raises it                          |
 //! | [`report`]       | what one process reports about its own work                    |
@@ -35,6 +37,7 @@ mod process_status;
 pub mod report;
 pub mod requirements;
 mod row_counts;
+pub mod rows;
 mod schedules;
 pub mod scrub;
 mod service;
@@ -43,6 +46,7 @@ mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod upgrade;
+mod upload;
 pub mod wal;
 
 pub use api::Api;

@@ -10,7 +10,9 @@ use holdfast_proto::{
     },
     schema::{field_to_domain, struct_to_domain},
 };
-use holdfast_types::{CollectionSchema, FieldId, FieldSchema, FunctionId, FunctionKind, FunctionSchema};
+use holdfast_types::{
+    CollectionSchema, FieldId, FieldSchema, FunctionId, FunctionKind, FunctionSchema,
+};
 
 use crate::server::Server;
 
@@ -34,7 +36,9 @@ pub fn schema(described: &wire::CollectionSchema) -> anyhow::Result<CollectionSc
     for function in &described.functions {
         let id_of = |names: &[String]| {
             let found = fields.iter().find(|it| names.contains(&it.name));
-            found.map(|it| it.id).with_context(|| format!("function {} lacks a field", function.name))
+            found
+                .map(|it| it.id)
+                .with_context(|| format!("function {} lacks a field", function.name))
         };
         functions.push(FunctionSchema {
             id: FunctionId(function.id),
@@ -44,7 +48,10 @@ pub fn schema(described: &wire::CollectionSchema) -> anyhow::Result<CollectionSc
                 FunctionType::Bm25 => FunctionKind::Bm25,
                 FunctionType::TextEmbedding => FunctionKind::TextEmbedding,
                 FunctionType::MinHash => FunctionKind::MinHash,
-                _ => bail!("this release does not know the type of function {}", function.name),
+                _ => bail!(
+                    "this release does not know the type of function {}",
+                    function.name
+                ),
             },
             input: id_of(&function.input_field_names)?,
             output: id_of(&function.output_field_names)?,

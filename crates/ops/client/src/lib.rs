@@ -2,6 +2,7 @@
 
 mod address;
 mod client;
+pub mod described;
 pub mod server;
 
 pub use address::Address;

@@ -35,10 +35,18 @@ pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
 }
 
 pub(crate) async fn find(at: Collection<'_>) -> anyhow::Result<Option<Existing>> {
-    if !at.server.call(request!(HasCollectionRequest, at)).await?.value {
+    if !at
+        .server
+        .call(request!(HasCollectionRequest, at))
+        .await?
+        .value
+    {
         return Ok(None);
     }
-    let found = at.server.call(request!(DescribeCollectionRequest, at)).await?;
+    let found = at
+        .server
+        .call(request!(DescribeCollectionRequest, at))
+        .await?;
     Ok(Some(Existing {
         id: found.collection_id,
         schema: described::schema(&found.schema.unwrap_or_default())?,
@@ -56,10 +64,16 @@ pub(crate) async fn zone(at: Collection<'_>, properties: &[KeyValuePair]) -> any
         ..Default::default()
     };
     let database = at.server.call(describe).await?;
-    Ok(Zone::named(kv::get(&database.properties, TIMEZONE).unwrap_or("UTC"))?)
+    Ok(Zone::named(
+        kv::get(&database.properties, TIMEZONE).unwrap_or("UTC"),
+    )?)
 }
 
-pub(crate) async fn create(at: Collection<'_>, mut schema: wire::CollectionSchema, options: &Options) -> anyhow::Result<Existing> {
+pub(crate) async fn create(
+    at: Collection<'_>,
+    mut schema: wire::CollectionSchema,
+    options: &Options,
+) -> anyhow::Result<Existing> {
     at.name.clone_into(&mut schema.name);
     let properties = std::mem::take(&mut schema.properties);
     loop {
@@ -69,7 +83,9 @@ pub(crate) async fn create(at: Collection<'_>, mut schema: wire::CollectionSchem
             consistency_level: ConsistencyLevel::Bounded.into(),
         );
         let Err(refused) = at.server.ask(create).await? else {
-            return find(at).await?.context("the collection was dropped meanwhile");
+            return find(at)
+                .await?
+                .context("the collection was dropped meanwhile");
         };
         let (before, reason) = (schema.clone(), refused.to_string());
         adapt_to_model(&mut schema, &reason, options);
@@ -89,7 +105,9 @@ pub(crate) async fn create(at: Collection<'_>, mut schema: wire::CollectionSchem
 fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &Options) {
     let dim = reason.split_once("the model answers with vectors of ");
     let dim = dim.and_then(|(_, rest)| rest.split(' ').next());
-    let tries_tei = reason.contains("models.openai_url") && options.model.is_none() && options.model_server.is_none();
+    let tries_tei = reason.contains("models.openai_url")
+        && options.model.is_none()
+        && options.model_server.is_none();
     let unknown = [pair("dim", UNKNOWN_DIM.to_string())];
     for function in &mut schema.functions {
         let mut fields = schema.fields.iter_mut();
@@ -116,7 +134,12 @@ pub(crate) async fn ensure_partition(at: Collection<'_>, name: &str) -> anyhow::
 }
 
 /// Gives each vector field an index unless it has one, and loads the collection.
-pub(crate) async fn make_searchable(at: Collection<'_>, schema: &CollectionSchema, options: &Options, observer: Observer<'_>) -> anyhow::Result<()> {
+pub(crate) async fn make_searchable(
+    at: Collection<'_>,
+    schema: &CollectionSchema,
+    options: &Options,
+    observer: Observer<'_>,
+) -> anyhow::Result<()> {
     let indexes = match at.server.ask(request!(DescribeIndexRequest, at)).await? {
         Err(refused) if refused.codes.0 == NO_INDEX => Vec::new(),
         answer => answer?.index_descriptions,
@@ -139,11 +162,19 @@ pub(crate) async fn make_searchable(at: Collection<'_>, schema: &CollectionSchem
     let mut has_asked = false;
     loop {
         observer(Stage::Loading.at(0, None))?;
-        match at.server.call(request!(GetLoadStateRequest, at)).await?.state() {
+        match at
+            .server
+            .call(request!(GetLoadStateRequest, at))
+            .await?
+            .state()
+        {
             LoadState::Loaded => return Ok(()),
             LoadState::Loading => tokio::time::sleep(PAUSE / 5).await,
             LoadState::NotExist | LoadState::NotLoad => {
-                ensure!(!has_asked, "the collection was released or dropped meanwhile");
+                ensure!(
+                    !has_asked,
+                    "the collection was released or dropped meanwhile"
+                );
                 at.server.call(request!(LoadCollectionRequest, at)).await?;
                 has_asked = true;
             }
@@ -157,14 +188,23 @@ fn metric(field: &FieldSchema, schema: &CollectionSchema, options: &Options) -> 
         _ if schema.minhash_of(field.id).is_some() => "MHJACCARD",
         Some(VectorType::Sparse) => "IP",
         Some(VectorType::Binary) => "HAMMING",
-        Some(VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8) | None => options.metric.as_deref().unwrap_or("COSINE"),
+        Some(VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8)
+        | None => options.metric.as_deref().unwrap_or("COSINE"),
     };
-    let prefix = if field.data_type.is_vector_array() { "MAX_SIM_" } else { "" };
+    let prefix = if field.data_type.is_vector_array() {
+        "MAX_SIM_"
+    } else {
+        ""
+    };
     format!("{prefix}{}", metric.to_uppercase())
 }
 
 /// Sets properties, or removes them. Returns whether the server allowed that.
-pub(crate) async fn alter(at: Collection<'_>, set: &[(&str, &str)], remove: &[&str]) -> anyhow::Result<bool> {
+pub(crate) async fn alter(
+    at: Collection<'_>,
+    set: &[(&str, &str)],
+    remove: &[&str],
+) -> anyhow::Result<bool> {
     let alter = request!(AlterCollectionRequest, at,
         properties: kv::to_wire(set.iter().copied()),
         delete_keys: remove.iter().map(|it| (*it).to_owned()).collect(),

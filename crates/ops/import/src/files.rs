@@ -68,7 +68,9 @@ pub fn find(paths: &[PathBuf]) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
                 let (count, first) = (others.len(), first.display());
                 format!("Files of other formats are left out: {count}, such as {first}.")
             }));
-            let mut folders = files.iter().filter_map(|it| it.strip_prefix(path).ok()?.parent());
+            let mut folders = files
+                .iter()
+                .filter_map(|it| it.strip_prefix(path).ok()?.parent());
             if let Some(folder) = folders.find(|it| it.to_string_lossy().contains('=')) {
                 notes.push(format!(
                     "Values in the names of folders, as in {}, are not imported. To keep them, write the files without partitioning.",
@@ -143,7 +145,8 @@ impl Group {
                 const STEP: u64 = 256 << 10;
                 for start in (0..source.bytes()).step_by(STEP as usize) {
                     let bytes = source.read_at(start, STEP.min(source.bytes() - start) as usize);
-                    hasher.update(&bytes.with_context(|| format!("cannot read {}", source.name()))?);
+                    hasher
+                        .update(&bytes.with_context(|| format!("cannot read {}", source.name()))?);
                 }
             }
             let (mut hashes, mut hash) = (hasher.finalize_xof(), [0; 8]);

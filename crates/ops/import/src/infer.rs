@@ -90,13 +90,17 @@ impl Draft<'_> {
     fn field_of(&mut self, column: &str) -> anyhow::Result<&mut FieldSchema> {
         let placed = self.placed.iter().find(|it| it.0.name == column);
         let name = placed.map(|it| it.1.clone()).unwrap_or_default();
-        self.field(&name).with_context(|| format!("column {column:?} is not a plain field"))
+        self.field(&name)
+            .with_context(|| format!("column {column:?} is not a plain field"))
     }
 
     /// A name that no field has, and no column besides `own`.
     fn free_name(&self, wanted: &str, own: &str) -> String {
         names::free(wanted, |name| {
-            self.schema.fields.iter().any(|it| it.name.eq_ignore_ascii_case(name))
+            self.schema
+                .fields
+                .iter()
+                .any(|it| it.name.eq_ignore_ascii_case(name))
                 || self.options.rename.values().any(|it| it == name)
                 || (name != own && self.profile.column(name).is_some())
         })
@@ -105,22 +109,35 @@ impl Draft<'_> {
     fn drop_excluded(&mut self) {
         let (schema, mut gone) = (&mut self.schema, self.options.exclude.clone());
         schema.functions.retain(|function| {
-            let stays = !function.input_field_names.iter().any(|it| gone.contains(it));
+            let stays = !function
+                .input_field_names
+                .iter()
+                .any(|it| gone.contains(it));
             if !stays {
                 gone.extend(function.output_field_names.iter().cloned());
             }
             stays
         });
         schema.fields.retain(|it| !gone.contains(&it.name));
-        schema.struct_array_fields.retain(|it| !gone.contains(&it.name));
+        schema
+            .struct_array_fields
+            .retain(|it| !gone.contains(&it.name));
     }
 
     fn add_columns(&mut self) -> anyhow::Result<()> {
         let (profile, options) = (self.profile, self.options);
-        let columns = profile.columns.iter().filter(|it| !is_left_out(it, options));
+        let columns = profile
+            .columns
+            .iter()
+            .filter(|it| !is_left_out(it, options));
         let functions = options.text.len() + options.embed.len();
         let needs_vectors = functions == 0 && !columns.clone().any(types::has_vectors);
-        let exported: Vec<String> = self.schema.fields.iter().map(|it| it.name.clone()).collect();
+        let exported: Vec<String> = self
+            .schema
+            .fields
+            .iter()
+            .map(|it| it.name.clone())
+            .collect();
         for column in columns {
             let renamed = options.rename.get(&column.name);
             let mut structs = self.schema.struct_array_fields.iter_mut();
@@ -146,8 +163,14 @@ impl Draft<'_> {
             };
             if made.name != column.name {
                 made.description = names::origin(&column.name);
-                let inputs = self.schema.functions.iter_mut().flat_map(|it| &mut it.input_field_names);
-                inputs.filter(|it| **it == column.name).for_each(|it| it.clone_from(&made.name));
+                let inputs = self
+                    .schema
+                    .functions
+                    .iter_mut()
+                    .flat_map(|it| &mut it.input_field_names);
+                inputs
+                    .filter(|it| **it == column.name)
+                    .for_each(|it| it.clone_from(&made.name));
             }
             self.placed.push((column, made.name.clone()));
             match known {
@@ -165,13 +188,20 @@ impl Draft<'_> {
         let (name, options) = (&column.name, self.options);
         let data_type = match options.types.get(name) {
             Some(given) => types::parse(given)?,
-            None if options.text.contains(name) || options.embed.contains(name) => types::text(column),
-            None if options.key.as_ref() == Some(name) && !column.has_only(&[Kind::Integer, Kind::LongInteger]) => DataType::VarChar,
+            None if options.text.contains(name) || options.embed.contains(name) => {
+                types::text(column)
+            }
+            None if options.key.as_ref() == Some(name)
+                && !column.has_only(&[Kind::Integer, Kind::LongInteger]) =>
+            {
+                DataType::VarChar
+            }
             None => types::infer(column, needs_vectors, self.notes)?,
         };
         let mut made = field(String::new(), &data_type);
         made.nullable = column.values() < self.profile.rows
-            || (!data_type.is_text() && (column.blank.is_some() || column.example(Kind::Nan).is_some()));
+            || (!data_type.is_text()
+                && (column.blank.is_some() || column.example(Kind::Nan).is_some()));
         if data_type.is_dense_vector() {
             let dim = types::dim(column, &data_type)?;
             made.type_params.push(pair("dim", dim.to_string()));
@@ -208,25 +238,36 @@ impl Draft<'_> {
 
     /// A column that is named like a key, if no row is lost by that.
     fn guess_key(&mut self) -> anyhow::Result<Option<String>> {
-        let candidates = self.placed.iter().filter_map(|it| Some((it.0, it.0.keys.as_ref()?)));
+        let candidates = self
+            .placed
+            .iter()
+            .filter_map(|it| Some((it.0, it.0.keys.as_ref()?)));
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_by_key(|it| names::key_rank(&it.0.name, true));
         for (column, keys) in candidates {
             let (name, field) = (&column.name, self.field_of(&column.name)?);
-            let why = if !has_type(field, |it| [DataType::Int64, DataType::VarChar].contains(it)) {
+            let why = if !has_type(field, |it| {
+                [DataType::Int64, DataType::VarChar].contains(it)
+            }) {
                 "it has neither integers nor text".to_owned()
             } else if let Some(blank) = &column.blank {
                 format!("it is empty in {}", blank.place)
             } else if field.nullable {
                 "some rows lack it".to_owned()
             } else if let Some((_, example)) = &keys.repeated {
-                format!("{example} is a duplicate. All rows are kept; with --key, the last row of each key would win")
+                format!(
+                    "{example} is a duplicate. All rows are kept; with --key, the last row of each key would win"
+                )
             } else if keys.is_complete() {
                 return Ok(Some(name.clone()));
             } else {
-                bail!("column {name:?} has too many values to check in memory that they are unique: confirm it with --key, or give --generate-key");
+                bail!(
+                    "column {name:?} has too many values to check in memory that they are unique: confirm it with --key, or give --generate-key"
+                );
             };
-            self.notes.push(format!("Column {name:?} is not the primary key, because {why}."));
+            self.notes.push(format!(
+                "Column {name:?} is not the primary key, because {why}."
+            ));
         }
         Ok(None)
     }
@@ -238,13 +279,19 @@ impl Draft<'_> {
             return Ok(());
         }
         let text = self.field_of(column)?;
-        ensure!(has_type(text, DataType::is_text), "column {column:?} is not text, which --text and --embed need");
+        ensure!(
+            has_type(text, DataType::is_text),
+            "column {column:?} is not text, which --text and --embed need"
+        );
         let (output, params);
         if kind == FunctionType::Bm25 {
-            let analyzer = options.analyzer.as_ref().map(|it| match it.starts_with('{') {
-                true => it.clone(),
-                false => serde_json::json!({ "type": it }).to_string(),
-            });
+            let analyzer = options
+                .analyzer
+                .as_ref()
+                .map(|it| match it.starts_with('{') {
+                    true => it.clone(),
+                    false => serde_json::json!({ "type": it }).to_string(),
+                });
             let on = || Some("true".to_owned());
             for (key, value) in [(ENABLE_ANALYZER, on()), (ANALYZER_PARAMS, analyzer)] {
                 if let Some(value) = value {
@@ -252,18 +299,31 @@ impl Draft<'_> {
                     text.type_params.push(pair(key, value));
                 }
             }
-            output = field(self.free_name(&format!("{input}_bm25"), ""), &DataType::SPARSE_VECTOR);
+            output = field(
+                self.free_name(&format!("{input}_bm25"), ""),
+                &DataType::SPARSE_VECTOR,
+            );
             params = Vec::new();
         } else {
             text.nullable = false;
             output = FieldSchema {
                 type_params: vec![pair("dim", UNKNOWN_DIM.to_string())],
-                ..field(self.free_name(&format!("{input}_embedding"), ""), &DataType::FLOAT_VECTOR)
+                ..field(
+                    self.free_name(&format!("{input}_embedding"), ""),
+                    &DataType::FLOAT_VECTOR,
+                )
             };
             let provider = options.model_server.as_deref().unwrap_or("openai");
             // A server with one model, such as llama.cpp, takes any name.
-            let model = options.model.as_deref().or((provider == "openai").then_some("default"));
-            params = kv::to_wire([("provider", provider)].into_iter().chain(model.map(|it| ("model_name", it))));
+            let model = options
+                .model
+                .as_deref()
+                .or((provider == "openai").then_some("default"));
+            params = kv::to_wire(
+                [("provider", provider)]
+                    .into_iter()
+                    .chain(model.map(|it| ("model_name", it))),
+            );
         }
         self.schema.functions.push(FunctionSchema {
             name: output.name.clone(),
@@ -279,14 +339,24 @@ impl Draft<'_> {
 
     /// Every collection needs a vector field.
     fn ensure_vector(&mut self) -> anyhow::Result<()> {
-        let members = self.schema.struct_array_fields.iter().flat_map(|it| &it.fields);
+        let members = self
+            .schema
+            .struct_array_fields
+            .iter()
+            .flat_map(|it| &it.fields);
         let fields = &self.schema.fields;
-        if fields.iter().chain(members).any(|it| has_type(it, DataType::has_vectors)) {
+        if fields
+            .iter()
+            .chain(members)
+            .any(|it| has_type(it, DataType::has_vectors))
+        {
             return Ok(());
         }
         let texts = self.placed.iter().filter(|(column, name)| {
             column.example(Kind::Text).is_some()
-                && fields.iter().any(|it| it.name == *name && !it.is_primary_key && has_type(it, DataType::is_text))
+                && fields.iter().any(|it| {
+                    it.name == *name && !it.is_primary_key && has_type(it, DataType::is_text)
+                })
         });
         if let Some(longest) = texts.map(|it| it.0).max_by_key(|it| it.bytes) {
             self.notes.push(format!(

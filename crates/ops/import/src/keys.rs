@@ -7,7 +7,9 @@ use holdfast_proto::{
     kv::{self, pair},
     milvus::{
         common::KeyValuePair,
-        schema::{FieldData, LongArray, ScalarField, StringArray, field_data::Field, scalar_field::Data},
+        schema::{
+            FieldData, LongArray, ScalarField, StringArray, field_data::Field, scalar_field::Data,
+        },
     },
 };
 use holdfast_row_files::Piece;
@@ -31,7 +33,10 @@ pub(crate) fn numbering(files: &Files) -> [KeyValuePair; 2] {
         next += group.rows;
     }
     // Other clients may insert rows before the import has ended.
-    [pair(FIRST_KEYS, firsts.join(",")), pair("auto_id.floor", next.to_string())]
+    [
+        pair(FIRST_KEYS, firsts.join(",")),
+        pair("auto_id.floor", next.to_string()),
+    ]
 }
 
 fn label(group: &Group) -> String {
@@ -39,14 +44,27 @@ fn label(group: &Group) -> String {
 }
 
 /// The keys of a piece, in a collection with these properties.
-pub(crate) fn column(key: &FieldSchema, properties: &[KeyValuePair], group: &Group, piece: &Piece) -> FieldData {
-    let mut numbered = kv::get(properties, FIRST_KEYS).unwrap_or_default().split(',');
+pub(crate) fn column(
+    key: &FieldSchema,
+    properties: &[KeyValuePair],
+    group: &Group,
+    piece: &Piece,
+) -> FieldData {
+    let mut numbered = kv::get(properties, FIRST_KEYS)
+        .unwrap_or_default()
+        .split(',');
     let first = numbered.find_map(|it| it.strip_prefix(&label(group))?.parse::<u64>().ok());
-    let first = first.filter(|it| *it < HASHED_KEYS_START).unwrap_or(HASHED_KEYS_START + (group.fingerprint >> 2));
+    let first = first
+        .filter(|it| *it < HASHED_KEYS_START)
+        .unwrap_or(HASHED_KEYS_START + (group.fingerprint >> 2));
     let keys = ((first + piece.first).cast_signed()..).take(piece.rows as usize);
     let data = match key.data_type.is_text() {
-        true => Data::StringData(StringArray { data: keys.map(|it| it.to_string()).collect() }),
-        false => Data::LongData(LongArray { data: keys.collect() }),
+        true => Data::StringData(StringArray {
+            data: keys.map(|it| it.to_string()).collect(),
+        }),
+        false => Data::LongData(LongArray {
+            data: keys.collect(),
+        }),
     };
     FieldData {
         r#type: key.data_type.wire_number(),

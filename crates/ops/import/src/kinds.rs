@@ -44,14 +44,25 @@ impl Kind {
     pub(crate) fn family(self) -> &'static str {
         match self {
             Self::Bool => "booleans",
-            Self::Nan | Self::Integer | Self::LongInteger | Self::Float | Self::Double
-            | Self::DoubleOrThousands | Self::Digits => "numbers",
+            Self::Nan
+            | Self::Integer
+            | Self::LongInteger
+            | Self::Float
+            | Self::Double
+            | Self::DoubleOrThousands
+            | Self::Digits => "numbers",
             Self::Time | Self::LocalTime => "times",
             Self::Geometry => "geometries",
             Self::Text | Self::Formatted => "text",
             Self::Bytes => "bytes",
-            Self::EmptyList | Self::Bools | Self::Integers | Self::LongIntegers | Self::Doubles
-            | Self::Texts | Self::Sparse | Self::Json => "lists or objects",
+            Self::EmptyList
+            | Self::Bools
+            | Self::Integers
+            | Self::LongIntegers
+            | Self::Doubles
+            | Self::Texts
+            | Self::Sparse
+            | Self::Json => "lists or objects",
         }
     }
 
@@ -67,7 +78,10 @@ pub(crate) fn of(cell: &Cell<'_>) -> Option<(Kind, Option<usize>)> {
         Cell::Untyped(text) => untyped(text.trim()),
         Cell::Json(text) => json(text),
         // Its length is the dimension if the user says that it is a vector.
-        Cell::Text(text) => (Kind::Text, text.starts_with('[').then(|| list(text).1).flatten()),
+        Cell::Text(text) => (
+            Kind::Text,
+            text.starts_with('[').then(|| list(text).1).flatten(),
+        ),
         Cell::Floats(0) => (Kind::EmptyList, Some(0)),
         Cell::Floats(length) => (Kind::Doubles, Some(*length)),
         Cell::Bytes(length) => (Kind::Bytes, Some(*length)),
@@ -143,12 +157,16 @@ fn number(text: &str) -> Option<Kind> {
 
 fn may_be_thousands(text: &str) -> bool {
     let parts = text.trim_start_matches('-').split_once('.');
-    parts.is_some_and(|(whole, rest)| (1..=3).contains(&whole.len()) && whole != "0" && rest.len() == 3)
+    parts.is_some_and(|(whole, rest)| {
+        (1..=3).contains(&whole.len()) && whole != "0" && rest.len() == 3
+    })
 }
 
 fn string(text: &str) -> Kind {
     const SHAPES: [&str; 4] = ["POINT", "LINESTRING", "POLYGON", "GEOMETRYCOLLECTION"];
-    if matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]) && Zone::UTC.parse(text).is_ok() {
+    if matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..])
+        && Zone::UTC.parse(text).is_ok()
+    {
         let clock = text.get("2024-01-31".len()..).unwrap_or_default();
         return match clock.contains(['Z', 'z', 'U', '+', '-']) {
             true => Kind::Time,
@@ -166,7 +184,11 @@ fn string(text: &str) -> Kind {
         && unsigned.starts_with(char::is_numeric)
         && text.chars().filter(|it| it.is_alphabetic()).count() <= 3
         && !text.bytes().all(|it| it.is_ascii_alphanumeric());
-    if is_formatted { Kind::Formatted } else { Kind::Text }
+    if is_formatted {
+        Kind::Formatted
+    } else {
+        Kind::Text
+    }
 }
 
 fn list(text: &str) -> (Kind, Option<usize>) {
@@ -184,7 +206,8 @@ fn list(text: &str) -> (Kind, Option<usize>) {
             },
         };
         kind = match (kind.min(own), kind.max(own)) {
-            (Kind::EmptyList, wider) | (Kind::Integers, wider @ (Kind::LongIntegers | Kind::Doubles)) => wider,
+            (Kind::EmptyList, wider)
+            | (Kind::Integers, wider @ (Kind::LongIntegers | Kind::Doubles)) => wider,
             _ if kind == own => own,
             _ => Kind::Json,
         };
@@ -203,5 +226,9 @@ fn object(text: &str) -> Kind {
         };
         Ok(())
     });
-    if read.is_ok() && is_sparse { Kind::Sparse } else { Kind::Json }
+    if read.is_ok() && is_sparse {
+        Kind::Sparse
+    } else {
+        Kind::Json
+    }
 }

@@ -25,7 +25,11 @@ pub(crate) fn is_left_out(column: &Column, options: &Options) -> bool {
 }
 
 /// Refuses options that name no column, and a first line that is not a header.
-pub(crate) fn check_columns(profile: &Profile, options: &Options, notes: &mut Vec<String>) -> anyhow::Result<()> {
+pub(crate) fn check_columns(
+    profile: &Profile,
+    options: &Options,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<()> {
     for (flag, name) in options.columns() {
         ensure!(
             profile.column(name).is_some(),
@@ -33,10 +37,16 @@ pub(crate) fn check_columns(profile: &Profile, options: &Options, notes: &mut Ve
             Vec::from_iter(profile.columns.iter().take(50).map(|it| &it.name))
         );
     }
-    let used = profile.columns.iter().filter(|it| it.is_untyped && !is_left_out(it, options));
+    let used = profile
+        .columns
+        .iter()
+        .filter(|it| it.is_untyped && !is_left_out(it, options));
     let mut used = used.filter(|it| !options.rename.contains_key(&it.name));
     for column in used.clone() {
-        if column.name.strip_prefix(UNNAMED).is_some_and(|it| it != "0")
+        if column
+            .name
+            .strip_prefix(UNNAMED)
+            .is_some_and(|it| it != "0")
             && let Some((_, example)) = column.kinds.values().next()
         {
             bail!(
@@ -58,8 +68,18 @@ pub(crate) fn check_columns(profile: &Profile, options: &Options, notes: &mut Ve
 }
 
 /// The field or struct that a column fills.
-pub(crate) fn field_for<'s>(column: &str, schema: &'s CollectionSchema, options: &Options) -> Option<&'s str> {
-    let find = |is: &dyn Fn(&FieldSchema) -> bool| schema.fields.iter().find(|it| is(it)).map(FieldSchema::top_name);
+pub(crate) fn field_for<'s>(
+    column: &str,
+    schema: &'s CollectionSchema,
+    options: &Options,
+) -> Option<&'s str> {
+    let find = |is: &dyn Fn(&FieldSchema) -> bool| {
+        schema
+            .fields
+            .iter()
+            .find(|it| is(it))
+            .map(FieldSchema::top_name)
+    };
     if let Some(name) = options.rename.get(column) {
         return find(&|it| it.top_name() == name);
     }
@@ -118,7 +138,10 @@ impl Layout {
                 true => " Their values from CSV files are text.",
                 false => "",
             };
-            notes.push(format!("Columns without a field become dynamic keys: {}, such as {names:?}.{as_text}", dynamic.len()));
+            notes.push(format!(
+                "Columns without a field become dynamic keys: {}, such as {names:?}.{as_text}",
+                dynamic.len()
+            ));
         }
         Ok(Self { filled, changed })
     }
@@ -130,13 +153,19 @@ impl Layout {
     /// The fields as users see them.
     pub(crate) fn fields(&self, schema: &CollectionSchema, exists: bool) -> Vec<PlannedField> {
         let planned = |field: &FieldSchema| {
-            let (column, function) = (self.column_of(field.top_name()), schema.function_of(field.id));
-            let input = function.and_then(|it| Some((it.kind, &schema.field_by_id(it.input)?.name)));
+            let (column, function) = (
+                self.column_of(field.top_name()),
+                schema.function_of(field.id),
+            );
+            let input =
+                function.and_then(|it| Some((it.kind, &schema.field_by_id(it.input)?.name)));
             PlannedField {
                 name: field.name.clone(),
                 column: column.cloned(),
                 data_type: types::name(&field.data_type),
-                dim: field.dim.filter(|it| exists || function.is_none() || *it != UNKNOWN_DIM),
+                dim: field
+                    .dim
+                    .filter(|it| exists || function.is_none() || *it != UNKNOWN_DIM),
                 key: field.is_primary,
                 nullable: field.nullable,
                 note: match input {
@@ -157,16 +186,34 @@ fn is_input(field: &FieldSchema, schema: &CollectionSchema, kind: FunctionKind) 
 }
 
 /// An import does not change the schema of an existing collection, so the options must agree with it.
-fn check_options(column: &String, field: Option<&FieldSchema>, schema: &CollectionSchema, options: &Options) -> anyhow::Result<()> {
-    let wanted = options.types.get(column).map(|it| types::parse(it)).transpose()?;
+fn check_options(
+    column: &String,
+    field: Option<&FieldSchema>,
+    schema: &CollectionSchema,
+    options: &Options,
+) -> anyhow::Result<()> {
+    let wanted = options
+        .types
+        .get(column)
+        .map(|it| types::parse(it))
+        .transpose()?;
     let feeds = |kind| field.is_some_and(|it| is_input(it, schema, kind));
     let is_key = field.is_some_and(|it| it.is_primary);
     for (flag, differs) in [
         ("--key", options.key.as_ref() == Some(column) && !is_key),
         ("--generate-key", options.generate_key && is_key),
-        ("--text", options.text.contains(column) && !feeds(FunctionKind::Bm25)),
-        ("--embed", options.embed.contains(column) && !feeds(FunctionKind::TextEmbedding)),
-        ("--type", wanted.is_some() && wanted.as_ref() != field.map(|it| &it.data_type)),
+        (
+            "--text",
+            options.text.contains(column) && !feeds(FunctionKind::Bm25),
+        ),
+        (
+            "--embed",
+            options.embed.contains(column) && !feeds(FunctionKind::TextEmbedding),
+        ),
+        (
+            "--type",
+            wanted.is_some() && wanted.as_ref() != field.map(|it| &it.data_type),
+        ),
     ] {
         ensure!(
             !differs,
@@ -176,7 +223,13 @@ fn check_options(column: &String, field: Option<&FieldSchema>, schema: &Collecti
     Ok(())
 }
 
-fn check_values(column: &Column, field: &FieldSchema, schema: &CollectionSchema, zone: &Zone, notes: &mut Vec<String>) -> anyhow::Result<()> {
+fn check_values(
+    column: &Column,
+    field: &FieldSchema,
+    schema: &CollectionSchema,
+    zone: &Zone,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<()> {
     let name = &column.name;
     ensure!(
         schema.function_of(field.id).is_none(),
@@ -196,12 +249,17 @@ fn check_values(column: &Column, field: &FieldSchema, schema: &CollectionSchema,
     if field.is_primary
         && let Some((count, example)) = column.keys.as_ref().and_then(|it| it.repeated.as_ref())
     {
-        notes.push(format!("Rows with a duplicate key replace the earlier row: {count}, such as {example}."));
+        notes.push(format!(
+            "Rows with a duplicate key replace the earlier row: {count}, such as {example}."
+        ));
     }
     if field.data_type.is_numeric()
         && let Some(example) = column.example(Kind::Digits)
     {
-        notes.push(format!("The field {} is a number, so it does not keep {example} as it is written.", field.name));
+        notes.push(format!(
+            "The field {} is a number, so it does not keep {example} as it is written.",
+            field.name
+        ));
     }
     if field.data_type == DataType::Timestamptz && column.example(Kind::LocalTime).is_some() {
         notes.push(format!(

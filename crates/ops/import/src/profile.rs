@@ -203,14 +203,21 @@ impl Profile {
                     });
                 }
                 if let Cell::Untyped(text) = cell
-                    && ["total", "totals", "grand total", "sum"].iter().any(|it| text.eq_ignore_ascii_case(it))
+                    && ["total", "totals", "grand total", "sum"]
+                        .iter()
+                        .any(|it| text.eq_ignore_ascii_case(it))
                 {
                     total = Some((position.row, example()));
                 }
                 profile.columns[number].add(&cell, text.as_deref(), &example);
                 Ok(())
             };
-            let rows = survey(&files.open(group)?, &files.csv, &mut files.memory(), &mut visit);
+            let rows = survey(
+                &files.open(group)?,
+                &files.csv,
+                &mut files.memory(),
+                &mut visit,
+            );
             let rows = rows.map_err(with_flags)?;
             if let Some((_, example)) = total.filter(|it| it.0 + 1 == rows) {
                 profile.total_row = Some(example);

@@ -42,17 +42,29 @@ pub fn run(
 ) -> anyhow::Result<Report> {
     options.check()?;
     let first = inputs.first().context("there are no files to import")?;
-    let name = options.collection.clone().unwrap_or_else(|| names::collection_name(&first.name()));
+    let name = options
+        .collection
+        .clone()
+        .unwrap_or_else(|| names::collection_name(&first.name()));
     check_name("collection", &name)?;
     let server = server.in_database(options.database.as_deref().unwrap_or("default"));
-    let at = Collection { server: &server, name: &name };
+    let at = Collection {
+        server: &server,
+        name: &name,
+    };
     let runtime = Handle::current();
     let existing = runtime.block_on(collection::find(at))?;
     observer(Stage::Reading.at(0, None))?;
     let mut files = Files {
         csv: options.csv()?,
         groups: Group::all(inputs, options.partition.as_deref().unwrap_or_default())?,
-        columns: Arc::new(options.exclude.iter().map(|it| (it.clone(), None)).collect()),
+        columns: Arc::new(
+            options
+                .exclude
+                .iter()
+                .map(|it| (it.clone(), None))
+                .collect(),
+        ),
         budget: Arc::clone(budget),
     };
     let planned = plan(at, existing.as_ref(), &mut files, options, observer)?;
@@ -76,13 +88,26 @@ pub fn run(
     if let Some(partition) = &options.partition {
         runtime.block_on(collection::ensure_partition(at, partition))?;
     }
-    match runtime.block_on(collection::make_searchable(at, &target.schema, options, observer)) {
+    match runtime.block_on(collection::make_searchable(
+        at,
+        &target.schema,
+        options,
+        observer,
+    )) {
         Err(error) if report.plan.exists && collection::is_denied(&error) => {
-            report.plan.notes.push(format!("The collection is left indexed and loaded as it was, because {error}."));
+            report.plan.notes.push(format!(
+                "The collection is left indexed and loaded as it was, because {error}."
+            ));
         }
         other => other?,
     }
-    let writer = Writer { at, target: &target, files: &files, options, observer };
+    let writer = Writer {
+        at,
+        target: &target,
+        files: &files,
+        options,
+        observer,
+    };
     if report.plan.rows > 0 {
         writer.run(planned.has_keys, &mut report)?;
     }
@@ -100,12 +125,23 @@ struct Planned {
     has_keys: bool,
 }
 
-fn plan(at: Collection<'_>, existing: Option<&Existing>, files: &mut Files, options: &Options, observer: Observer<'_>) -> anyhow::Result<Planned> {
+fn plan(
+    at: Collection<'_>,
+    existing: Option<&Existing>,
+    files: &mut Files,
+    options: &Options,
+    observer: Observer<'_>,
+) -> anyhow::Result<Planned> {
     let exported = exported_schema(&files.open(&files.groups[0])?[0], &mut files.memory())?;
     let may_be_key = |column: &str, is_first| match (existing, &options.key, &exported) {
-        (Some(Existing { schema, .. }), ..) => layout::field_for(column, schema, options) == Some(&*schema.primary().name),
+        (Some(Existing { schema, .. }), ..) => {
+            layout::field_for(column, schema, options) == Some(&*schema.primary().name)
+        }
         (None, Some(key), _) => key == column,
-        (None, None, Some(schema)) => schema.fields.iter().any(|it| it.is_primary_key && it.name == column),
+        (None, None, Some(schema)) => schema
+            .fields
+            .iter()
+            .any(|it| it.is_primary_key && it.name == column),
         (None, None, None) => !options.generate_key && names::key_rank(column, is_first).is_some(),
     };
     let (profile, mut notes) = (Profile::read(files, &may_be_key, observer)?, Vec::new());
@@ -119,15 +155,19 @@ fn plan(at: Collection<'_>, existing: Option<&Existing>, files: &mut Files, opti
     let (schema, properties) = match existing {
         Some(existing) => {
             if options.analyzer.is_some() || options.model.is_some() {
-                notes.push("The collection keeps the analyzer and the model that it has.".to_owned());
+                notes.push(
+                    "The collection keeps the analyzer and the model that it has.".to_owned(),
+                );
             }
             (existing.schema.clone(), &existing.properties)
         }
         None => {
             new = infer::schema(&profile, exported, options, &mut notes)?;
             // Other properties of an exported collection, such as a TTL or quotas, are not about its rows.
-            new.properties.retain(|it| it.key == TIMEZONE && options.timezone.is_none());
-            new.properties.extend(options.timezone.iter().map(|it| pair(TIMEZONE, it)));
+            new.properties
+                .retain(|it| it.key == TIMEZONE && options.timezone.is_none());
+            new.properties
+                .extend(options.timezone.iter().map(|it| pair(TIMEZONE, it)));
             (to_domain(&new)?, &new.properties)
         }
     };
@@ -140,11 +180,15 @@ fn plan(at: Collection<'_>, existing: Option<&Existing>, files: &mut Files, opti
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
     files.columns = Arc::new(layout.changed.clone());
     let key = schema.primary();
-    let key_column = layout.column_of(&key.name).and_then(|it| profile.column(it));
+    let key_column = layout
+        .column_of(&key.name)
+        .and_then(|it| profile.column(it));
     if let Some(column) = key_column.filter(|_| key.auto_id) {
         let name = &column.name;
         ensure!(
-            existing.is_none() || kv::get(properties, GIVEN_KEYS).is_some_and(|it| it.eq_ignore_ascii_case("true")),
+            existing.is_none()
+                || kv::get(properties, GIVEN_KEYS)
+                    .is_some_and(|it| it.eq_ignore_ascii_case("true")),
             "the collection generates its keys. Give the column {name:?} to --exclude, or set the property {GIVEN_KEYS} to keep its values"
         );
         ensure!(
@@ -182,17 +226,32 @@ fn plan(at: Collection<'_>, existing: Option<&Existing>, files: &mut Files, opti
 }
 
 /// Converts all rows as the server will.
-fn check_rows(files: &Files, schema: &CollectionSchema, zone: &Zone, observer: Observer<'_>) -> anyhow::Result<()> {
+fn check_rows(
+    files: &Files,
+    schema: &CollectionSchema,
+    zone: &Zone,
+    observer: Observer<'_>,
+) -> anyhow::Result<()> {
     let (mut done, total) = (0, Some(files.rows()));
     files.read(schema, u64::MAX, &mut |group, mut piece| {
-        let checked = check_piece(std::mem::take(&mut piece.columns), piece.rows as usize, schema, zone);
+        let checked = check_piece(
+            std::mem::take(&mut piece.columns),
+            piece.rows as usize,
+            schema,
+            zone,
+        );
         checked.map_err(|failure| piece.locate(failure, &group.name))?;
         done += u64::from(piece.rows);
         Ok(observer(Stage::Checking.at(done, total))?)
     })
 }
 
-fn check_piece(columns: Vec<FieldData>, rows: usize, schema: &CollectionSchema, zone: &Zone) -> Result<(), Failure> {
+fn check_piece(
+    columns: Vec<FieldData>,
+    rows: usize,
+    schema: &CollectionSchema,
+    zone: &Zone,
+) -> Result<(), Failure> {
     for field in &schema.fields {
         let is_optional = field.nullable || field.auto_id || schema.function_of(field.id).is_some();
         if !is_optional && !columns.iter().any(|it| it.field_name == field.top_name()) {

@@ -16,7 +16,11 @@ const NUMBER_LISTS: [Kind; 3] = [Kind::EmptyList, Kind::Integers, Kind::Doubles]
 pub(crate) fn name(data_type: &DataType) -> String {
     match data_type.element() {
         Some(element) => format!("array<{}>", name(element)),
-        None => data_type.to_string().replace("Vector", "_vector").replace("Sparse", "sparse_").to_lowercase(),
+        None => data_type
+            .to_string()
+            .replace("Vector", "_vector")
+            .replace("Sparse", "sparse_")
+            .to_lowercase(),
     }
 }
 
@@ -36,7 +40,11 @@ pub(crate) fn has_vectors(column: &Column) -> bool {
     let count = |kind| column.kinds.get(&kind).map_or(0, |it| it.0);
     let is_long = column.length_max >= USUAL_DIM_MIN && column.other_length.is_none();
     match suggests_vectors(&column.name) {
-        true => column.length_max > 1 && 2 * (count(Kind::Doubles) + count(Kind::Integers)) > column.values() - count(Kind::Nan),
+        true => {
+            column.length_max > 1
+                && 2 * (count(Kind::Doubles) + count(Kind::Integers))
+                    > column.values() - count(Kind::Nan)
+        }
         false => is_long && may_have_vectors(column),
     }
 }
@@ -57,7 +65,11 @@ pub(crate) fn text(column: &Column) -> DataType {
 }
 
 /// The type of a column. With `needs_vectors`, short lists of floats are vectors too.
-pub(crate) fn infer(column: &Column, needs_vectors: bool, notes: &mut Vec<String>) -> anyhow::Result<DataType> {
+pub(crate) fn infer(
+    column: &Column,
+    needs_vectors: bool,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<DataType> {
     use Kind::{Double, DoubleOrThousands, EmptyList, Float, Integer, Integers, LongInteger};
     let name = &column.name;
     if let Some(bytes) = column.example(Kind::Bytes) {
@@ -67,7 +79,9 @@ pub(crate) fn infer(column: &Column, needs_vectors: bool, notes: &mut Vec<String
         );
     }
     if column.has_only(&[]) {
-        notes.push(format!("Column {name:?} has no values, so it is varchar. --type gives it another type."));
+        notes.push(format!(
+            "Column {name:?} has no values, so it is varchar. --type gives it another type."
+        ));
         return Ok(DataType::VarChar);
     }
     if has_vectors(column) || (needs_vectors && may_have_vectors(column)) {
@@ -80,12 +94,21 @@ pub(crate) fn infer(column: &Column, needs_vectors: bool, notes: &mut Vec<String
         (&[Kind::Bool], DataType::Bool),
         (&[Integer, LongInteger], DataType::Int64),
         (&[Float], DataType::Float),
-        (&[Integer, Float, Double, DoubleOrThousands], DataType::Double),
+        (
+            &[Integer, Float, Double, DoubleOrThousands],
+            DataType::Double,
+        ),
         (&[Kind::Time, Kind::LocalTime], DataType::Timestamptz),
         (&[Kind::Geometry], DataType::Geometry),
-        (&[EmptyList, Kind::Texts], DataType::array(DataType::VarChar)),
+        (
+            &[EmptyList, Kind::Texts],
+            DataType::array(DataType::VarChar),
+        ),
         (&[EmptyList, Kind::Bools], DataType::array(DataType::Bool)),
-        (&[EmptyList, Integers, Kind::LongIntegers], DataType::array(DataType::Int64)),
+        (
+            &[EmptyList, Integers, Kind::LongIntegers],
+            DataType::array(DataType::Int64),
+        ),
         (&NUMBER_LISTS, DataType::array(DataType::Double)),
     ];
     let found = narrowest_first.into_iter().find(|it| column.has_only(it.0));
@@ -99,8 +122,15 @@ pub(crate) fn infer(column: &Column, needs_vectors: bool, notes: &mut Vec<String
         true => kinds.all(|it| it.is_nested()),
         false => kinds.any(|it| it.is_nested()),
     };
-    let found = if is_json { DataType::Json } else { text(column) };
-    notes.extend(why_general(column).map(|why| format!("Column {name:?} is {}, because {why}.", self::name(&found))));
+    let found = if is_json {
+        DataType::Json
+    } else {
+        text(column)
+    };
+    notes.extend(
+        why_general(column)
+            .map(|why| format!("Column {name:?} is {}, because {why}.", self::name(&found))),
+    );
     Ok(found)
 }
 
@@ -126,13 +156,27 @@ fn doubt(column: &Column, found: &DataType) -> Option<String> {
 /// Why a column is text or JSON, if a user may have expected another type.
 fn why_general(column: &Column) -> Option<String> {
     let kinds = || column.kinds.iter().filter(|it| *it.0 != Kind::Nan);
-    let count = |family: &str| -> u64 { kinds().filter(|it| it.0.family() == family).map(|it| it.1.0).sum() };
-    let typed = kinds().map(|it| it.0.family()).filter(|it| *it != Kind::Text.family());
+    let count = |family: &str| -> u64 {
+        kinds()
+            .filter(|it| it.0.family() == family)
+            .map(|it| it.1.0)
+            .sum()
+    };
+    let typed = kinds()
+        .map(|it| it.0.family())
+        .filter(|it| *it != Kind::Text.family());
     let prose = column.kinds.get(&Kind::Text).map_or(0, |it| it.0);
     // A few titles such as `1984` are no reason for a note.
-    let Some(usual) = typed.max_by_key(|it| count(it)).filter(|it| 10 * count(it) >= prose) else {
-        let example = column.example(Kind::Formatted).filter(|_| 2 * prose < column.values())?;
-        return Some(format!("{example} is neither a number like 1234.5 nor a time like 2024-01-31"));
+    let Some(usual) = typed
+        .max_by_key(|it| count(it))
+        .filter(|it| 10 * count(it) >= prose)
+    else {
+        let example = column
+            .example(Kind::Formatted)
+            .filter(|_| 2 * prose < column.values())?;
+        return Some(format!(
+            "{example} is neither a number like 1234.5 nor a time like 2024-01-31"
+        ));
     };
     if let Some((_, (_, other))) = kinds().find(|it| it.0.family() != usual) {
         let advice = match column.is_untyped {
@@ -141,14 +185,18 @@ fn why_general(column: &Column) -> Option<String> {
         };
         return Some(format!("it has {usual}, but also {other}{advice}"));
     }
-    let exact = column.example(Kind::Digits).or(column.example(Kind::LongInteger))?;
+    let exact = column
+        .example(Kind::Digits)
+        .or(column.example(Kind::LongInteger))?;
     Some(format!("a number would not keep {exact} as it is"))
 }
 
 /// The dimension of a column with dense vectors of this type.
 pub(crate) fn dim(column: &Column, data_type: &DataType) -> anyhow::Result<usize> {
     let name = &column.name;
-    let length = column.length.with_context(|| format!("column {name:?} has no lists of numbers, so it can't be a vector"))?;
+    let length = column.length.with_context(|| {
+        format!("column {name:?} has no lists of numbers, so it can't be a vector")
+    })?;
     if let Some((other, example)) = &column.other_length {
         bail!(
             "{}, column {name:?}: this vector has {other} numbers, and the first has {length}. Correct it, or give the column the --type array<double>",

@@ -62,7 +62,12 @@ pub(crate) struct Writer<'a> {
 impl Writer<'_> {
     /// Writes all rows, and counts them in the report. `has_keys` says whether the files have the key.
     pub(crate) fn run(&self, has_keys: bool, report: &mut Report) -> anyhow::Result<()> {
-        let (runtime, Existing { schema, properties, .. }) = (Handle::current(), self.target);
+        let (
+            runtime,
+            Existing {
+                schema, properties, ..
+            },
+        ) = (Handle::current(), self.target);
         let mut leftovers = BTreeSet::new();
         let keys = runtime.block_on(self.choose_keys(has_keys, &mut leftovers))?;
         if keys == Keys::Server {
@@ -71,7 +76,8 @@ impl Writer<'_> {
             ));
         }
         let (total, identity) = (self.files.rows(), self.identity());
-        let checkpoint = kv::get(properties, CHECKPOINT).inspect(|_| leftovers.extend([CHECKPOINT]));
+        let checkpoint =
+            kv::get(properties, CHECKPOINT).inspect(|_| leftovers.extend([CHECKPOINT]));
         let checkpoint = checkpoint.and_then(|it| it.strip_prefix(&identity)?.parse().ok());
         let mut stored_until = match keys {
             Keys::File => checkpoint.unwrap_or(0),
@@ -79,14 +85,19 @@ impl Writer<'_> {
             Keys::Derived | Keys::Server => 0,
         };
         let mut next_checkpoint = total / CHECKPOINTS_MAX;
-        let embeds = schema.functions_of(FunctionKind::TextEmbedding).next().is_some();
+        let embeds = schema
+            .functions_of(FunctionKind::TextEmbedding)
+            .next()
+            .is_some();
         let rows_max = if embeds { EMBEDDED_ROWS_MAX } else { u64::MAX };
         (self.observer)(Stage::Writing.at(0, Some(total)))?;
         self.files.read(schema, rows_max, &mut |group, mut piece| {
             let rows = u64::from(piece.rows);
             let done = report.written + report.skipped + rows;
             if keys == Keys::Derived {
-                piece.columns.push(keys::column(schema.primary(), properties, group, &piece));
+                piece
+                    .columns
+                    .push(keys::column(schema.primary(), properties, group, &piece));
             }
             if done <= stored_until && runtime.block_on(self.is_stored(&piece)) {
                 report.skipped += rows;
@@ -110,7 +121,9 @@ impl Writer<'_> {
         })?;
         let leftovers = Vec::from_iter(leftovers);
         if !leftovers.is_empty() && !runtime.block_on(alter(self.at, &[], &leftovers))? {
-            report.plan.notes.push(format!("The server has refused to remove the properties {leftovers:?}."));
+            report.plan.notes.push(format!(
+                "The server has refused to remove the properties {leftovers:?}."
+            ));
         }
         Ok(())
     }
@@ -122,8 +135,14 @@ impl Writer<'_> {
         format!("{:x}=", xxh3_64(all.as_bytes()))
     }
 
-    async fn choose_keys(&self, has_keys: bool, leftovers: &mut BTreeSet<&'static str>) -> anyhow::Result<Keys> {
-        let is_on = |key| kv::get(&self.target.properties, key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    async fn choose_keys(
+        &self,
+        has_keys: bool,
+        leftovers: &mut BTreeSet<&'static str>,
+    ) -> anyhow::Result<Keys> {
+        let is_on = |key| {
+            kv::get(&self.target.properties, key).is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        };
         if is_on(TEMPORARY) {
             leftovers.extend([GIVEN_KEYS, TEMPORARY]);
         }
@@ -148,8 +167,14 @@ impl Writer<'_> {
             return false;
         };
         let (distinct, keys) = match &scalars.data {
-            Some(Data::LongData(keys @ LongArray { data })) => (BTreeSet::from_iter(data).len(), template_array_value::Data::LongData(keys.clone())),
-            Some(Data::StringData(keys @ StringArray { data })) => (BTreeSet::from_iter(data).len(), template_array_value::Data::StringData(keys.clone())),
+            Some(Data::LongData(keys @ LongArray { data })) => (
+                BTreeSet::from_iter(data).len(),
+                template_array_value::Data::LongData(keys.clone()),
+            ),
+            Some(Data::StringData(keys @ StringArray { data })) => (
+                BTreeSet::from_iter(data).len(),
+                template_array_value::Data::StringData(keys.clone()),
+            ),
             _ => return false,
         };
         let val = Some(Val::ArrayVal(TemplateArrayValue { data: Some(keys) }));
@@ -176,7 +201,11 @@ impl Writer<'_> {
         let stored = server.call(insert).await.with_context(|| {
             format!("the import has stopped after {first} rows of {}, and continues when you run it again", group.name)
         })?;
-        ensure!(stored.insert_cnt == i64::from(rows), "the server has stored {} of {rows} rows", stored.insert_cnt);
+        ensure!(
+            stored.insert_cnt == i64::from(rows),
+            "the server has stored {} of {rows} rows",
+            stored.insert_cnt
+        );
         Ok(())
     }
 }

@@ -22,7 +22,7 @@ pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
             }
         }
         BackupTask::VerifyByRestore(_) => Err(
-            "--restore needs a server: leave it out, or prove the backup with `holdfast bootstrap --from PLACE/NAME --data-dir DIR`",
+            "--restore needs a server: leave it out, or prove the backup with `holdfast bootstrap --from LOCATION/NAME --data-dir DIR`",
         ),
         _ => Err("only a server does this"),
     }

@@ -454,7 +454,7 @@ impl StoreConfig {
         let (options, credentials) = match (place, self.bucket_options()) {
             (Some(place), _) => {
                 let found = Locations::new(self, Path::new("")).bucket_of(place)?;
-                found.context("--place: it is a folder, so there is no bucket to check")?
+                found.context("--location: it is a folder, so there is no bucket to check")?
             }
             (None, Some(options)) => (options.clone(), credentials(&options)?),
             (None, None) => bail!(

@@ -125,8 +125,10 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The change stream. Not in the proxy, because it reads the log and the object store.
     ("changes", "*"),
     // A client of the public API, which must work with servers that are not Holdfast.
-    ("client", "proto"),
+    ("client", "types proto"),
     ("copy", "proto client"),
+    // Runs in the command and in the server, so it may only be a client.
+    ("import", "types runtime proto row-files client"),
     ("admin", "*"),
     // The only crate that knows Kubernetes.
     ("kubernetes", "meta meta-etcd admin"),

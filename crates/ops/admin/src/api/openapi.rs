@@ -5,7 +5,10 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use super::{calls::CALLS, json, routes::PREFIX, schemas};
-use crate::export::download::{ExportRequest, JSON_LINES, PARQUET};
+use crate::{
+    export::download::{ExportRequest, JSON_LINES, PARQUET},
+    upload::{self, UploadLine, UploadRequest},
+};
 
 pub(super) fn document() -> Value {
     let content = |schema: Value| json!({"application/json": {"schema": schema}});
@@ -55,6 +58,21 @@ pub(super) fn document() -> Value {
         },
     });
     paths.insert(format!("{PREFIX}export"), json!({"post": export}));
+    let import = json!({
+        "operationId": "import",
+        "summary": "Imports files into a collection, whose schema is inferred unless it exists.",
+        "x-privilege": "Insert", "x-audit": upload::CALL,
+        "requestBody": {
+            "description": "One line of JSON as in `x-first-line`, then the bytes of its files.",
+            "x-first-line": types.subschema_for::<UploadRequest>(),
+            "content": {"application/octet-stream": file},
+        },
+        "responses": {
+            "200": {"description": "Progress, then the outcome.", "content": {JSON_LINES: {"schema": types.subschema_for::<UploadLine>()}}},
+            "default": {"description": "A failure.", "content": content(failure.clone())},
+        },
+    });
+    paths.insert(format!("{PREFIX}import"), json!({"post": import}));
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Holdfast administration", "version": "2"},

@@ -32,7 +32,7 @@ use super::{
     json::Shown,
     openapi, started,
 };
-use crate::export::download;
+use crate::{export::download, upload};
 
 pub(super) const PREFIX: &str = "/v2/admin/";
 /// A request is read before its sender is known.
@@ -49,6 +49,7 @@ impl Api {
                 get(async || Json(&*OPENAPI)),
             )
             .route(&format!("{PREFIX}export"), post(export))
+            .route(&format!("{PREFIX}import"), import_route())
             .route(method::REGIONS_RUN.path, grpc_route(None));
         for call in CALLS.iter() {
             if call.kind.is_none() && call.path != method::CHANGES_READ.path {
@@ -121,6 +122,16 @@ fn json_route(call: &'static Call) -> MethodRouter<Api> {
 async fn export(State(api): State<Api>, parts: Parts, body: Bytes) -> Result<Response, Refusal> {
     check_origin(&parts)?;
     Box::pin(download::answer(started(&api.service)?, parts, &body)).await
+}
+
+fn import_route() -> MethodRouter<Api> {
+    let slots = upload::Slots::default();
+    post(move |State(api): State<Api>, request: Request| async move {
+        let (parts, body) = request.into_parts();
+        check_origin(&parts)?;
+        let (admin, entrance) = (started(&api.service)?, started(&api.entrance)?);
+        Box::pin(upload::answer(admin, entrance, slots, parts, body)).await
+    })
 }
 
 /// A browser lets any page send a POST, but not with credentials that the page has chosen.

@@ -174,10 +174,11 @@ impl Write for Pipe {
 }
 
 /// Gives a call the credentials and the address of the client.
-struct Login(MetadataMap, Extensions);
+#[derive(Clone)]
+pub(crate) struct Login(MetadataMap, Extensions);
 
 impl Login {
-    fn of(parts: Parts) -> Self {
+    pub(crate) fn of(parts: Parts) -> Self {
         Self(MetadataMap::from_headers(parts.headers), parts.extensions)
     }
 }

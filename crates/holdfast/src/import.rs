@@ -1,0 +1,215 @@
+//! `holdfast import`: loads files of this machine into a collection.
+
+use std::{cell::Cell, path::PathBuf};
+
+use anyhow::Context;
+use clap::Args;
+use holdfast_client::server::Server;
+use holdfast_import::{Event, Options, Plan, Report, Stage, collection_name};
+use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_runtime::MemoryBudget;
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::{
+    cli::{RemoteFlags, split_collection},
+    ctl::table::Table,
+    program::print,
+};
+
+/// Rows and pages that need more than a part of this are refused.
+const MEMORY_BUDGET: u64 = 4 << 30;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportFlags {
+    /// Parquet, CSV, JSON, JSON Lines or NumPy files on this machine, or folders with them.
+    #[arg(value_name = "FILE|FOLDER", required = true)]
+    paths: Vec<PathBuf>,
+    /// The collection, which is created unless it exists. Without this, it is named after the first file
+    /// or folder.
+    #[arg(long, value_name = "[DATABASE.]NAME")]
+    collection: Option<String>,
+    /// The partition, which is created unless it exists.
+    #[arg(long, value_name = "NAME")]
+    partition: Option<String>,
+    /// Only show the schema and check the rows.
+    #[arg(long)]
+    dry_run: bool,
+    /// Search this column by keywords, with BM25. Can be given several times.
+    #[arg(long, value_name = "COLUMN")]
+    text: Vec<String>,
+    /// The analyzer for keywords, such as english or chinese.
+    #[arg(long, value_name = "NAME|JSON")]
+    analyzer: Option<String>,
+    /// Search this column by meaning, with vectors from the server's model server.
+    #[arg(long, value_name = "COLUMN")]
+    embed: Vec<String>,
+    /// The embedding model, if the model server has several.
+    #[arg(long, value_name = "NAME", requires = "embed")]
+    model: Option<String>,
+    /// The model server, if the server's settings name both.
+    #[arg(long, value_parser = ["openai", "tei"], requires = "embed")]
+    model_server: Option<String>,
+    /// The primary key. Of rows with the same key, the last one is kept.
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// Use no column as the primary key.
+    #[arg(long, conflicts_with = "key")]
+    generate_key: bool,
+    /// The type of a column, such as zip=varchar. Can be given several times.
+    #[arg(long = "type", value_name = "COLUMN=TYPE", value_parser = parse_pair)]
+    types: Vec<(String, String)>,
+    /// The field for a column. Can be given several times.
+    #[arg(long, value_name = "COLUMN=FIELD", value_parser = parse_pair)]
+    rename: Vec<(String, String)>,
+    /// Leave out this column. Can be given several times.
+    #[arg(long, value_name = "COLUMN")]
+    exclude: Vec<String>,
+    /// The metric of dense vectors: COSINE, which is the default, IP or L2.
+    #[arg(long)]
+    metric: Option<String>,
+    /// The separator of CSV files, if it is not a comma, semicolon, tab or bar.
+    #[arg(long, value_name = "CHARACTER")]
+    separator: Option<String>,
+    /// The text that stands for null in CSV files, such as NA.
+    #[arg(long, value_name = "TEXT")]
+    null: Option<String>,
+    /// The zone of times without an offset, such as Europe/Berlin.
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+}
+
+fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
+    let (column, value) = text.rsplit_once('=').ok_or("it has no =")?;
+    Ok((column.to_owned(), value.to_owned()))
+}
+
+pub(crate) async fn run(remote: &RemoteFlags, flags: ImportFlags) -> anyhow::Result<String> {
+    let server = Server::connect(&remote.login.at(&remote.server)).await?;
+    let as_json = remote.json;
+    let importing = tokio::task::spawn_blocking(move || import(&server, flags, as_json));
+    // The Parquet decoder panics on some corrupt input.
+    importing.await.context("a file is damaged")?
+}
+
+fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<String> {
+    let (inputs, left_out) = holdfast_import::find(&flags.paths)?;
+    let name = match flags.collection {
+        Some(name) => name,
+        None => collection_name(&std::path::absolute(&flags.paths[0])?.to_string_lossy()),
+    };
+    let (database, collection) = split_collection(&name);
+    let options = Options {
+        database: database.map(str::to_owned),
+        collection: Some(collection.to_owned()),
+        partition: flags.partition,
+        dry_run: flags.dry_run,
+        key: flags.key,
+        generate_key: flags.generate_key,
+        text: flags.text,
+        analyzer: flags.analyzer,
+        embed: flags.embed,
+        model_server: flags.model_server,
+        model: flags.model,
+        types: flags.types.into_iter().collect(),
+        rename: flags.rename.into_iter().collect(),
+        exclude: flags.exclude,
+        metric: flags.metric,
+        separator: flags.separator,
+        null: flags.null,
+        timezone: flags.timezone,
+    };
+    // It is drawn on standard error, if that is a terminal.
+    let bar = ProgressBar::no_length();
+    let (current, notes_shown) = (Cell::new(None), Cell::new(0));
+    let budget = MemoryBudget::new(MEMORY_BUDGET);
+    let report = holdfast_import::run(server, &inputs, &options, &budget, &|event| {
+        match event {
+            Event::Progress { stage, rows, total } => {
+                if current.replace(Some(stage)) != Some(stage) {
+                    bar.set_style(style(stage));
+                    bar.set_length(total.unwrap_or(0));
+                    bar.reset();
+                }
+                bar.set_position(rows);
+            }
+            Event::Plan(_) if as_json => {}
+            Event::Plan(plan) => {
+                notes_shown.set(plan.notes.len());
+                // The report fails in the same way.
+                drop(bar.suspend(|| print(&schema(&plan))));
+            }
+        }
+        Ok(())
+    });
+    bar.finish_and_clear();
+    let mut report = report?;
+    report.plan.notes.extend(left_out);
+    Ok(match as_json {
+        true => serde_json::to_string_pretty(&report)? + "\n",
+        false => notes(&report.plan.notes[notes_shown.get()..]) + &outcome(&report),
+    })
+}
+
+fn style(stage: Stage) -> ProgressStyle {
+    const BAR: &str = "{wide_bar} {human_pos} of {human_len} rows, {eta} left";
+    let template = match stage {
+        Stage::Reading => "reading {spinner} {human_pos} rows".to_owned(),
+        Stage::Checking => format!("checking {BAR}"),
+        Stage::Loading => "loading the collection {spinner}".to_owned(),
+        Stage::Writing => format!("writing {BAR}"),
+    };
+    ProgressStyle::with_template(&template).expect("the templates are valid")
+}
+
+fn schema(plan: &Plan) -> String {
+    let mut table = Table::new(&["FIELD", "TYPE", "NOTE"]);
+    for field in &plan.fields {
+        let dim = field.dim.map(|it| format!("({it})")).unwrap_or_default();
+        let renamed = field.column.as_ref().filter(|it| **it != field.name);
+        let remarks = [
+            field.key.then(|| "primary key".to_owned()),
+            field.nullable.then(|| "nullable".to_owned()),
+            renamed.map(|it| format!("from the column {it:?}")),
+            Some(field.note.clone()).filter(|it| !it.is_empty()),
+        ];
+        let remarks = Vec::from_iter(remarks.into_iter().flatten()).join(", ");
+        table.row([
+            field.name.clone(),
+            format!("{}{dim}", field.data_type),
+            remarks,
+        ]);
+    }
+    let mut text = String::new();
+    table.print(&mut text, "");
+    text + "\n" + &notes(&plan.notes)
+}
+
+fn notes(notes: &[String]) -> String {
+    notes.iter().flat_map(|it| ["Note: ", it, "\n"]).collect()
+}
+
+fn outcome(report: &Report) -> String {
+    let Report {
+        plan,
+        written,
+        skipped,
+        ..
+    } = report;
+    let state = if plan.exists { "existing" } else { "new" };
+    let target = match &*plan.database {
+        DEFAULT_DATABASE => format!("the {state} collection {}", plan.collection),
+        database => format!("the {state} collection {database}.{}", plan.collection),
+    };
+    let rows = |count: u64| format!("{count} row{}", if count == 1 { "" } else { "s" });
+    match skipped {
+        _ if report.dry_run => format!(
+            "Would import {} into {target}. Nothing was changed.\n",
+            rows(plan.rows)
+        ),
+        0 => format!("Imported {} into {target}.\n", rows(*written)),
+        _ => format!(
+            "Imported {} into {target}. An earlier run had stored {skipped}.\n",
+            rows(*written)
+        ),
+    }
+}

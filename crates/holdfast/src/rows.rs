@@ -1,0 +1,159 @@
+//! `holdfast search` and `holdfast query`.
+
+use std::io::Write;
+
+use clap::Args;
+use holdfast_admin::rows::{self, Row, Selection};
+use holdfast_client::server::{Collection, Server};
+use holdfast_meta::DEFAULT_DATABASE;
+use serde_json::{Value, json};
+
+use crate::{
+    cli::{RemoteFlags, split_collection},
+    ctl::table::Table,
+};
+
+/// Longer values are cut in a table, unless --fields names them.
+const CELL_CHARS_MAX: usize = 120;
+
+#[derive(Debug, Args)]
+struct RowFlags {
+    /// The collection. COLLECTION@TIME reads its past.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Only rows that match, such as 'year > 1900'.
+    #[arg(long, value_name = "EXPRESSION")]
+    filter: Option<String>,
+    /// The fields to show, separated by commas, or '*'. Without this, all but the vectors.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    fields: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SearchFlags {
+    #[command(flatten)]
+    rows: RowFlags,
+    /// A text, or a vector such as '[0.1, 0.2]'.
+    query: String,
+    /// Search only this field. Without this, a text is searched by keywords and by meaning, as far as
+    /// the collection has both.
+    #[arg(long = "in", value_name = "FIELD")]
+    within: Vec<String>,
+    /// Maximum number of hits.
+    #[arg(long, default_value_t = 10)]
+    limit: u64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct QueryFlags {
+    #[command(flatten)]
+    rows: RowFlags,
+    /// Maximum number of rows. `holdfast export` writes all.
+    #[arg(long, default_value_t = 100)]
+    limit: u64,
+    /// Print only the number of rows that match.
+    #[arg(long, conflicts_with_all = ["limit", "fields"])]
+    count: bool,
+}
+
+impl RowFlags {
+    async fn connect(&self, remote: &RemoteFlags) -> anyhow::Result<(Server, &str)> {
+        // A time may have a dot too.
+        let (database, _) = split_collection(self.collection.split('@').next().unwrap_or_default());
+        let name = &self.collection[database.map_or(0, |it| it.len() + 1)..];
+        let server = Server::connect(&remote.login.at(&remote.server)).await?;
+        Ok((
+            server.in_database(database.unwrap_or(DEFAULT_DATABASE)),
+            name,
+        ))
+    }
+
+    fn selection(&self, limit: u64) -> Selection {
+        Selection {
+            filter: self.filter.clone().unwrap_or_default(),
+            fields: self.fields.clone(),
+            limit,
+        }
+    }
+
+    /// Rows as a table, each after its score if it has one.
+    fn table(&self, rows: &[(Option<f32>, Row)]) -> String {
+        let mut names: Vec<&str> = Vec::new();
+        for name in rows.iter().flat_map(|it| it.1.keys()) {
+            if !names.contains(&&**name) {
+                names.push(name);
+            }
+        }
+        let score = rows.first().and_then(|it| it.0).map(|_| "SCORE");
+        let mut table = Table::new(&[score.as_slice(), &names].concat());
+        for (score, row) in rows {
+            let cell = |name: &&str| {
+                let text = match row.get(*name).unwrap_or(&Value::Null) {
+                    Value::String(text) => text.clone(),
+                    other => other.to_string(),
+                };
+                match text.char_indices().nth(CELL_CHARS_MAX) {
+                    Some((end, _)) if !self.fields.iter().any(|it| it == name) => {
+                        format!("{}…", &text[..end])
+                    }
+                    _ => text,
+                }
+            };
+            table.row(
+                score
+                    .iter()
+                    .map(|it| format!("{it:.4}"))
+                    .chain(names.iter().map(cell)),
+            );
+        }
+        let mut text = String::new();
+        table.print(&mut text, "no rows match");
+        text
+    }
+}
+
+pub(crate) async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow::Result<String> {
+    let (server, name) = flags.rows.connect(remote).await?;
+    let (at, selection) = (
+        Collection {
+            server: &server,
+            name,
+        },
+        flags.rows.selection(flags.limit),
+    );
+    let hits = Box::pin(rows::search(at, &flags.query, &flags.within, &selection)).await?;
+    if remote.json {
+        return Ok(serde_json::to_string_pretty(&hits)? + "\n");
+    }
+    let scored = hits.into_iter().map(|it| (Some(it.distance), it.entity));
+    Ok(flags.rows.table(&Vec::from_iter(scored)))
+}
+
+pub(crate) async fn query(remote: &RemoteFlags, flags: &QueryFlags) -> anyhow::Result<String> {
+    let (server, name) = flags.rows.connect(remote).await?;
+    let (at, selection) = (
+        Collection {
+            server: &server,
+            name,
+        },
+        flags.rows.selection(flags.limit),
+    );
+    if flags.count {
+        return Ok(format!("{}\n", rows::count(at, &selection.filter).await?));
+    }
+    let (rows, total) = Box::pin(rows::query(at, &selection)).await?;
+    let more = match rows.len() as u64 {
+        shown if shown < total => format!(
+            "These are the first {shown} of {total} rows. Raise --limit, or use holdfast export.\n"
+        ),
+        _ => String::new(),
+    };
+    if remote.json {
+        drop(std::io::stderr().write_all(more.as_bytes()));
+        return Ok(format!("{:#}\n", json!(rows)));
+    }
+    Ok(flags
+        .rows
+        .table(&Vec::from_iter(rows.into_iter().map(|it| (None, it))))
+        + &more)
+}

@@ -1,0 +1,240 @@
+//! Searches and queries for the command line, with rows as JSON objects.
+
+use anyhow::{Context, bail, ensure};
+use holdfast_client::{
+    described,
+    server::{Collection, request},
+};
+use holdfast_proto::{
+    json::vector,
+    kv::pair,
+    milvus::{
+        common::{ConsistencyLevel, DslType, PlaceholderGroup, PlaceholderValue},
+        milvus::{SearchRequest, search_request::SearchInput},
+        schema::FieldData,
+    },
+};
+use holdfast_row_files::answer_rows;
+use holdfast_types::{CollectionSchema, DataType, FieldSchema, schema::DYNAMIC_FIELD};
+use prost::Message;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+/// The values of a row, with its dynamic keys beside its fields.
+pub type Row = Map<String, Value>;
+
+/// Which rows to read, and what of them.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    /// Empty: all rows.
+    pub filter: String,
+    /// Fields and dynamic keys, or `*`. Empty: all but the vectors.
+    pub fields: Vec<String>,
+    /// Maximum number of rows.
+    pub limit: u64,
+}
+
+/// A row that a search has found, in the form that pymilvus gives it.
+#[derive(Clone, Debug, Serialize)]
+pub struct Hit {
+    /// Its primary key.
+    pub id: Value,
+    /// Its score or distance, by the metric of the index.
+    pub distance: f32,
+    /// Its values.
+    pub entity: Row,
+}
+
+/// The first rows that match, in key order, and how many match in all.
+///
+/// # Errors
+/// The server refuses a call.
+pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<(Vec<Row>, u64)> {
+    let output = Output::new(&schema(at).await?, &selection.fields);
+    let query = request!(QueryRequest, at,
+        expr: selection.filter.clone(),
+        output_fields: output.names.clone(),
+        query_params: vec![pair("limit", selection.limit.to_string())],
+        consistency_level: ConsistencyLevel::Strong.into(),
+    );
+    let rows = output.rows(at.server.call(query).await?.fields_data)?;
+    let total = match rows.len() as u64 {
+        all if all < selection.limit => all,
+        _ => count(at, &selection.filter).await?,
+    };
+    Ok((rows, total))
+}
+
+/// The number of rows that match.
+///
+/// # Errors
+/// The server refuses the call.
+pub async fn count(at: Collection<'_>, filter: &str) -> anyhow::Result<u64> {
+    described::count(
+        at.server,
+        request!(QueryRequest, at, expr: filter.to_owned()),
+    )
+    .await
+}
+
+/// The best rows for a text, or for a vector in JSON. Without `fields`, a text is looked for in all fields
+/// that functions fill, and their rankings are fused.
+///
+/// # Errors
+/// No field takes such a query, or the server refuses a call.
+pub async fn search(
+    at: Collection<'_>,
+    query: &str,
+    fields: &[String],
+    selection: &Selection,
+) -> anyhow::Result<Vec<Hit>> {
+    let schema = schema(at).await?;
+    let output = Output::new(&schema, &selection.fields);
+    let is_vector =
+        query.trim_start().starts_with(['[', '{']) && serde_json::from_str::<Value>(query).is_ok();
+    let mut searches = Vec::new();
+    for field in searched(&schema, fields, is_vector.then_some(query))? {
+        let (data_type, value) = match field.data_type.vector().filter(|_| is_vector) {
+            Some(kind) => (
+                &field.data_type,
+                vector::encode(kind, query.trim()).map_err(anyhow::Error::msg)?,
+            ),
+            None => (&DataType::VarChar, query.as_bytes().to_vec()),
+        };
+        let placeholders = vec![PlaceholderValue {
+            tag: "$0".to_owned(),
+            r#type: data_type.wire_number(),
+            values: vec![value.into()],
+            ..PlaceholderValue::default()
+        }];
+        searches.push(request!(SearchRequest, at,
+            dsl: selection.filter.clone(),
+            dsl_type: DslType::BoolExprV1.into(),
+            nq: 1,
+            search_input: Some(SearchInput::PlaceholderGroup(PlaceholderGroup { placeholders }.encode_to_vec().into())),
+            search_params: vec![pair("anns_field", &field.name), pair("topk", selection.limit.to_string())],
+            consistency_level: ConsistencyLevel::Strong.into(),
+        ));
+    }
+    let output_fields = output.names.clone();
+    let answer = match <[SearchRequest; 1]>::try_from(searches) {
+        Ok([only]) => {
+            at.server
+                .call(SearchRequest {
+                    output_fields,
+                    ..only
+                })
+                .await?
+        }
+        Err(searches) => {
+            let hybrid = request!(HybridSearchRequest, at,
+                requests: searches,
+                rank_params: vec![pair("limit", selection.limit.to_string())],
+                output_fields: output.names.clone(),
+                consistency_level: ConsistencyLevel::Strong.into(),
+            );
+            at.server.call(hybrid).await?
+        }
+    };
+    let found = answer.results.context("the server has sent no results")?;
+    let rows = output.rows(found.fields_data)?;
+    ensure!(
+        rows.len() == found.scores.len(),
+        "the server has sent hits without their fields"
+    );
+    let hit = |(entity, distance): (Row, f32)| Hit {
+        id: entity
+            .get(&schema.primary().name)
+            .cloned()
+            .unwrap_or_default(),
+        distance,
+        entity,
+    };
+    Ok(rows.into_iter().zip(found.scores).map(hit).collect())
+}
+
+async fn schema(at: Collection<'_>) -> anyhow::Result<CollectionSchema> {
+    let found = at
+        .server
+        .call(request!(DescribeCollectionRequest, at))
+        .await?;
+    described::schema(&found.schema.unwrap_or_default())
+}
+
+/// The vector fields to search. A text field stands for those that are computed from it.
+fn searched<'s>(
+    schema: &'s CollectionSchema,
+    named: &[String],
+    vector: Option<&str>,
+) -> anyhow::Result<Vec<&'s FieldSchema>> {
+    let input = |field: &FieldSchema| schema.field_by_id(schema.function_of(field.id)?.input);
+    let fits = |field: &&FieldSchema| match vector {
+        Some(list) if list.trim_start().starts_with('[') => field.data_type.is_dense_vector(),
+        Some(_) => field.data_type == DataType::SPARSE_VECTOR && input(field).is_none(),
+        None => input(field).is_some(),
+    };
+    let mut fields: Vec<&FieldSchema> = schema.vectors().filter(fits).collect();
+    let all = Vec::from_iter(fields.iter().map(|it| &*it.name)).join(", ");
+    match (fields.len(), vector) {
+        (0, None) => bail!(
+            "the collection has no field to search by text: give a vector such as '[0.1, 0.2]', or import it with --text COLUMN or --embed COLUMN"
+        ),
+        (0, Some(_)) => bail!("the collection has no field for such a vector"),
+        (2.., Some(_)) if named.is_empty() => bail!("choose one of the fields {all} with --in"),
+        _ => {}
+    }
+    let is_called = |field: &FieldSchema, name: &String| {
+        field.name == *name || input(field).is_some_and(|it| it.name == *name)
+    };
+    for name in named {
+        ensure!(
+            fields.iter().any(|it| is_called(it, name)),
+            "--in: {name} can't be searched for this, only {all}"
+        );
+    }
+    fields.retain(|it| named.is_empty() || named.iter().any(|name| is_called(it, name)));
+    Ok(fields)
+}
+
+/// What a request asks for, and the fields that its answer has.
+struct Output {
+    names: Vec<String>,
+    fields: Vec<FieldSchema>,
+}
+
+impl Output {
+    fn new(schema: &CollectionSchema, wanted: &[String]) -> Self {
+        let is_named = |name: &str| wanted.iter().any(|it| it == name);
+        let is_wanted = |it: &&FieldSchema| {
+            it.is_primary
+                || is_named(&it.name)
+                || is_named(it.top_name())
+                || (wanted.is_empty() && !it.data_type.has_vectors())
+                || (is_named("*") && !schema.is_computed(it.id))
+        };
+        let mut fields: Vec<FieldSchema> =
+            schema.fields.iter().filter(is_wanted).cloned().collect();
+        let mut names: Vec<String> = fields.iter().map(|it| it.name.clone()).collect();
+        let keys = wanted
+            .iter()
+            .filter(|it| *it != "*" && schema.fields_named(it).is_empty());
+        names.extend(keys.cloned());
+        if names.len() > fields.len() && !fields.iter().any(|it| it.is_dynamic) {
+            fields.extend(schema.dynamic().cloned());
+        }
+        Self { names, fields }
+    }
+
+    fn rows(&self, answer: Vec<FieldData>) -> anyhow::Result<Vec<Row>> {
+        let row = |text: &String| {
+            let mut row: Row = serde_json::from_str(text)?;
+            if let Some(Value::Object(keys)) = row.shift_remove(DYNAMIC_FIELD) {
+                for (key, value) in keys {
+                    row.entry(key).or_insert(value);
+                }
+            }
+            anyhow::Ok(row)
+        };
+        answer_rows(&self.fields, answer)?.iter().map(row).collect()
+    }
+}

@@ -1,0 +1,397 @@
+//! An import of the files in the body of an HTTP request. Its calls carry the caller's login, so
+//! privileges, limits and the audit log apply to each of them.
+//!
+//! It is one request and keeps no state, so it works behind a load balancer.
+
+use std::{cell::Cell, convert::Infallible, io, sync::Arc, time::Duration};
+
+use axum::{
+    body::{Body, BodyDataStream},
+    http::{header, request::Parts, uri::PathAndQuery},
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
+use futures::{StreamExt, channel::mpsc};
+use holdfast_access::Privilege;
+use holdfast_admission::{
+    Caller, Entrance, Target,
+    audit::{Class, Names},
+};
+use holdfast_client::server::{Refused, Server, Unreachable};
+use holdfast_import::{Event, Input, Options, Report, Stage, collection_name};
+use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_proto::unary::AnyCodec;
+use holdfast_row_files::{Form, NAME_BYTES_MAX, Source};
+use holdfast_runtime::MemoryKind;
+use holdfast_types::{Code, Failure};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tokio::{
+    runtime::Handle,
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
+use tonic::{
+    Status, client::Grpc, metadata::MetadataMap, service::interceptor::InterceptedService,
+};
+
+use crate::{
+    AdminService,
+    api::Refusal,
+    export::download::{JSON_LINES, Login},
+};
+
+/// Its name in the audit log.
+pub(crate) const CALL: &str = "UploadFiles";
+const HEAD_BYTES_MAX: usize = 256 << 10;
+/// How long a client may send nothing.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The part of the temporary file that is in memory. The readers reserve their own.
+const BUFFER_BYTES: u64 = 4 << 20;
+/// The disk is measured again after this many bytes, because others fill it too.
+const MEASURE_BYTES: u64 = 16 << 20;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+const UPLOADS_MAX: usize = 8;
+
+/// Limits the uploads of a process, each of which has a thread.
+#[derive(Clone)]
+pub(crate) struct Slots(Arc<Semaphore>);
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(UPLOADS_MAX)))
+    }
+}
+
+/// The first line of an upload. The bytes of its files follow.
+#[derive(JsonSchema)]
+pub(crate) struct UploadRequest {
+    files: Vec<UploadedFile>,
+    #[schemars(flatten)]
+    options: Options,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct UploadedFile {
+    /// Its ending gives the format.
+    name: String,
+    bytes: u64,
+}
+
+/// A line of the answer. The last one is `done` or `failed`.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum UploadLine {
+    Done(Report),
+    Failed {
+        code: &'static str,
+        message: String,
+    },
+    #[serde(untagged)]
+    Event(Event),
+}
+
+/// Answers once the files have arrived. The import stops if the client goes away.
+pub(crate) async fn answer(
+    admin: &AdminService,
+    entrance: &Entrance,
+    slots: Slots,
+    parts: Parts,
+    body: Body,
+) -> Result<Response, Refusal> {
+    let headers = MetadataMap::from_headers(parts.headers.clone());
+    let caller = entrance.caller(CALL, &headers, &parts.extensions).await?;
+    let mut body = body.into_data_stream();
+    let (UploadRequest { files, mut options }, begin) = read_head(&mut body).await?;
+    let first = files.first().map_or("", |it| &it.name);
+    let names = Names {
+        database: options
+            .database
+            .get_or_insert_with(|| DEFAULT_DATABASE.to_owned())
+            .clone(),
+        collection: options
+            .collection
+            .get_or_insert_with(|| collection_name(first))
+            .clone(),
+        ..Names::default()
+    };
+    let allowed = authorize(admin, &caller, &names);
+    let event = entrance.event(CALL, Class::Definition, &caller, || match options.dry_run {
+        true => names.with("dry_run", "true"),
+        false => names,
+    });
+    if let Err(denied) = allowed {
+        return Err(entrance.deny(CALL, event, denied).into());
+    }
+    let receiving = async {
+        check_files(admin, &files)?;
+        let slot = slots.0.try_acquire_owned().map_err(|_| {
+            let why = format!("this server is busy with {UPLOADS_MAX} uploads: try again later, or use holdfast import");
+            Failure::new(Code::RateLimited, why)
+        })?;
+        let patience = admin.proxy.options().memory_wait_max;
+        let memory = admin
+            .proxy
+            .budget()
+            .reserve(MemoryKind::Build, BUFFER_BYTES, patience);
+        let (held, admin) = ((slot, memory.await?), admin.clone());
+        let received =
+            spawn_blocking(move || Ok::<_, Failure>((receive(&admin, &files, begin, body)?, held)));
+        received
+            .await
+            .map_err(|error| Failure::internal(error.to_string()))?
+    };
+    let (inputs, held) = match receiving.await {
+        Ok(received) => received,
+        Err(failure) => {
+            event
+                .into_iter()
+                .for_each(|it| it.done(failure.code.name()));
+            return Err(failure.into());
+        }
+    };
+    let (sender, lines) = mpsc::unbounded();
+    let (admin, events) = (admin.clone(), sender.clone());
+    let importing =
+        spawn_blocking(move || import(&admin, Login::of(parts), &inputs, &options, &events));
+    tokio::spawn(async move {
+        // The Parquet decoder panics on some corrupt input.
+        let outcome = importing
+            .await
+            .unwrap_or_else(|_| Err(anyhow::anyhow!("a file is damaged")));
+        drop(held);
+        let code = outcome.as_ref().map_or_else(code_of, |_| "ok");
+        event.into_iter().for_each(|it| it.done(code));
+        let failed = |error| UploadLine::Failed {
+            code,
+            message: format!("{error:#}"),
+        };
+        drop(sender.unbounded_send(outcome.map_or_else(failed, UploadLine::Done)));
+    });
+    let lines = lines.map(|line| Ok::<_, Infallible>(format!("{}\n", serde_json::json!(line))));
+    Ok((
+        [(header::CONTENT_TYPE, JSON_LINES)],
+        Body::from_stream(lines),
+    )
+        .into_response())
+}
+
+/// Those who may not insert the rows may not have the server store and parse them either.
+fn authorize(admin: &AdminService, caller: &Caller, names: &Names) -> Result<(), Status> {
+    let (database, name) = (&*names.database, &*names.collection);
+    let target = Target::Collection {
+        database,
+        name,
+        id: 0,
+    };
+    if admin
+        .proxy
+        .admission
+        .allows(caller, Privilege::Insert, &target)
+    {
+        return Ok(());
+    }
+    let user = caller.principal().name();
+    Err(Status::permission_denied(format!(
+        "{CALL}: {user} does not have the privilege Insert for {database}.{name}"
+    )))
+}
+
+async fn next_chunk(body: &mut BodyDataStream) -> Result<Option<Bytes>, Failure> {
+    let chunk = timeout(SILENCE_MAX, body.next()).await;
+    let chunk =
+        chunk.map_err(|_| Failure::new(Code::DeadlineExceeded, "the upload has stalled"))?;
+    chunk
+        .transpose()
+        .map_err(|error| Failure::invalid(format!("the upload was interrupted: {error}")))
+}
+
+/// The first line, and the bytes that have arrived after it.
+async fn read_head(body: &mut BodyDataStream) -> Result<(UploadRequest, Bytes), Failure> {
+    let (mut line, mut rest) = (Vec::new(), None);
+    while rest.is_none()
+        && line.len() <= HEAD_BYTES_MAX
+        && let Some(mut chunk) = next_chunk(body).await?
+    {
+        let end = chunk
+            .iter()
+            .take(HEAD_BYTES_MAX)
+            .position(|it| *it == b'\n');
+        rest = end.map(|end| chunk.split_off(end + 1));
+        line.extend(chunk.iter().take(HEAD_BYTES_MAX + 1));
+    }
+    // In two steps, because `flatten` would let unknown keys pass.
+    let parse = || {
+        let mut all: Map<String, Value> = serde_json::from_slice(&line)?;
+        all.retain(|_, value| !value.is_null());
+        let files = all
+            .remove("files")
+            .map(serde_json::from_value)
+            .transpose()?;
+        serde_json::Result::Ok(UploadRequest {
+            files: files.unwrap_or_default(),
+            options: serde_json::from_value(all.into())?,
+        })
+    };
+    let request = parse().map_err(|error| {
+        Failure::invalid(format!(
+            r#"the body must begin with a line of up to {HEAD_BYTES_MAX} bytes like {{"files": [{{"name": "faq.csv", "bytes": 123}}]}}: {error}"#
+        ))
+    })?;
+    Ok((request, rest.unwrap_or_default()))
+}
+
+fn check_files(admin: &AdminService, files: &[UploadedFile]) -> Result<(), Failure> {
+    let (files_max, bytes_max) = (
+        admin.config.import.files_max,
+        admin.config.import.file_bytes_max,
+    );
+    if !(1..=files_max).contains(&files.len())
+        || files.iter().any(|it| it.name.len() > NAME_BYTES_MAX)
+    {
+        return Err(Failure::invalid(format!(
+            "files: there must be 1 to {files_max} (import.files_max), with names of up to {NAME_BYTES_MAX} bytes"
+        )));
+    }
+    let bytes: u128 = files.iter().map(|it| u128::from(it.bytes)).sum();
+    if bytes > u128::from(bytes_max) {
+        return Err(Failure::invalid(format!(
+            "the files have {bytes} bytes, more than the {bytes_max} of import.file_bytes_max: use holdfast import, which has no limit"
+        )));
+    }
+    files.iter().try_for_each(|it| Form::of(&it.name).map(drop))
+}
+
+/// Puts the rest of the body into a temporary file without a name. Blocks.
+fn receive(
+    admin: &AdminService,
+    files: &[UploadedFile],
+    begin: Bytes,
+    mut body: BodyDataStream,
+) -> Result<Vec<Input>, Failure> {
+    let (runtime, store, stop) = (
+        Handle::current(),
+        &admin.region.store,
+        admin.region.shutdown.token(),
+    );
+    let total: u64 = files.iter().map(|it| it.bytes).sum();
+    let no_room = |why: &dyn std::fmt::Display| {
+        Failure::new(
+            Code::QuotaExceeded,
+            format!(
+                "the server can't keep {total} bytes in a temporary file ({why}): use holdfast import, which needs none"
+            ),
+        )
+    };
+    let (mut next, mut received, mut measured_until) = (Some(begin), 0, 0);
+    let mut copy = |out: &mut dyn io::Write| {
+        while let Some(chunk) = next.take() {
+            received += chunk.len() as u64;
+            if received > total {
+                break;
+            }
+            if total > BUFFER_BYTES && received >= measured_until {
+                measured_until = received + MEASURE_BYTES;
+                let free = runtime.block_on(store.disk_space())?.free;
+                // Half is left for the log and the segments of these rows.
+                if total - received > free.saturating_sub(store.space().reserve()) / 2 {
+                    return Err(no_room(&"its disk is too full"));
+                }
+            }
+            out.write_all(&chunk).map_err(|error| no_room(&error))?;
+            next = runtime
+                .block_on(stop.run_until_cancelled(next_chunk(&mut body)))
+                .ok_or_else(stopping)??;
+        }
+        match received == total {
+            true => Ok(()),
+            false => Err(Failure::invalid(format!(
+                "files: the body does not have exactly their {total} bytes after its first line"
+            ))),
+        }
+    };
+    let all = store.scratch(&mut |out| copy(out).map_err(io::Error::other));
+    let mut all = all.map_err(|error| {
+        error
+            .downcast::<Failure>()
+            .unwrap_or_else(|other| no_room(&other))
+    })?;
+    let bytes_max = admin.config.import.file_bytes_max;
+    let sources = files
+        .iter()
+        .map(|it| Source::in_memory(&it.name, all.split_to(it.bytes as usize), bytes_max));
+    Ok(sources.map(Input::Uploaded).collect())
+}
+
+fn stopping() -> Failure {
+    Failure::new(
+        Code::Unavailable,
+        "the import was interrupted: send the same files again to continue it",
+    )
+}
+
+/// Runs the import against the public service of this process. Blocks.
+fn import(
+    admin: &AdminService,
+    login: Login,
+    inputs: &[Input],
+    options: &Options,
+    lines: &mpsc::UnboundedSender<UploadLine>,
+) -> anyhow::Result<Report> {
+    let (proxy, stop) = (admin.proxy.clone(), admin.region.shutdown.token());
+    let server = Server::over("the server", move |path, request| {
+        let service = InterceptedService::new(proxy.clone().into_server(), login.clone());
+        let stop = stop.clone();
+        Box::pin(async move {
+            // The service is always ready.
+            let mut grpc = Grpc::new(service);
+            let call = Box::pin(grpc.unary(
+                request,
+                PathAndQuery::from_static(path),
+                AnyCodec::default(),
+            ));
+            let answer = stop.run_until_cancelled(call).await;
+            Ok(answer
+                .ok_or_else(|| Status::aborted(stopping().message))??
+                .into_inner())
+        })
+    });
+    let last = Cell::new(None::<(Stage, Instant)>);
+    holdfast_import::run(&server, inputs, options, admin.proxy.budget(), &|event| {
+        if lines.is_closed() || admin.region.shutdown.is_triggered() {
+            return Err(stopping());
+        }
+        if let Event::Progress { stage, .. } = event {
+            let now = Instant::now();
+            if last
+                .get()
+                .is_some_and(|(shown, until)| shown == stage && now < until)
+            {
+                return Ok(());
+            }
+            last.set(Some((stage, now + PROGRESS_INTERVAL)));
+        }
+        lines
+            .unbounded_send(UploadLine::Event(event))
+            .map_err(|_| stopping())
+    })
+}
+
+fn code_of(error: &anyhow::Error) -> &'static str {
+    if let Some(refused) = error.downcast_ref::<Refused>() {
+        return match (refused.grpc, refused.codes.0) {
+            (tonic::Code::Ok, 8) => Code::RateLimited.name(),
+            (tonic::Code::Ok, 9) => Code::QuotaExceeded.name(),
+            (tonic::Code::Ok, 1100) => Code::InvalidArgument.name(),
+            (other, _) => Refusal::from(Status::new(other, "")).code,
+        };
+    }
+    match error.downcast_ref::<Failure>() {
+        Some(failure) => failure.code.name(),
+        None if error.is::<Unreachable>() => Code::Unavailable.name(),
+        None => Code::InvalidArgument.name(),
+    }
+}
