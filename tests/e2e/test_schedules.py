@@ -72,7 +72,7 @@ def test_failures_are_shown_and_a_schedule_comes_back_from_the_store(start_serve
     schedule(operator, "add", "nightly", "--cron", "30 2 * * *", "--to", "nowhere")
     for words, why in [
         (("add", "nightly", "--every", "1h"), "another schedule nightly"),
-        (("add", "a/b", "--every", "1h"), "name of a schedule"),
+        (("add", "a b", "--every", "1h"), "name of a schedule"),
         (("add", "x"), "--every"),
         (("add", "x", "--cron", "0 24 * * *"), "no hour"),
         (("add", "x", "--every", "1h", "--keep", "yearly=1"), "hourly=24"),
