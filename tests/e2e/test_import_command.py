@@ -15,7 +15,7 @@ import pytest
 from pymilvus import DataType, MilvusClient
 from server import PROJECT, find_binary, run_holdfast, wait_until
 from test_access import AUTH, ROOT
-from test_embeddings import models  # noqa: F401 - a fixture
+from test_embedding import models  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.process
 

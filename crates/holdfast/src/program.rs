@@ -9,8 +9,8 @@ use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
 
 use crate::{
-    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, import, jobs, keys, kubernetes,
-    region, reload, rows, scrub, server, standalone, store_check, trim, upgrade,
+    Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, import, jobs, keys,
+    kubernetes, region, reload, rows, scrub, server, standalone, store_check, trim, upgrade,
 };
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.

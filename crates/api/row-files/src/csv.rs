@@ -2,10 +2,12 @@
 //!
 //! | module    | what it knows                         |
 //! |-----------|---------------------------------------|
+//! | `header`  | separator and names without a schema  |
 //! | `records` | where lines and values end            |
 //! | `values`  | what the text of a value stands for   |
 //! | `literal` | lists and objects that are not JSON   |
 
+pub(crate) mod header;
 pub(crate) mod literal;
 mod records;
 #[cfg(test)]
@@ -19,20 +21,23 @@ use holdfast_types::{CollectionSchema, Failure};
 use serde_json::Value;
 
 use crate::{
-    Selection,
+    Position, Selection, Visit,
     json::RowsOfFile,
     memory::Memory,
     names::{self, Target, can_be_null, shown},
     pieces::{Each, rows_max},
     place,
     source::Source,
-    stream::Stream,
+    stream::{RowEnd, Stream},
 };
 use records::{Cell, Record, Records};
 use values::Null;
 
 /// The separators that are found without an option.
 const USUAL_SEPARATORS: [u8; 4] = *b",;\t|";
+const HEADER_ADVICE: &str = ". Its first line must name the fields, with no title above it, and the option sep names what separates them";
+/// After this many lines that fit it, the first one is surely the header.
+const TITLE_LINES_MAX: u64 = 10;
 
 /// How CSV files are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,69 +74,39 @@ pub(crate) fn read(
     memory: &mut Memory,
     each: Each<'_>,
 ) -> Result<u64, Failure> {
-    let unreadable = |error: io::Error| place::failure(source.name(), &error);
-    let wrong = |line: u64, problem: String| {
-        Failure::invalid(format!("file {}, line {line}: {problem}", source.name()))
-    };
-    let (mut stream, end) = Stream::new(source, memory).map_err(unreadable)?;
-    let separator = separator(&mut stream, options.separator, schema).map_err(unreadable)?;
-    let key = &*options.null_key;
-    let begin = stream.fill_buf().map_err(unreadable)?;
-    let null = Null {
-        key,
-        quotes_make_text: has_bare_nulls(begin, separator, key).unwrap_or(false),
-    };
-    let mut records = Records::new(stream, separator);
-    let mut first = Record::default();
-    if !records.read(&mut first).map_err(unreadable)? {
+    let expected = source.columns().is_none().then_some(schema);
+    let Some((lines, names)) = Lines::open(source, options, expected, memory)? else {
         return Ok(0);
-    }
-    let header = first.cells().map_err(unreadable)?;
-    let names: Vec<&str> = header.iter().map(|cell| cell.text.trim()).collect();
-    let targets = names::targets(&names, schema, str::is_empty).map_err(|problem| {
+    };
+    let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let targets = names::targets(source, &mut names, schema, str::is_empty).map_err(|problem| {
         let advice = match names.iter().any(|name| is_field(name, schema)) {
             true => "",
-            false => ". Its first line must name the fields, with no title above it, and the option sep names what separates them",
+            false => HEADER_ADVICE,
         };
-        wrong(first.line, format!("{problem}{advice}"))
+        wrong(source, lines.header_line, &format!("{problem}{advice}"))
     })?;
-    // A file whose names have spaces after the separators has them before its values too.
-    records.skips_spaces = first.is_spaced;
     let keys = names.iter().map(|name| format!("{}:", Value::from(*name)));
     let keys: Vec<String> = keys.collect();
     let index_columns = names.iter().take_while(|name| name.is_empty()).count();
-    let needs_value = targets.iter().any(|target| needs_value(*target));
+    let skips_blank = expected.is_none() || targets.iter().any(|target| needs_value(*target));
 
     let wire = to_wire(schema, "");
     let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
-    let (mut record, mut row) = (Record::default(), String::new());
-    while records.read(&mut record).map_err(unreadable)? {
-        end.reached();
-        let cells = record.cells().map_err(unreadable)?;
-        // Spreadsheets save the empty rows between and below others as bare separators.
-        let is_blank = |cell: &Cell| cell.text.trim().is_empty();
-        if (needs_value || cells.len() != names.len()) && cells.iter().all(is_blank) {
-            continue;
-        }
-        if cells.len() != names.len() {
-            let problem = format!(
-                "it has {} values, and the header names {} columns. Put values that contain {:?} in quotes",
-                cells.len(),
-                names.len(),
-                char::from(separator)
-            );
-            return Err(wrong(record.line, problem));
-        }
+    let (null, mut row) = (lines.null, String::new());
+    lines.each(skips_blank, &mut |line, cells| {
         if rows.skip() {
-            continue;
+            return Ok(());
         }
-        rows.line = record.line;
+        rows.line = line;
         row.clear();
         row.push('{');
         for (at, (cell, target)) in cells.iter().zip(&targets).enumerate() {
             if *target == Target::Nothing {
-                let checked = check_unnamed(cell.text.trim(), at, at < index_columns);
-                checked.map_err(|problem| wrong(record.line, problem))?;
+                if names[at].is_empty() {
+                    let checked = check_unnamed(cell.text.trim(), at, at < index_columns);
+                    checked.map_err(|problem| wrong(source, line, &problem))?;
+                }
                 continue;
             }
             if row.len() > 1 {
@@ -142,9 +117,132 @@ pub(crate) fn read(
             written.map_err(|problem| rows.wrong_value(names[at], &problem))?;
         }
         row.push('}');
-        rows.add(&row)?;
-    }
+        rows.add(&row)
+    })?;
     rows.finish()
+}
+
+/// See [`crate::survey()`].
+pub(crate) fn survey(
+    source: &Source,
+    options: &CsvOptions,
+    memory: &mut Memory,
+    visit: Visit<'_>,
+) -> Result<u64, Failure> {
+    let Some((lines, names)) = Lines::open(source, options, None, memory)? else {
+        return Ok(0);
+    };
+    let (null, mut row) = (lines.null, 0);
+    lines.each(true, &mut |line, cells| {
+        for (name, cell) in names.iter().zip(cells) {
+            let cell = match null.is(*cell) || source.field_for(name).is_none() {
+                true => crate::Cell::Null,
+                false => crate::Cell::Untyped(cell.text),
+            };
+            visit(
+                Position {
+                    row,
+                    line: Some(line),
+                },
+                name,
+                cell,
+            )?;
+        }
+        row += 1;
+        Ok(())
+    })?;
+    Ok(row)
+}
+
+/// A file whose header was read.
+struct Lines<'a> {
+    source: &'a Source,
+    records: Records<Stream<'a>>,
+    end: RowEnd,
+    separator: u8,
+    null: Null<'a>,
+    header_line: u64,
+    columns: usize,
+}
+
+/// Receives the values of a row, with the line in which it begins.
+type EachLine<'e> = &'e mut dyn FnMut(u64, &[Cell<'_>]) -> Result<(), Failure>;
+
+impl<'a> Lines<'a> {
+    /// Also returns the names of the columns. `expected` has the fields that they should name.
+    fn open(
+        source: &'a Source,
+        options: &'a CsvOptions,
+        expected: Option<&CollectionSchema>,
+        memory: &'a mut Memory,
+    ) -> Result<Option<(Self, Vec<String>)>, Failure> {
+        let unreadable = |error: io::Error| place::failure(source.name(), &error);
+        let (mut stream, end) = Stream::new(source, memory).map_err(unreadable)?;
+        let separator = separator(&mut stream, options.separator, expected).map_err(unreadable)?;
+        let key = &*options.null_key;
+        let begin = stream.fill_buf().map_err(unreadable)?;
+        let null = Null {
+            key,
+            quotes_make_text: has_bare_nulls(begin, separator, key).unwrap_or(false),
+        };
+        let (mut records, mut first) = (Records::new(stream, separator), Record::default());
+        if !records.read(&mut first).map_err(unreadable)? {
+            return Ok(None);
+        }
+        let cells = first.cells().map_err(unreadable)?;
+        let mut names: Vec<String> = cells
+            .iter()
+            .map(|cell| cell.text.trim().to_owned())
+            .collect();
+        if expected.is_none() {
+            header::make_distinct(&mut names);
+        }
+        // A file whose names have spaces after the separators has them before its values too.
+        records.skips_spaces = first.is_spaced;
+        let lines = Self {
+            source,
+            records,
+            end,
+            separator,
+            null,
+            header_line: first.line,
+            columns: names.len(),
+        };
+        Ok(Some((lines, names)))
+    }
+
+    /// Reads all rows. With `skips_blank`, a line without any value is none.
+    fn each(mut self, skips_blank: bool, each: EachLine<'_>) -> Result<(), Failure> {
+        let unreadable = |error: io::Error| place::failure(self.source.name(), &error);
+        let (mut record, mut advice) = (Record::default(), HEADER_ADVICE);
+        while self.records.read(&mut record).map_err(unreadable)? {
+            self.end.reached();
+            let cells = record.cells().map_err(unreadable)?;
+            // Spreadsheets save the empty rows between and below others as bare separators.
+            let is_blank = |cell: &Cell| cell.text.trim().is_empty();
+            if (skips_blank || cells.len() != self.columns) && cells.iter().all(is_blank) {
+                continue;
+            }
+            if cells.len() != self.columns {
+                let problem = format!(
+                    "it has {} values, and the header names {} columns. Put values that contain {:?} in quotes{advice}",
+                    cells.len(),
+                    self.columns,
+                    char::from(self.separator)
+                );
+                return Err(wrong(self.source, record.line, &problem));
+            }
+            each(record.line, &cells)?;
+            if record.line > TITLE_LINES_MAX {
+                advice = "";
+            }
+        }
+        Ok(())
+    }
+}
+
+fn wrong(source: &Source, line: u64, problem: &str) -> Failure {
+    Failure::invalid(format!("file {}, line {line}: {problem}", source.name()))
 }
 
 /// Whether a line without any value can't be a row, because of this column.
@@ -177,7 +275,11 @@ fn is_field(name: &str, schema: &CollectionSchema) -> bool {
 }
 
 /// The separator of a text. Leaves the text positioned at its header.
-fn separator(text: &mut impl BufRead, given: u8, schema: &CollectionSchema) -> io::Result<u8> {
+fn separator(
+    text: &mut impl BufRead,
+    given: u8,
+    expected: Option<&CollectionSchema>,
+) -> io::Result<u8> {
     let begin = text.fill_buf()?;
     // A line such as `sep=;` tells Excel the separator.
     let named = match *begin {
@@ -193,7 +295,10 @@ fn separator(text: &mut impl BufRead, given: u8, schema: &CollectionSchema) -> i
         _ => None,
     };
     let named = named.filter(|named| CsvOptions::is_separator(*named));
-    let found = named.unwrap_or_else(|| best_separator(begin, given, schema));
+    let found = named.unwrap_or_else(|| match expected {
+        Some(schema) => best_separator(begin, given, schema),
+        None => header::likely_separator(begin, given),
+    });
     if found != given && given != CsvOptions::default().separator {
         return Err(io::Error::other(format!(
             "the option sep is {:?}, but the file separates its values by {:?}",

@@ -2,6 +2,7 @@
 
 mod features;
 mod lines;
+pub(crate) mod members;
 
 use std::{
     cell::Cell,
@@ -51,8 +52,9 @@ pub(crate) fn read(
     let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
     each_row(source, form, memory, &mut |row: Row<'_>| {
         rows.line = row.line;
-        if !row.is_doubtful {
-            return rows.add(row.text);
+        // A survey has settled the doubt.
+        if !row.is_doubtful || source.columns().is_some() {
+            return rows.add(&members::renamed(source, row.text));
         }
         let added = match names_a_field(row.text, schema) {
             true => rows.add(row.text),

@@ -20,6 +20,7 @@
 //! | [`table`]   | columns that have types                                           |
 //! | [`parquet`] | Parquet files                                                     |
 //! | [`numpy`]   | NumPy files                                                       |
+//! | [`mod@survey`] | values without a schema, to infer one                          |
 //! | [`mod@write`] | writes Parquet and JSON Lines                                   |
 //!
 //! Everything here blocks, so call it on a thread that may block.
@@ -37,18 +38,21 @@ mod place;
 mod selection;
 mod source;
 mod stream;
+mod survey;
 mod table;
 #[cfg(test)]
 mod testing;
 mod text;
 mod write;
 
-pub use csv::CsvOptions;
+pub use self::parquet::exported_schema;
+pub use csv::{CsvOptions, header::UNNAMED, literal::as_json as literal_as_json};
 pub use files::Files;
 pub use memory::Memory;
 pub use options::Options;
 pub use pieces::{Form, Piece, groups, name_of, read};
 pub use place::{NAME_BYTES_MAX, Place};
 pub use selection::Selection;
-pub use source::Source;
-pub use write::{Format, Writer, json_rows};
+pub use source::{ColumnMap, Source};
+pub use survey::{Cell, Position, Visit, survey};
+pub use write::{Format, Writer, answer_rows, json_rows};

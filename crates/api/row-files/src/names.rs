@@ -5,6 +5,8 @@ use std::collections::HashSet;
 use holdfast_proto::{json::rows::resembling, schema::to_wire};
 use holdfast_types::{CollectionSchema, FieldSchema, StructSchema};
 
+use crate::Source;
+
 /// Where the values of a column go.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Target<'s> {
@@ -14,15 +16,38 @@ pub(crate) enum Target<'s> {
     Struct(&'s StructSchema, &'s CollectionSchema),
     /// Under the dynamic key of its name.
     DynamicKey,
-    /// Nowhere: it numbers the rows of a data frame.
+    /// Nowhere: it numbers the rows of a data frame, or the caller leaves it out.
     Nothing,
 }
 
-/// The target of each column. `is_index` identifies the names that are not part of the rows.
+/// The target of each column, which is renamed as `source` says. `is_index` identifies the names that
+/// are not part of the rows.
 ///
 /// # Errors
 /// The end of an error message, with the columns that the file has.
-pub(crate) fn targets<'s>(
+pub(crate) fn targets<'s, 'n>(
+    source: &'n Source,
+    names: &mut [&'n str],
+    schema: &'s CollectionSchema,
+    is_index: impl Fn(&str) -> bool,
+) -> Result<Vec<Target<'s>>, String> {
+    let kept: Vec<&str> = names
+        .iter()
+        .copied()
+        .filter_map(|it| source.field_for(it))
+        .collect();
+    let mut found = find(&kept, schema, |it| {
+        source.columns().is_none() && is_index(it)
+    })?
+    .into_iter();
+    let targets = names.iter_mut().map(|name| {
+        *name = source.field_for(name)?;
+        found.next()
+    });
+    Ok(targets.map(|it| it.unwrap_or(Target::Nothing)).collect())
+}
+
+fn find<'s>(
     names: &[&str],
     schema: &'s CollectionSchema,
     is_index: impl Fn(&str) -> bool,

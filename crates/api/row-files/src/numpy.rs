@@ -21,10 +21,10 @@ use crate::{
     Selection,
     memory::Memory,
     names,
-    pieces::{Each, name_of},
+    pieces::name_of,
     place,
     source::Source,
-    table::{Column, Table},
+    table::{Column, Sink, Table},
 };
 use header::{Element, Header};
 
@@ -49,7 +49,7 @@ pub(crate) fn read(
     schema: &CollectionSchema,
     selection: Selection,
     memory: &mut Memory,
-    each: Each<'_>,
+    sink: &mut Sink<'_>,
 ) -> Result<u64, Failure> {
     let name = name_of(sources);
     let files = sources.iter().map(|source| match Header::read(source) {
@@ -66,8 +66,8 @@ pub(crate) fn read(
             sources[0].name()
         )));
     }
-    let names: Vec<&str> = sources.iter().map(|s| field_name(s.name())).collect();
-    let targets = names::targets(&names, schema, |_| false).map_err(|problem| {
+    let mut names: Vec<&str> = sources.iter().map(|s| field_name(s.name())).collect();
+    let targets = names::targets(&sources[0], &mut names, schema, |_| false).map_err(|problem| {
         Failure::invalid(format!(
             "file {name}: {problem}. Each NumPy file is a column; give those of the same rows one after the other, in a folder of their own"
         ))
@@ -99,7 +99,7 @@ pub(crate) fn read(
             values.map_err(|error| place::failure(source.name(), &error))
         });
         let values = values.collect::<Result<Vec<_>, _>>()?;
-        table.divide(&values, next, &mut cover, each)?;
+        table.divide(&values, next, &mut cover, sink)?;
         next = selection.next_rows(end).start;
     }
     Ok(rows)

@@ -30,16 +30,16 @@ use ::parquet::{
 };
 use arrow_array::{Array, ArrayRef, cast::AsArray};
 use arrow_schema::{ArrowError, DataType as Arrow};
+use holdfast_proto::{milvus::schema as wire, schema::decode};
 use holdfast_types::{CollectionSchema, DataType, Failure};
 
 use crate::{
-    Selection,
+    Form, Selection,
     memory::Memory,
     names::{self, Target, shown},
-    pieces::Each,
     place,
     source::Source,
-    table::{Column, Table},
+    table::{Column, Sink, Table},
     write::SCHEMA_KEY,
 };
 use pages::Pages;
@@ -54,7 +54,7 @@ pub(crate) fn read(
     schema: &CollectionSchema,
     selection: Selection,
     memory: &mut Memory,
-    each: Each<'_>,
+    sink: &mut Sink<'_>,
 ) -> Result<u64, Failure> {
     let damaged = |problem: &dyn std::fmt::Display| {
         Failure::invalid(format!("file {}: {problem}", source.name()))
@@ -69,9 +69,17 @@ pub(crate) fn read(
     let metadata = Arc::new(metadata);
     let described = metadata.file_metadata().schema_descr();
     let index = RangeIndex::of(metadata.file_metadata());
-    let (columns, index) =
-        columns_of(metadata.file_metadata(), index, schema).map_err(|problem| damaged(&problem))?;
-    let fixed = fixed_bytes(described, &columns).map_err(|problem| damaged(&problem))?;
+    let (columns, index) = columns_of(source, metadata.file_metadata(), index, schema)
+        .map_err(|problem| damaged(&problem))?;
+    let is_survey = matches!(sink, Sink::Values(_));
+    let is_read: Vec<bool> = columns
+        .iter()
+        .map(|it| it.target != Target::Nothing)
+        .collect();
+    let is_bytes = |at: usize| {
+        is_survey || !is_read[at] || columns[at].is_wkb || is_dense_vector(&columns[at])
+    };
+    let fixed = fixed_bytes(described, &columns, is_bytes).map_err(|problem| damaged(&problem))?;
     let mut cover = |more| pages.cover_beside(fixed * BATCH_ROWS as u64 + more);
     cover(0).map_err(|error| place::failure(source.name(), &error))?;
     // Type hints that other programs recorded are ignored, so that there are few to convert.
@@ -79,9 +87,6 @@ pub(crate) fn read(
     let found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), plain.clone());
     let found = found.map_err(|error| damaged(&error))?;
     // Text stays in its pages. A short text that is repeated a million times takes no memory.
-    let is_bytes = |at: usize| {
-        columns[at].is_wkb || columns[at].target == Target::Nothing || is_dense_vector(&columns[at])
-    };
     let options = plain.with_schema(Arc::new(logical::types(
         found.schema(),
         described,
@@ -122,7 +127,8 @@ pub(crate) fn read(
                 break;
             };
             let batch = batch.map_err(|error| unreadable(&error))?;
-            for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            let decoded = batch.schema_ref().fields().iter().zip(batch.columns());
+            for ((field, column), _) in decoded.zip(&is_read).filter(|it| *it.1) {
                 check_text(column).map_err(|error| {
                     let name = field.name();
                     damaged(&format!("rows from {next} on: field {name}: {error}"))
@@ -141,13 +147,43 @@ pub(crate) fn read(
                 let values = logical::with_uuids_as_text(batch.columns(), described);
                 let mut values = values.map_err(|error| damaged(&error))?;
                 values.extend(index.as_ref().map(|index| index.column(first..end)));
-                table.divide(&values, first, &mut cover, each)?;
+                table.divide(&values, first, &mut cover, sink)?;
                 selected = selection.next_rows(end);
             }
             next = end;
         }
     }
     Ok(rows)
+}
+
+/// The schema of the collection that a file was exported from, if it says so.
+///
+/// # Errors
+/// As [`crate::read`].
+pub fn exported_schema(
+    source: &Source,
+    memory: &mut Memory,
+) -> Result<Option<wire::CollectionSchema>, Failure> {
+    if Form::of(source.name())? != Form::Parquet {
+        return Ok(None);
+    }
+    let metadata = footer::read(source, memory)?;
+    let Some(hex) = logical::note(metadata.file_metadata(), SCHEMA_KEY) else {
+        return Ok(None);
+    };
+    let bytes = (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok());
+    let schema = bytes
+        .collect::<Option<Vec<u8>>>()
+        .and_then(|it| decode(&it).ok());
+    let damaged = || {
+        Failure::invalid(format!(
+            "file {}: its {SCHEMA_KEY} is damaged",
+            source.name()
+        ))
+    };
+    schema.map(Some).ok_or_else(damaged)
 }
 
 /// The row groups that are read together, with their rows. Small ones are joined to fill a batch.
@@ -168,6 +204,7 @@ fn spans(metadata: &ParquetMetaData) -> Vec<(Range<usize>, Range<u64>)> {
 
 /// The columns of a file. If the index is returned, it has the values of a field, and is the last one.
 fn columns_of<'s>(
+    source: &Source,
     file: &FileMetaData,
     index: Option<RangeIndex>,
     schema: &'s CollectionSchema,
@@ -176,10 +213,10 @@ fn columns_of<'s>(
     let mut names: Vec<&str> = found.iter().map(|column| column.name()).collect();
     let index = index.filter(|index| {
         let is_field = schema.field(&index.name).is_some_and(|f| !f.auto_id);
-        is_field && !names.contains(&&*index.name)
+        (is_field || source.columns().is_some()) && !names.contains(&&*index.name)
     });
     names.extend(index.as_ref().map(|index| &*index.name));
-    let targets = names::targets(&names, schema, pandas::is_unnamed_index)?;
+    let targets = names::targets(source, &mut names, schema, pandas::is_unnamed_index)?;
     let geometries = logical::geometries(file);
     let is_export = logical::note(file, SCHEMA_KEY).is_some();
     let mut columns = Vec::with_capacity(names.len());
@@ -212,7 +249,11 @@ fn columns_of<'s>(
 
 /// The size of a row's vectors that are bytes of a fixed length. The decoder takes that much memory even
 /// for a null, so other values of a fixed length must be as short as numbers are.
-fn fixed_bytes(described: &SchemaDescriptor, columns: &[Column]) -> Result<u64, String> {
+fn fixed_bytes(
+    described: &SchemaDescriptor,
+    columns: &[Column],
+    is_bytes: impl Fn(usize) -> bool,
+) -> Result<u64, String> {
     const NUMBER_BYTES_MAX: u64 = 32;
     let mut bytes = 0;
     for (at, leaf) in described.columns().iter().enumerate() {
@@ -220,8 +261,9 @@ fn fixed_bytes(described: &SchemaDescriptor, columns: &[Column]) -> Result<u64, 
         if leaf.physical_type() != Type::FIXED_LEN_BYTE_ARRAY || length <= NUMBER_BYTES_MAX {
             continue;
         }
-        let column = &columns[described.get_column_root_idx(at)];
-        if leaf.max_rep_level() > 0 || !is_dense_vector(column) {
+        let root = described.get_column_root_idx(at);
+        let column = &columns[root];
+        if leaf.max_rep_level() > 0 || !is_bytes(root) {
             return Err(format!(
                 "column {}: it has bytes of a fixed length, which only vectors can be: write it as text",
                 shown(&column.name)

@@ -5,7 +5,9 @@ use std::{collections::HashSet, ops::Range};
 use holdfast_proto::milvus::schema::FieldData;
 use holdfast_types::{CollectionSchema, Failure, FieldSchema, FunctionKind};
 
-use crate::{CsvOptions, Selection, csv, json, memory::Memory, numpy, parquet, source::Source};
+use crate::{
+    CsvOptions, Selection, csv, json, memory::Memory, numpy, parquet, source::Source, table::Sink,
+};
 
 /// A piece ends when its values take this many bytes.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
@@ -171,12 +173,12 @@ pub fn read(
         return Ok(0);
     };
     match Form::of(source.name())? {
-        Form::Parquet => parquet::read(source, schema, selection, memory, each),
+        Form::Parquet => parquet::read(source, schema, selection, memory, &mut Sink::Pieces(each)),
         form @ (Form::Json | Form::JsonLines) => {
             json::read(source, form, schema, selection, memory, each)
         }
         Form::Csv => csv::read(source, options, schema, selection, memory, each),
-        Form::NumPy => numpy::read(group, schema, selection, memory, each),
+        Form::NumPy => numpy::read(group, schema, selection, memory, &mut Sink::Pieces(each)),
     }
 }
 

@@ -1,6 +1,7 @@
 //! A file that is read from any position.
 
 use std::{
+    collections::HashMap,
     fs::File,
     io,
     os::unix::fs::{FileExt, MetadataExt},
@@ -13,6 +14,9 @@ use object_store::{
 };
 use tokio::runtime::Handle;
 
+/// The fields for columns that are named differently. `None` leaves a column out.
+pub type ColumnMap = HashMap<String, Option<String>>;
+
 /// An open file of the place that imports may read. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Source {
@@ -24,11 +28,13 @@ pub struct Source {
     content: Content,
     /// Maximum size of what it holds if it is compressed.
     unpacked_bytes_max: u64,
+    columns: Option<Arc<ColumnMap>>,
 }
 
 #[derive(Clone, Debug)]
 enum Content {
     File(Arc<File>),
+    Memory(Bytes),
     Object {
         bucket: Arc<dyn ObjectStore>,
         location: Location,
@@ -40,7 +46,10 @@ enum Content {
 
 impl Source {
     /// A file of this machine.
-    pub(crate) fn file(name: &str, file: File) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// It is no regular file.
+    pub fn file(name: &str, file: File) -> io::Result<Self> {
         let found = file.metadata()?;
         if !found.is_file() {
             return Err(io::Error::other("it is not a file"));
@@ -52,7 +61,41 @@ impl Source {
             version: version.into(),
             content: Content::File(Arc::new(file)),
             unpacked_bytes_max: u64::MAX,
+            columns: None,
         })
+    }
+
+    /// A file that is in memory or mapped, and may hold `unpacked_bytes_max` if it is compressed.
+    #[must_use]
+    pub fn in_memory(name: &str, content: Bytes, unpacked_bytes_max: u64) -> Self {
+        Self {
+            name: name.into(),
+            bytes: content.len() as u64,
+            version: "".into(),
+            content: Content::Memory(content),
+            unpacked_bytes_max,
+            columns: None,
+        }
+    }
+
+    /// The same file, for a caller that matches columns to fields itself. The schema then has no say in
+    /// which rows and columns the file has, and all columns of a CSV file get distinct names.
+    #[must_use]
+    pub fn with_columns(self, columns: Arc<ColumnMap>) -> Self {
+        Self {
+            columns: Some(columns),
+            ..self
+        }
+    }
+
+    pub(crate) fn columns(&self) -> Option<&ColumnMap> {
+        self.columns.as_deref()
+    }
+
+    /// The name under which a column is read, unless it is left out.
+    pub(crate) fn field_for<'a>(&'a self, column: &'a str) -> Option<&'a str> {
+        let changed = self.columns().and_then(|it| it.get(column));
+        changed.map_or(Some(column), Option::as_deref)
     }
 
     /// An object of a bucket.
@@ -78,6 +121,7 @@ impl Source {
                 runtime,
             },
             unpacked_bytes_max: u64::MAX,
+            columns: None,
         })
     }
 
@@ -112,7 +156,10 @@ impl Source {
     }
 
     /// Reads `length` bytes from `start` on, all of which the file must have.
-    pub(crate) fn read_at(&self, start: u64, length: usize) -> io::Result<Bytes> {
+    ///
+    /// # Errors
+    /// It is shorter, or can't be read.
+    pub fn read_at(&self, start: u64, length: usize) -> io::Result<Bytes> {
         let end = start.checked_add(length as u64);
         let end = end.filter(|end| *end <= self.bytes).ok_or_else(|| {
             let problem = format!("it ends before byte {start} + {length}");
@@ -122,6 +169,7 @@ impl Source {
             return Ok(Bytes::new());
         }
         match &self.content {
+            Content::Memory(all) => Ok(all.slice(start as usize..end as usize)),
             Content::File(file) => {
                 let mut read = vec![0; length];
                 file.read_exact_at(&mut read, start)?;

@@ -8,14 +8,16 @@
 //! | `column`  | columns that are copied                         |
 //! | `structs` | lists of structs that are copied                |
 //! | `encoded` | WKB, and the vectors of Spark ML                |
+//! | `cells`   | single values, for a survey                     |
 //! | `as_json` | any value as JSON, and the memory that it takes |
 
 pub(crate) mod as_json;
+mod cells;
 mod column;
 mod encoded;
 mod structs;
 
-use std::io;
+use std::{io, ops::Range};
 
 use arrow_array::{Array, ArrayRef, cast::AsArray};
 use holdfast_proto::{
@@ -27,6 +29,7 @@ use holdfast_types::{Category, CollectionSchema, DataType, Failure, schema::DYNA
 use serde_json::Value;
 
 use crate::{
+    Position, Visit,
     json::{checked, of_field},
     names::Target,
     pieces::{Each, PIECE_BYTES, Piece, ROW_BYTES_MAX, ROW_COPIES, rows_max},
@@ -48,6 +51,12 @@ pub(crate) struct Column<'s> {
 /// Reserves this much memory besides that of the file's reader, in place of what it was given
 /// before.
 pub(crate) type Cover<'c> = &'c mut dyn FnMut(u64) -> io::Result<()>;
+
+/// What takes the rows.
+pub(crate) enum Sink<'e> {
+    Pieces(Each<'e>),
+    Values(Visit<'e>),
+}
 
 /// The columns of a file.
 pub(crate) struct Table<'s> {
@@ -73,7 +82,7 @@ impl<'s> Table<'s> {
         values: &[ArrayRef],
         first: u64,
         cover: Cover<'_>,
-        each: Each<'_>,
+        sink: &mut Sink<'_>,
     ) -> Result<(), Failure> {
         let rows = values.first().map_or(0, |values| values.len());
         let used = self.columns.iter().zip(values);
@@ -95,6 +104,14 @@ impl<'s> Table<'s> {
                 return Err(self.wrong(first + end as u64 - 1, &problem));
             }
             cover(ROW_COPIES * beyond).map_err(|error| place::failure(self.file, &error))?;
+            let each = match sink {
+                Sink::Pieces(each) => each,
+                Sink::Values(visit) => {
+                    self.survey(values, first, begin..end, *visit)?;
+                    begin = end;
+                    continue;
+                }
+            };
             let piece = used.iter().map(|(c, v)| (*c, v.slice(begin, end - begin)));
             let first = first + begin as u64;
             each(Piece {
@@ -104,6 +121,27 @@ impl<'s> Table<'s> {
                 lines: Vec::new(),
             })?;
             begin = end;
+        }
+        Ok(())
+    }
+
+    fn survey(
+        &self,
+        values: &[ArrayRef],
+        first: u64,
+        rows: Range<usize>,
+        visit: Visit<'_>,
+    ) -> Result<(), Failure> {
+        let mut json = Vec::new();
+        for at in rows {
+            let row = first + at as u64;
+            for (column, values) in self.columns.iter().zip(values) {
+                let cell = cells::cell(column, values, at, &mut json);
+                let cell = cell.map_err(|problem| {
+                    self.wrong(row, &format!("column {:?}: {problem}", column.name))
+                })?;
+                visit(Position { row, line: None }, &column.name, cell)?;
+            }
         }
         Ok(())
     }

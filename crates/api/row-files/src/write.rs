@@ -170,8 +170,28 @@ pub fn json_rows(fields: &[FieldSchema], stored: &[ArrayRef]) -> io::Result<Vec<
     let plain = stored.iter().zip(fields);
     let plain = plain.map(|(column, field)| columns::plain(Arc::clone(column), field));
     let plain: Vec<ArrayRef> = plain.collect::<io::Result<_>>()?;
-    let (mut text, rows) = (Vec::new(), stored.first().map_or(0, |column| column.len()));
-    lines::write(&mut text, fields, &plain, rows)?;
+    as_lines(fields, &plain)
+}
+
+/// Like [`json_rows`], for an answer with this many rows.
+///
+/// # Errors
+/// As [`Writer::write`].
+pub fn answer_rows(
+    fields: &[FieldSchema],
+    answer: Vec<FieldData>,
+    rows: usize,
+) -> io::Result<Vec<String>> {
+    let mut answer = structs::unnested(answer);
+    let plain = fields
+        .iter()
+        .map(|field| columns::take(&mut answer, field, rows));
+    as_lines(fields, &plain.collect::<io::Result<Vec<_>>>()?)
+}
+
+fn as_lines(fields: &[FieldSchema], plain: &[ArrayRef]) -> io::Result<Vec<String>> {
+    let (mut text, rows) = (Vec::new(), plain.first().map_or(0, |column| column.len()));
+    lines::write(&mut text, fields, plain, rows)?;
     let text = String::from_utf8(text).map_err(io::Error::other)?;
     Ok(text.lines().map(str::to_owned).collect())
 }

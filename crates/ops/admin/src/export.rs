@@ -7,7 +7,7 @@
 //! | `target` | the file, which gets its name when it is complete    |
 
 pub(crate) mod download;
-mod pages;
+pub(crate) mod pages;
 mod target;
 
 use std::path::PathBuf;

@@ -20,6 +20,8 @@ use prost::Message;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::export::pages::last_of;
+
 /// The values of a row, with its dynamic keys beside its fields.
 pub type Row = Map<String, Value>;
 
@@ -226,8 +228,26 @@ impl Output {
     }
 
     fn rows(&self, answer: Vec<FieldData>) -> anyhow::Result<Vec<Row>> {
+        let is_key = |data: &&FieldData| {
+            self.fields
+                .iter()
+                .any(|it| it.is_primary && it.name == data.field_name)
+        };
+        let Some((count @ 1.., _)) = answer.iter().find(is_key).and_then(last_of) else {
+            return Ok(Vec::new());
+        };
         let row = |text: &String| {
             let mut row: Row = serde_json::from_str(text)?;
+            // Files have the string in a JSON field as its JSON text.
+            for field in self
+                .fields
+                .iter()
+                .filter(|it| it.data_type == DataType::Json)
+            {
+                if let Some(Value::String(json)) = row.get(&field.name) {
+                    row[&field.name] = serde_json::from_str(json)?;
+                }
+            }
             if let Some(Value::Object(keys)) = row.shift_remove(DYNAMIC_FIELD) {
                 for (key, value) in keys {
                     row.entry(key).or_insert(value);
@@ -235,6 +255,9 @@ impl Output {
             }
             anyhow::Ok(row)
         };
-        answer_rows(&self.fields, answer)?.iter().map(row).collect()
+        answer_rows(&self.fields, answer, count)?
+            .iter()
+            .map(row)
+            .collect()
     }
 }

@@ -36,6 +36,8 @@ pub(crate) enum Kind {
     Texts,
     /// An object that may be a sparse vector.
     Sparse,
+    /// A sparse vector, by the type of its column.
+    SparseVector,
     Json,
 }
 
@@ -62,6 +64,7 @@ impl Kind {
             | Self::Doubles
             | Self::Texts
             | Self::Sparse
+            | Self::SparseVector
             | Self::Json => "lists or objects",
         }
     }
@@ -92,6 +95,7 @@ pub(crate) fn of(cell: &Cell<'_>) -> Option<(Kind, Option<usize>)> {
                 (DataType::Float, Kind::Float),
                 (DataType::Double, Kind::Double),
                 (DataType::Geometry, Kind::Geometry),
+                (DataType::SPARSE_VECTOR, Kind::SparseVector),
             ];
             let kind = known.iter().find(|it| it.0 == *found);
             (kind.map_or(Kind::Json, |it| it.1), None)
@@ -162,8 +166,12 @@ fn may_be_thousands(text: &str) -> bool {
     })
 }
 
+fn is_shape(name: &str) -> bool {
+    ["POINT", "LINESTRING", "POLYGON", "GEOMETRYCOLLECTION"]
+        .contains(&name.trim_start_matches("MULTI"))
+}
+
 fn string(text: &str) -> Kind {
-    const SHAPES: [&str; 4] = ["POINT", "LINESTRING", "POLYGON", "GEOMETRYCOLLECTION"];
     if matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..])
         && Zone::UTC.parse(text).is_ok()
     {
@@ -175,7 +183,7 @@ fn string(text: &str) -> Kind {
     }
     if text.ends_with(')')
         && let Some((shape, _)) = text.split_once('(')
-        && SHAPES.contains(&shape.trim_end().trim_start_matches("MULTI"))
+        && is_shape(shape.trim_end())
     {
         return Kind::Geometry;
     }
@@ -218,15 +226,22 @@ fn list(text: &str) -> (Kind, Option<usize>) {
 }
 
 fn object(text: &str) -> Kind {
-    let mut is_sparse = true;
+    let (mut is_sparse, mut shape_keys, mut keys) = (true, 0, 0);
     let read = each_member::<serde_json::Error>(text, |key, value| {
+        keys += 1;
+        shape_keys += usize::from(match &*key {
+            "type" => is_shape(&value.trim_matches('"').to_uppercase()),
+            other => other == "coordinates" || other == "geometries",
+        });
         is_sparse &= match &*key {
             "indices" | "values" => value.starts_with('['),
             index => index.parse::<u32>().is_ok() && (value == "null" || number(value).is_some()),
         };
         Ok(())
     });
-    if read.is_ok() && is_sparse {
+    if (keys, shape_keys) == (2, 2) {
+        Kind::Geometry
+    } else if read.is_ok() && is_sparse {
         Kind::Sparse
     } else {
         Kind::Json

@@ -90,7 +90,7 @@ pub(crate) fn infer(
     if suggests_vectors(name) && column.has_only(&[Kind::Sparse]) {
         return Ok(DataType::SPARSE_VECTOR);
     }
-    let narrowest_first: [(&[Kind], DataType); 10] = [
+    let narrowest_first: [(&[Kind], DataType); 11] = [
         (&[Kind::Bool], DataType::Bool),
         (&[Integer, LongInteger], DataType::Int64),
         (&[Float], DataType::Float),
@@ -100,6 +100,7 @@ pub(crate) fn infer(
         ),
         (&[Kind::Time, Kind::LocalTime], DataType::Timestamptz),
         (&[Kind::Geometry], DataType::Geometry),
+        (&[Kind::SparseVector], DataType::SPARSE_VECTOR),
         (
             &[EmptyList, Kind::Texts],
             DataType::array(DataType::VarChar),

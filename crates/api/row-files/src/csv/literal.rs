@@ -15,7 +15,7 @@ const NULLS: [&str; 5] = ["None", "NULL", "null", "nan", "NaN"];
 ///
 /// # Errors
 /// The end of an error message.
-pub(crate) fn as_json(text: &str) -> Result<Cow<'_, str>, String> {
+pub fn as_json(text: &str) -> Result<Cow<'_, str>, String> {
     translate(text, None)
 }
 

@@ -18,6 +18,13 @@ pub(super) struct Null<'k> {
     pub(super) quotes_make_text: bool,
 }
 
+impl Null<'_> {
+    /// Whether a value is null even in a column of text.
+    pub(super) fn is(self, cell: Cell<'_>) -> bool {
+        cell.text == self.key && !(cell.is_quoted && self.quotes_make_text)
+    }
+}
+
 /// Adds a value to the text of a row.
 ///
 /// # Errors
@@ -28,12 +35,9 @@ pub(super) fn write(
     cell: Cell<'_>,
     null: Null<'_>,
 ) -> Result<(), String> {
-    let mut push_text = |is_required: bool| {
-        let is_text = is_required || (cell.is_quoted && null.quotes_make_text);
-        match cell.text == null.key && !is_text {
-            true => row.push_str("null"),
-            false => row.push_str(&Value::from(cell.text).to_string()),
-        }
+    let mut push_text = |is_required: bool| match null.is(cell) && !is_required {
+        true => row.push_str("null"),
+        false => row.push_str(&Value::from(cell.text).to_string()),
     };
     let text = cell.text.trim();
     let is_null = text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan");

@@ -191,7 +191,7 @@ fn backups(facts: &Facts) -> Vec<Gap> {
     }
     let add = |location: &str| {
         format!(
-            "holdfast backup schedule add {name} --every 1d --keep daily=14 --trial-every 7d --to {location}"
+            "holdfast backup schedule add {name} --every 1d --keep daily=14 --test-restore-every 7d --to {location}"
         )
     };
     let all = facts.schedules.iter();

@@ -328,7 +328,7 @@ fn check(status: Option<&Status>) -> anyhow::Result<()> {
 }
 
 /// The length and the last value of a column of keys or counts. `None` for another type.
-fn last_of(column: &FieldData) -> Option<(usize, Option<Val>)> {
+pub(crate) fn last_of(column: &FieldData) -> Option<(usize, Option<Val>)> {
     let Some(Field::Scalars(scalars)) = &column.field else {
         return None;
     };

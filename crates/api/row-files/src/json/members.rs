@@ -1,0 +1,70 @@
+//! The members of rows as columns: for a survey, and under other names.
+
+use std::borrow::Cow;
+
+use holdfast_proto::json::read::each_member;
+use holdfast_types::Failure;
+use serde_json::Value;
+
+use super::{LAYOUTS, Row, each_row};
+use crate::{Cell, Form, Memory, Position, Source, Visit};
+
+/// See [`crate::survey()`].
+pub(crate) fn survey(
+    source: &Source,
+    form: Form,
+    memory: &mut Memory,
+    visit: Visit<'_>,
+) -> Result<u64, Failure> {
+    let (name, mut rows, mut is_wrapper) = (source.name(), 0, false);
+    each_row(source, form, memory, &mut |row: Row<'_>| {
+        let position = Position {
+            row: rows,
+            line: Some(row.line),
+        };
+        let (mut visited, mut is_all_nested, mut has_rows) = (Ok(()), true, false);
+        let read = each_member::<serde_json::Error>(row.text, |key, value| {
+            is_all_nested &= value.starts_with(['[', '{']);
+            has_rows |= value
+                .strip_prefix('[')
+                .is_some_and(|it| it.trim_start().starts_with('{'));
+            if visited.is_ok() {
+                let cell = source
+                    .field_for(&key)
+                    .map_or(Cell::Null, |_| Cell::Json(value));
+                visited = visit(position, &key, cell);
+            }
+            Ok(())
+        });
+        read.map_err(|_| {
+            Failure::invalid(format!(
+                "file {name}, {position}: a row must be an object. {LAYOUTS}"
+            ))
+        })?;
+        is_wrapper = row.is_doubtful && (is_all_nested || has_rows);
+        rows += 1;
+        visited
+    })?;
+    match is_wrapper {
+        true => Err(Failure::invalid(format!(
+            "file {name}: it is one object that holds columns or rows. {LAYOUTS}. If it is a single row, end its name with .jsonl"
+        ))),
+        false => Ok(rows),
+    }
+}
+
+/// A row with the keys of [`Source::with_columns`]. What is no object stays as it is.
+pub(super) fn renamed<'r>(source: &Source, row: &'r str) -> Cow<'r, str> {
+    if source.columns().is_none_or(|it| it.is_empty()) {
+        return row.into();
+    }
+    let mut text = "{".to_owned();
+    let read = each_member::<serde_json::Error>(row, |key, value| {
+        if let Some(field) = source.field_for(&key) {
+            let comma = if text.len() > 1 { "," } else { "" };
+            text.extend([comma, &Value::from(field).to_string(), ":", value]);
+        }
+        Ok(())
+    });
+    read.map_or(row.into(), |()| (text + "}").into())
+}
