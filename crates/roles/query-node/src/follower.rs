@@ -215,7 +215,7 @@ impl Follower {
         shard: &Arc<ServedShard>,
         manifest: &Manifest,
     ) -> Result<(), Failure> {
-        let lagging = Lagging {
+        let lagging = LaggingShard {
             shard: Arc::clone(shard),
             next: manifest.covers_lsn.next(),
             upto: manifest.last_lsn(),
