@@ -44,6 +44,8 @@ mod repair;
 mod scratch;
 mod uncached;
 
+use info::check_hash;
+pub(crate) use info::check_size;
 pub use info::{Digest, ObjectInfo};
 pub(crate) use owner::OWNER;
 
@@ -632,22 +634,6 @@ pub(crate) async fn verified<'a>(
             }
         },
     ))
-}
-
-pub(crate) fn check_size(info: &ObjectInfo, found: u64) -> Result<(), StorageError> {
-    if found == info.size {
-        return Ok(());
-    }
-    let problem = format!("it has {found} bytes, not {}", info.size);
-    Err(StorageError::damaged(&info.path, problem))
-}
-
-fn check_hash(info: &ObjectInfo, found: Digest) -> Result<(), StorageError> {
-    if found == info.blake3 {
-        return Ok(());
-    }
-    let problem = format!("its BLAKE3 is {found}, not {}", info.blake3);
-    Err(StorageError::damaged(&info.path, problem))
 }
 
 /// Hashes bytes, off the async threads if there are many.

@@ -4,7 +4,6 @@ use std::fmt;
 
 use holdfast_crypto::{Header, KeyId};
 
-use super::check_hash;
 use crate::{ObjectPath, StorageError};
 
 /// The BLAKE3 hash of an object's bytes.
@@ -82,4 +81,20 @@ impl ObjectInfo {
         }
         check_hash(self, Digest::of(bytes))
     }
+}
+
+pub(crate) fn check_size(info: &ObjectInfo, found: u64) -> Result<(), StorageError> {
+    if found == info.size {
+        return Ok(());
+    }
+    let problem = format!("it has {found} bytes, not {}", info.size);
+    Err(StorageError::damaged(&info.path, problem))
+}
+
+pub(super) fn check_hash(info: &ObjectInfo, found: Digest) -> Result<(), StorageError> {
+    if found == info.blake3 {
+        return Ok(());
+    }
+    let problem = format!("its BLAKE3 is {found}, not {}", info.blake3);
+    Err(StorageError::damaged(&info.path, problem))
 }
