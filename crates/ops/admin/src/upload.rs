@@ -295,7 +295,10 @@ fn receive(
             }
             if total > BUFFER_BYTES && received >= measured_until {
                 measured_until = received + MEASURE_BYTES;
-                let free = runtime.block_on(store.disk_space())?.free;
+                let free = store
+                    .cache_disk_space()
+                    .map_err(|error| no_room(&error))?
+                    .free;
                 // Half is left for the log and the segments of these rows.
                 if total - received > free.saturating_sub(store.space().reserve()) / 2 {
                     return Err(no_room(&"its disk is too full"));
@@ -313,7 +316,7 @@ fn receive(
             ))),
         }
     };
-    let all = store.scratch(&mut |out| copy(out).map_err(io::Error::other));
+    let all = store.scratch_in_cache(&mut |out| copy(out).map_err(io::Error::other));
     let mut all = all.map_err(|error| {
         error
             .downcast::<Failure>()

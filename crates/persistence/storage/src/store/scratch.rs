@@ -30,6 +30,26 @@ impl Store {
         scratch_in(self.scratch_folder_of(collection), fill)
     }
 
+    /// Like [`Self::scratch`], always in the folder of the cache: for rows whose collection may not exist
+    /// yet, and may be encrypted.
+    ///
+    /// # Errors
+    /// As [`Self::scratch`].
+    pub fn scratch_in_cache(
+        &self,
+        fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Bytes> {
+        scratch_in(&self.cache_folder, fill)
+    }
+
+    /// The space on the disk of [`Self::scratch_in_cache`]. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn cache_disk_space(&self) -> io::Result<DiskSpace> {
+        fs::create_dir_all(&self.cache_folder).and_then(|()| space_of(&self.cache_folder))
+    }
+
     fn scratch_folder_of(&self, collection: CollectionId) -> &Path {
         match self.keys.write_key_id(collection) {
             Ok(None) => &self.scratch_folder,
