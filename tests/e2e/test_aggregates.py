@@ -4,11 +4,14 @@ import itertools
 import json
 import random
 import sqlite3
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
+import bulk
+import numpy as np
 import pytest
 from expect import PARAMETER, refused
-from pymilvus import AnnSearchRequest, DataType, Function, FunctionType, RRFRanker, WeightedRanker
+from pymilvus import AnnSearchRequest, DataType, Function, FunctionType, MilvusClient, RRFRanker, WeightedRanker
 from pymilvus.client.search_aggregation import SearchAggregation, TopHits
 from test_rest import rest  # noqa: F401
 
@@ -162,6 +165,20 @@ def test_groups_are_ordered_by_their_aggregates(client, simple):
             simple, "", ["sold", "sum(n)"], group_by_fields=["sold"], order_by_fields=[order], limit=2
         )
         assert list(groups) == [{"sold": sold, "sum(n)": total} for sold, total in expected]
+
+
+@pytest.mark.process
+def test_modest_groups_and_patterns_fit_a_small_budget(start_server):
+    server = start_server(env={"HOLDFAST_MEMORY_BUDGET": str(128 << 20)})
+    with closing(MilvusClient(server.uri)) as client:
+        client.create_collection("c", 2, metric_type="L2", consistency_level="Strong")
+        client.insert("c", [{"id": -1, "vector": [0, 0], "code": "E7-1234"}])
+        patterns = " or ".join(f'code =~ "E{number}-[0-9]{{4}}"' for number in range(40))
+        assert ids(client.query("c", patterns, ["id"])) == [-1]
+        bulk.insert(client, "c", 0, np.zeros((99_000, 2), np.float32))
+        options = {"group_by_fields": ["id"], "order_by_fields": ["id:desc"], "limit": 1}
+        [last] = client.query("c", "", ["count(*)", "sum(id)", "max(id)"], **options)
+        assert last == {"count(*)": 1, "sum(id)": 98_999, "max(id)": 98_999}
 
 
 def test_a_sum_is_right_or_an_error(client, simple):

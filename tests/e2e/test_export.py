@@ -235,6 +235,12 @@ def test_times_in_the_filter_are_in_the_zone_of_the_collection(exports, tmp_path
     assert list(read(done["file"])["id"]) == [22, 23]
 
 
+@pytest.mark.parametrize(("time", "cause"), [("2025-05-01 10:00:00", "no time zone"), ("10M ago", "name of its unit")])
+def test_an_ambiguous_moment_is_refused_with_its_cause(exports, tmp_path, time, cause):
+    with pytest.raises(RuntimeError, match=cause):
+        exports.run("any", tmp_path, "--at", time)
+
+
 def test_a_failed_export_leaves_the_folder_as_it_was(exports, tmp_path):
     create_small(exports.client, "small")
     exports.client.insert("small", [{"id": 1, "v": [0, 1]}])

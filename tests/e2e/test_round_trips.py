@@ -173,8 +173,8 @@ def test_rows_survive_copy_export_and_import(server, client, name, target, seed)
         source.insert()
     expected = stored(client, name)
 
-    def check(way, collection=name):
-        found = stored(target.client, collection)
+    def check(way):
+        found = stored(target.client, name)
         assert found.keys() == expected.keys(), way
         for field, values in expected.items():
             assert found[field] == values, f"{way}: field {field}"
@@ -189,4 +189,10 @@ def test_rows_survive_copy_export_and_import(server, client, name, target, seed)
         target.client.truncate_collection(name)
         assert target.run(name, file) == ""
         check(form)
+    target.client.drop_collection(name)
+    # The first file brings the schema.
+    for form in ("parquet", "jsonl"):
+        Operator(target.server, None).run("import", str(target.folder / f"{name}.{form}"))
+        check(f"holdfast import of {form}")
+        target.client.truncate_collection(name)
     target.client.drop_collection(name)
