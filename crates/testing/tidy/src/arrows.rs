@@ -119,9 +119,9 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("keys", "types crypto runtime meta storage-s3"),
     // Operations: what the command line, the HTTP endpoints and a console share.
     ("stores", "*"),
-    ("region", "crypto *"),
+    ("region", "*"),
     ("settings", "*"),
-    ("recovery", "crypto *"),
+    ("recovery", "*"),
     // The change stream. Not in the proxy, because it reads the log and the object store.
     ("changes", "*"),
     // A client of the public API, which must work with servers that are not Holdfast.
