@@ -108,6 +108,16 @@ impl Draft<'_> {
 
     fn drop_excluded(&mut self) {
         let (schema, mut gone) = (&mut self.schema, self.options.exclude.clone());
+        // Programs that remove a column from an export may keep its metadata.
+        let filled = schema.fields.iter().filter(|it| !it.is_function_output);
+        let names = filled
+            .map(|it| &it.name)
+            .chain(schema.struct_array_fields.iter().map(|it| &it.name));
+        gone.extend(
+            names
+                .filter(|it| self.profile.rows > 0 && self.profile.column(it).is_none())
+                .cloned(),
+        );
         schema.functions.retain(|function| {
             let stays = !function
                 .input_field_names

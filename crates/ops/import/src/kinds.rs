@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     LocalTime,
     Geometry,
     Text,
-    /// Text such as `1,5`, `12 kg` or `31/01/2024`.
+    /// Text such as `1,5`, `12 kg`, `[0.5 ... 2]` or `31/01/2024`.
     Formatted,
     Bytes,
     EmptyList,
@@ -117,6 +117,7 @@ fn untyped(text: &str) -> (Kind, Option<usize>) {
         Some(Kind::Double) if !text.contains(['.', '+', '-']) => Kind::Text,
         Some(Kind::Double) if may_be_thousands(text) => Kind::DoubleOrThousands,
         Some(kind) => kind,
+        None if text.starts_with(['[', '{']) && text.ends_with([']', '}']) => Kind::Formatted,
         None => string(text),
     };
     (kind, None)

@@ -150,6 +150,14 @@ fn plan(
         "file {}: it has no rows",
         files.groups[0].name
     );
+    let mut empty = files.groups.iter().filter(|it| it.rows == 0);
+    if let Some(first) = empty.next() {
+        notes.push(format!(
+            "Files without rows: {}, such as {}.",
+            1 + empty.count(),
+            first.name
+        ));
+    }
     layout::check_columns(&profile, options, &mut notes)?;
     let mut new = wire::CollectionSchema::default();
     let (schema, properties) = match existing {

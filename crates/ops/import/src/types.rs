@@ -176,7 +176,7 @@ fn why_general(column: &Column) -> Option<String> {
             .example(Kind::Formatted)
             .filter(|_| 2 * prose < column.values())?;
         return Some(format!(
-            "{example} is neither a number like 1234.5 nor a time like 2024-01-31"
+            "{example} is not a number like 1234.5, a time like 2024-01-31, or JSON"
         ));
     };
     if let Some((_, (_, other))) = kinds().find(|it| it.0.family() != usual) {
