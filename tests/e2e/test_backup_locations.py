@@ -119,7 +119,7 @@ endpoint = "{proxy.endpoint}"
     operator.create("nightly")
     assert any(name.startswith("dr/nightly/") for name in bucket.names())
     proven = operator.run("backup", "verify", "nightly", "--from", "offsite", "--restore")
-    assert "restored on trial" in proven
+    assert "passed a test restore" in proven
     with closing(MilvusClient(server.uri)) as client:
         before = fingerprint(client, "stored")
         operator.run("restore", "collection", "stored", "--from", "offsite/nightly", "--as", "copy")

@@ -261,7 +261,7 @@ async fn run(
             (Err(silent), Some(local)) if silent.is::<holdfast_client::NoServer>() => {
                 let server = &flags.server;
                 let instead = format!(
-                    "no server answers at {server}, so the place is read from this machine"
+                    "no server answers at {server}, so the location is read from this machine"
                 );
                 let (mut report, progress) = match local::can_run(&task) {
                     Ok(()) => run_here(local, &task).await.context(instead.clone())?,

@@ -10,7 +10,7 @@ use holdfast_storage::mirror::bootstrap::Completeness;
 use crate::cli::{BootstrapFlags, parse_backup};
 
 /// Advice for objects that may come from a copy.
-const AS_COPIED: &str = "definitions, users and roles are as this object store has them. If it is a copy, later \
+const AS_COPIED: &str = "schemas, users and roles are as this object store has them. If it is a copy, later \
     changes are undone: drop the users and API keys again that were dropped since, and repeat revocations and new passwords\n";
 
 /// Runs the command. Returns its output, and an error if more than the last writes is missing.

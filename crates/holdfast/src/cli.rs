@@ -400,7 +400,7 @@ fn roles() -> PossibleValuesParser {
     let roles = [
         ("log-node", "Keeps copies of the log"),
         ("proxy", "Serves the public API"),
-        ("coordinator", "Manages definitions and background jobs"),
+        ("coordinator", "Manages schemas and background jobs"),
         ("stream-node", "Takes writes, and serves unflushed rows"),
         ("query-node", "Serves flushed rows"),
         ("worker", "Builds indexes and merges segments"),

@@ -346,7 +346,7 @@ fn applied(all: &[Applied], list: &SalvageList) -> String {
     }
     for salvage in list.salvages.iter().filter(|it| !it.definitions.is_empty()) {
         text += &format!(
-            "{} has changed these definitions; except for new collections, partitions and fields, repeat by hand what you need:\n  {}\n",
+            "{} has made these schema changes; except for new collections, partitions and fields, repeat by hand what you need:\n  {}\n",
             salvage.site,
             salvage.definitions.join("\n  ")
         );

@@ -85,7 +85,7 @@ pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
         BackupTask::VerifyByRestore(backup) => {
             let collections = report.backups.iter().flat_map(|found| &found.collections);
             format!(
-                "backup {} is whole: its {} collections were restored on trial, and queries return all of their {} rows with the values in the backup\n",
+                "backup {} is whole: its {} collections passed a test restore, and queries return all of their {} rows with the values in the backup\n",
                 backup.name,
                 collections.clone().count(),
                 collections.map(|collection| collection.rows).sum::<u64>()

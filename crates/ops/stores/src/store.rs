@@ -458,7 +458,7 @@ impl StoreConfig {
             }
             (None, Some(options)) => (options.clone(), credentials(&options)?),
             (None, None) => bail!(
-                "store.kind is \"local\": there is no bucket to check; --place names one for backups"
+                "store.kind is \"local\": there is no bucket to check; --location names one for backups"
             ),
         };
         options.validate().map_err(anyhow::Error::msg)?;

@@ -425,7 +425,7 @@ fn second_bucket(facts: &Facts) -> Vec<Gap> {
     if second.lag_ms / 1000 > LAG_SECONDS_MAX {
         problems.push(format!("it is {} s behind", second.lag_ms / 1000));
     }
-    let remedy = "holdfast store check --config FILE --place LOCATION";
+    let remedy = "holdfast store check --config FILE --location LOCATION";
     let problems = problems.into_iter();
     problems
         .map(|problem| gap(format!("second bucket: {problem}"), remedy))
