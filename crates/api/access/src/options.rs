@@ -16,7 +16,7 @@ pub struct Options {
     /// Password that `root` gets at the first start with authentication. Without one, a password is
     /// generated and printed once.
     pub root_password: Option<Secret>,
-    /// File with that password. Empty: none.
+    /// File with `root_password`. Empty: none.
     pub root_password_file: PathBuf,
     /// Resets `root` to the configured password at every start. Use it if the password is lost.
     pub reset_root_password: bool,

@@ -18,7 +18,7 @@ pub struct Options {
     /// A file of 32 random bytes: the root key `file/default`. It encrypts a new server and every new
     /// database, unless `default_key` names another.
     pub key_file: PathBuf,
-    /// A folder of such files. The file `NAME` is the root key `file/NAME`.
+    /// A folder of key files. The file `NAME` is the root key `file/NAME`.
     pub key_dir: PathBuf,
     /// The root keys of new databases that name none, separated by commas, such as `vault/holdfast`.
     pub default_key: String,
@@ -30,7 +30,7 @@ pub struct Options {
     pub outage_grace: Duration,
     /// The transit engine of Vault or OpenBao, for the root keys `vault/NAME`.
     pub vault: VaultOptions,
-    /// Further such servers. The keys of `[encryption.vaults.west]` are `west/NAME`.
+    /// Further Vault servers. The keys of `[encryption.vaults.west]` are `west/NAME`.
     pub vaults: BTreeMap<String, VaultOptions>,
     /// AWS KMS, for the root keys `aws-kms/ID`, where `ID` is a key id, an alias or an ARN.
     pub aws_kms: KmsOptions,
@@ -40,7 +40,7 @@ pub struct Options {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct VaultOptions {
-    /// Its URL. Empty: it is not used.
+    /// URL of the Vault or OpenBao server. Empty: it is not used.
     pub address: String,
     /// A file with the token. It is read for each request, so Vault Agent can renew it.
     pub token_file: PathBuf,

@@ -100,7 +100,8 @@ pub struct Config {
     /// The kind of process. It is not a setting.
     #[serde(skip)]
     pub kind: Kind,
-    /// Roles of this process.
+    /// Roles of this process: `proxy`, `coordinator`, `stream-node`, `query-node`, `worker`,
+    /// `log-node` or `all`.
     pub roles: Vec<ConfiguredRole>,
     /// Name of this node: unique in the cluster, and the same at every start.
     pub node: String,
@@ -114,10 +115,10 @@ pub struct Config {
     /// Address (`host:port`) at which other processes reach the log-node. Empty: the one it listens
     /// on.
     pub log_node_advertised: String,
-    /// Address that all other roles listen on for calls within the cluster.
+    /// Address that all roles but log-node listen on for calls within the cluster.
     pub rpc_address: SocketAddr,
-    /// Address (`host:port`) at which other processes reach these roles. Empty: the one they listen
-    /// on.
+    /// Address (`host:port`) at which other processes reach `rpc_address`. Empty: that address
+    /// itself.
     pub rpc_advertised: String,
     /// Share of work that this node gets, relative to other nodes with the same role.
     pub weight: f64,
@@ -134,7 +135,7 @@ pub struct Config {
     /// Address of the console (`/ui/`), of `/healthz`, `/readyz`, `/metrics`, `/status` and
     /// `/version`.
     pub http_address: SocketAddr,
-    /// Memory that data and queries may use; see how it is divided. 0 is half of the machine's
+    /// Memory that data and queries may use, such as `"8GiB"`. 0 is half of the machine's
     /// memory, or of the lowest limit that a container or systemd's `MemoryMax=` sets for the
     /// process. Below 64 MiB there is a warning.
     pub memory_budget: Size,
@@ -147,7 +148,7 @@ pub struct Config {
     /// coordinator starts with a higher number.
     pub channels: u32,
     /// A process that has been silent for this long counts as dead. Other processes often notice a
-    /// failure earlier.
+    /// failure earlier. From 2s to 60s.
     #[serde(with = "humantime_serde")]
     pub session_ttl: Duration,
     /// After SIGTERM a proxy reports that it is not ready, but keeps answering for this long. Set
