@@ -102,7 +102,9 @@ def park(server, servers) -> None:
     wait_until("the neighbour is written", lambda: succeeds(lambda: put(server, range(40), "x" * 60_000)), TIMEOUT)
     logs = [it.log for it in servers]
     wait_until("both are parked", lambda: sum(it.read_text().count("parked the records") for it in logs) >= 2, TIMEOUT)
-    assert len(rows(server)) == 40
+    query = {"collectionName": "books", "filter": "id >= 0", "outputFields": ["id"], "consistencyLevel": "Strong"}
+    wait_until("the neighbour is read", lambda: succeeds(lambda: call(server, "entities/query", **query)), TIMEOUT)
+    assert len(call(server, "entities/query", **query)) == 40
 
 
 def test_a_locked_database_leaves_the_log_and_loses_nothing(tmp_path, start_server):
