@@ -2,13 +2,13 @@
 
 import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
 import markers
 import pytest
 from backups import Operator, moment
-from conftest import wait_for_indexes
 from files import files_in
 from importing import Importer
 from markers import check, key, leaks, rows
@@ -21,6 +21,7 @@ from test_second_bucket import wait_for_second
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 ALL = range(100)
+NO_SCRUBS = ON_COMMAND | {"HOLDFAST_SCRUB__INTERVAL": "0s", "HOLDFAST_SCRUB__QUICK_INTERVAL": "0s"}
 
 
 def root_keys(folder: Path, *names: str) -> dict[str, str]:
@@ -43,7 +44,11 @@ def fill(client: MilvusClient, name: str = "books") -> None:
     markers.create(client, name)
     client.insert(name, rows([*ALL, 100]))
     client.flush(name)
-    wait_for_indexes(client, name)
+    wait_until(
+        "the indexes are built",
+        lambda: not [it for it in ("vector", "text") if client.describe_index(name, it)["pending_index_rows"]],
+        120,
+    )
     client.delete(name, ids=[key(100)])
     client.flush(name)
 
@@ -129,7 +134,7 @@ def test_no_way_of_writing_or_recovering_leaves_a_row_readable(start_server, tmp
 
 def test_rows_move_between_keyrings_and_a_lock_holds_up_nobody_else(start_server, tmp_path):
     keys = tmp_path / "keys"
-    server = start_server(env=root_keys(keys, "a", "b") | INDEXED | ON_COMMAND)
+    server = start_server(env=root_keys(keys, "a", "b") | INDEXED | NO_SCRUBS)
     operator = Operator(server, tmp_path / "backups")
     with closing(database(server, "a", "a")) as a, closing(database(server, "b", "b")) as b:
         fill(a)
@@ -168,7 +173,7 @@ def test_rows_move_between_keyrings_and_a_lock_holds_up_nobody_else(start_server
 def test_a_bucket_is_read_by_ranges_and_repaired_from_the_plain_cache(start_server, tmp_path, s3, request):
     proxy, keys, store = S3Proxy(s3), tmp_path / "keys", s3.client()
     request.addfinalizer(proxy.stop)
-    server = start_server(env=s3.behind(proxy) | root_keys(keys, "a") | ON_COMMAND)
+    server = start_server(env=s3.env(endpoint=proxy.endpoint) | root_keys(keys, "a") | NO_SCRUBS)
 
     def content(name: str) -> bytes:
         return store.get_object(Bucket=BUCKET, Key=name)["Body"].read()
@@ -186,12 +191,14 @@ def test_a_bucket_is_read_by_ranges_and_repaired_from_the_plain_cache(start_serv
 
     with closing(database(server, "a", "a")) as a, closing(database(server, "plain")) as plain:
         encrypted = requests_of_a_cold_search(a, rows(range(500)))
-        [name] = [it for it in s3.names("data/") if it.endswith("/keys")]
+        [name] = [it for it in s3.names() if it.endswith("/keys")]
         others = [
             {"id": f"other_key{n:06}", "text": f"other_text number{n}", "vector": [n, 0, 0, 0]} for n in range(500)
         ]
         assert 0 < encrypted == requests_of_a_cold_search(plain, others)
-        assert [it for it in s3.names() if it.startswith(("data/", "man/")) and markers.has_marker(content(it))] == []
+        assert [
+            it for it in s3.names() if {"data", "man"} & set(it.split("/")) and markers.has_marker(content(it))
+        ] == []
 
         original = content(name)
         store.put_object(Bucket=BUCKET, Key=name, Body=original[:-1] + bytes([original[-1] ^ 1]))
@@ -214,17 +221,15 @@ def test_a_job_encrypts_a_database_while_it_serves(start_server, tmp_path):
         assert leaks(operator.folder)
         written, seen = list(ALL), set()
 
-        def has_ended() -> bool:
-            client.insert("books", rows([len(written)]))
-            written.append(len(written))
-            check(client, "books", written)
-            jobs = json.loads(operator.run("jobs", "list", "--json"))["jobs"]
-            assert "failed" not in [it["state"] for it in jobs], jobs
-            return all(it["state"] == "completed" for it in jobs)
-
         for command in (["encrypt", "a", "--key", "file/a"], ["rotate", "a"]):
-            operator.run("keys", *command)
-            wait_until("the job has ended", has_ended, 120)
+            with ThreadPoolExecutor() as pool:
+                job, has_ended = pool.submit(operator.run, "keys", *command), False
+                while not has_ended:
+                    has_ended = job.done()
+                    client.insert("books", rows([len(written)]))
+                    written.append(len(written))
+                    check(client, "books", written)
+                job.result()
             operator.folder = tmp_path / command[0]
             operator.create("b")
             assert leaks(operator.folder) == []
