@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 
 import numpy as np
 import traffic
@@ -23,6 +23,8 @@ WARM_UP = 4
 #: Seconds after which nothing is left of the work that a call has caused.
 SETTLE = 12
 INSERTS_A_SECOND = 200
+#: Beside those inserts. On a saturated machine they would share batches, and cost less than what is subtracted.
+SEARCHES_A_SECOND = 200
 #: Not the proxy: any number of those can be added.
 SEARCH_ROLES = ("query-node", "stream-node", "log-node")
 
@@ -103,6 +105,7 @@ def with_fresh_rows(bench: Bench, under: Deployment, client: MilvusClient, nodes
     bench.warm_up(under, WARM_UP / 2)
     bench.measure("unflushed", nodes, under, idle, calls)
     writes = traffic.inserts(-bench.queries, 32, INSERTS_A_SECOND, "fresh")
+    calls = replace(calls, rate=SEARCHES_A_SECOND)
     bench.measure("beside inserts", nodes, under, bench.background(under, writes), calls, writes)
     client.release_partitions(NAME, ["fresh"])
     client.drop_partition(NAME, "fresh")
