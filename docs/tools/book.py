@@ -44,7 +44,8 @@ def main() -> None:
         raise SystemExit("mdbook is not installed: run `cargo install mdbook`, or install it from conda-forge")
     check()
     with tempfile.TemporaryDirectory() as folder:
-        shutil.copy(Path(__file__).with_name("book.toml"), folder)
+        for name in ("book.toml", "book.css"):
+            shutil.copy(Path(__file__).with_name(name), folder)
         stage(Path(folder, "src"))
         subprocess.run(["mdbook", "build", folder, "--dest-dir", BOOK], check=True)
     # mdBook's own index is a copy of the first page, whose links would lead nowhere from this folder.

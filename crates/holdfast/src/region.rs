@@ -15,14 +15,14 @@ pub(crate) enum RegionCommand {
     Status,
     /// Make the standby at --server the primary. Nothing is lost, and calls wait meanwhile.
     Switchover {
-        /// The group, if there are several primaries.
+        /// The replication group, if there are several primaries.
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
     },
     /// Make the standby at --server the primary without the old one. Writes that have not arrived
     /// are salvaged when that comes back.
     Failover {
-        /// The group, if there are several primaries.
+        /// The replication group, if there are several primaries.
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
         /// Confirm that clients no longer reach the old primary.
@@ -42,7 +42,7 @@ pub(crate) enum RegionCommand {
     /// Make the site at --server the home of a database: its primary, while others have theirs
     /// elsewhere. The first time, the database must be empty.
     Move {
-        /// Its name, which becomes that of its group.
+        /// Its name, which becomes that of its replication group.
         database: String,
     },
     /// Compare the rows, definitions and users of all sites. Fails if they differ.

@@ -247,7 +247,7 @@ export function timelinePage(query) {
           ),
       );
   return [
-    heading("Timeline", "Go back to any moment of the recovery window. It needs no backup."),
+    heading("Timeline", "Point-in-time recovery restores any moment of the window. It needs no backup."),
     card("", picker),
     content,
     !target.collectionName && droppedCard(target.dbName),
