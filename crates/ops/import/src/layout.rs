@@ -24,8 +24,9 @@ pub(crate) fn is_left_out(column: &Column, options: &Options) -> bool {
     options.exclude.contains(&column.name) || (is_noise && !is_wanted)
 }
 
-/// Refuses options that name no column, and a first line that is not a header.
+/// Refuses options that name no column, a first line that is not a header, and ambiguous numbers.
 pub(crate) fn check_columns(
+    first_file: &str,
     profile: &Profile,
     options: &Options,
     notes: &mut Vec<String>,
@@ -56,6 +57,12 @@ pub(crate) fn check_columns(
         }
     }
     if let Some(column) = used.find(|it| it.name.parse::<f64>().is_ok_and(f64::is_finite)) {
+        // Years may be names, but hardly that of the first column. Spark writes no header by default.
+        ensure!(
+            column.name != profile.columns[0].name,
+            "file {first_file}, line 1: it begins with the number {}, so it seems to be a row. Add a header above it; if it is the header, give that column to --rename",
+            column.name
+        );
         notes.push(format!(
             "The first line is read as the header, although it has the number {}. If it is a row, add a header above it.",
             column.name
@@ -64,6 +71,35 @@ pub(crate) fn check_columns(
     notes.extend(profile.total_row.iter().map(|example| {
         format!("The last row has {example}, and is imported like any other. If it is a totals row, remove it.")
     }));
+    check_points(profile, options)
+}
+
+/// Refuses `12.000` in files that also have decimal commas.
+fn check_points(profile: &Profile, options: &Options) -> anyhow::Result<()> {
+    let has_decimal_comma = |text: &str| {
+        text.rsplit_once(',')
+            .is_some_and(|(_, end)| end.len() != 3 && end.parse::<u64>().is_ok())
+    };
+    let mut formatted = profile
+        .columns
+        .iter()
+        .filter_map(|it| it.example(Kind::Formatted));
+    let Some(comma) = formatted.find(|it| has_decimal_comma(&it.text)) else {
+        return Ok(());
+    };
+    for column in &profile.columns {
+        if let Some(point) = column.example(Kind::DoubleOrThousands)
+            && column.has_only(&[Kind::Integer, Kind::DoubleOrThousands])
+            && !options.types.contains_key(&column.name)
+        {
+            bail!(
+                "{}, column {:?}: the point in {} may separate thousands, because {comma} has a decimal comma. Write numbers like 1234.5, or give the column a --type",
+                point.place,
+                column.name,
+                point.text
+            );
+        }
+    }
     Ok(())
 }
 

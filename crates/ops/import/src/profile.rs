@@ -27,7 +27,8 @@ const NAME_BYTES_MAX: usize = 1_024;
 pub(crate) struct Example {
     /// Its file, and its line or row.
     pub(crate) place: String,
-    text: String,
+    /// Its beginning.
+    pub(crate) text: String,
 }
 
 impl fmt::Display for Example {

@@ -158,7 +158,7 @@ fn plan(
             first.name
         ));
     }
-    layout::check_columns(&profile, options, &mut notes)?;
+    layout::check_columns(&files.groups[0].name, &profile, options, &mut notes)?;
     let mut new = wire::CollectionSchema::default();
     let (schema, properties) = match existing {
         Some(existing) => {

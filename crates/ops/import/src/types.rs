@@ -145,6 +145,14 @@ fn doubt(column: &Column, found: &DataType) -> Option<String> {
             "In column {name:?}, the point of {example} is read as a decimal point. If it separates thousands, write the numbers without it."
         ));
     }
+    if let Some(example) = column
+        .example(Kind::Integer)
+        .filter(|it| may_be_time(name, &it.text))
+    {
+        return Some(format!(
+            "Column {name:?} stays a number. If {example} is a time, write it like 2024-01-31T12:00:00Z."
+        ));
+    }
     let ((other, example), first) = (column.other_length.as_ref()?, column.length?);
     (found.element() == Some(&DataType::Double) && column.length_max >= USUAL_DIM_MIN).then(|| {
         format!(
@@ -152,6 +160,16 @@ fn doubt(column: &Column, found: &DataType) -> Option<String> {
             example.place
         )
     })
+}
+
+/// Whether an integer may be the milliseconds that pandas writes to JSON, or the days of a spreadsheet.
+fn may_be_time(column: &str, integer: &str) -> bool {
+    let name = column.to_lowercase();
+    match integer.parse::<u64>() {
+        Ok(1_000_000_000_000..2_000_000_000_000) => true,
+        Ok(20_000..60_000) => name.contains("date") || name.ends_with("day"),
+        _ => false,
+    }
 }
 
 /// Why a column is text or JSON, if a user may have expected another type.
@@ -175,12 +193,16 @@ fn why_general(column: &Column) -> Option<String> {
         let example = column
             .example(Kind::Formatted)
             .filter(|_| 2 * prose < column.values())?;
+        if example.text.parse::<f64>().is_ok() {
+            return Some(format!("{example} has quotes. --type makes it a double"));
+        }
         return Some(format!(
             "{example} is not a number like 1234.5, a time like 2024-01-31, or JSON"
         ));
     };
     if let Some((_, (_, other))) = kinds().find(|it| it.0.family() != usual) {
-        let advice = match column.is_untyped {
+        let is_marker = other.text.len() <= 8 && !other.text.contains(char::is_numeric);
+        let advice = match column.is_untyped && is_marker {
             true => ". If that stands for no value, give it to --null",
             false => "",
         };
