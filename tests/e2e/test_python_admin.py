@@ -93,7 +93,7 @@ def test_mistakes_are_undone(holdfast, shop, tmp_path):
     client.delete("books", ids=[0])
     restored = admin.restore("books", at=then)
     assert (restored.database, restored.name, restored.rows, bool(restored.previous)) == ("shop", "books", ROWS, True)
-    assert admin.undo_restore("books").name == "books"
+    assert admin.undo_restore("books").rows == ROWS - 1
     assert rows(client, "books", "id") == [(key,) for key in range(1, ROWS)]
     old = admin.restore_backup("first", "books", location=location, to="old")
     assert (old.database, old.name, old.rows) == ("shop", "old", ROWS)

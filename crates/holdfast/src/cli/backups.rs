@@ -50,7 +50,7 @@ impl RemoteFlags {
 /// The login and the certificates for --server.
 #[derive(Debug, Args)]
 pub(crate) struct LoginFlags {
-    /// File with `user:password` or an API key.
+    /// File with `user:password`, an API key or a JWT.
     #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it requires TLS.

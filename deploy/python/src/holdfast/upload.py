@@ -21,6 +21,7 @@ class ImportOptions(TypedDict, total=False):
     key: str
     generate_key: bool
     text: list[str]
+    analyzer: str
     embed: list[str]
     model_server: str
     model: str
