@@ -157,6 +157,19 @@ def test_awkward_names_in_a_folder_of_several_formats(shell, tmp_path, name):
     assert (report["skipped"], report["written"], shell("query", name)[2]["first"]) == (2, 1, 9)
 
 
+def test_partitioned_folders_keep_their_columns(shell, tmp_path, name):
+    rows = [{"id": 1, "year": 2024, "city": "São Paulo/SP"}, {"id": 2, "year": 2025, "city": None}]
+    pq.write_to_dataset(pa.Table.from_pylist(rows), tmp_path / name, partition_cols=["year", "city"])
+    shell("import", tmp_path / name)
+    assert shell("query", name) == rows
+
+
+def test_mixed_json_values_stay_as_they_are(shell, write, name):
+    values = ["123", {"b": 1}, "word", 5, None, ""]
+    shell("import", write(json.dumps([{"a": value} for value in values]), "json"))
+    assert [row["a"] for row in shell("query", name)] == values
+
+
 def test_an_existing_collection_and_its_exports(shell, client, write, tmp_path, name):
     schema = client.create_schema(auto_id=True, enable_dynamic_field=True)
     schema.add_field("pk", DataType.INT64, is_primary=True)

@@ -54,7 +54,7 @@ pub(crate) fn read(
         rows.line = row.line;
         // A survey has settled the doubt.
         if !row.is_doubtful || source.columns().is_some() {
-            return rows.add(&members::renamed(source, row.text));
+            return rows.add(&members::for_fields(source, schema, row.text));
         }
         let added = match names_a_field(row.text, schema) {
             true => rows.add(row.text),

@@ -3,7 +3,13 @@
 //!
 //! It is one request and keeps no state, so it works behind a load balancer.
 
-use std::{cell::Cell, convert::Infallible, io, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    convert::Infallible,
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use axum::{
     body::{Body, BodyDataStream},
@@ -29,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::{
     runtime::Handle,
-    sync::Semaphore,
+    sync::Mutex,
     task::spawn_blocking,
     time::{Instant, timeout},
 };
@@ -56,12 +62,27 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const UPLOADS_MAX: usize = 8;
 
 /// Limits the uploads of a process, each of which has a thread.
-#[derive(Clone)]
-pub(crate) struct Slots(Arc<Semaphore>);
+/// An upload holds the name of its database while it runs.
+#[derive(Clone, Default)]
+pub(crate) struct Slots(Arc<Mutex<Vec<Weak<str>>>>);
 
-impl Default for Slots {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(UPLOADS_MAX)))
+impl Slots {
+    /// One database gets at most half, so that slow uploads do not stop those of other tenants.
+    async fn take(&self, database: &str) -> Result<Arc<str>, Failure> {
+        let mut taken = self.0.lock().await;
+        taken.retain(|it| it.strong_count() > 0);
+        let own = taken
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|it| **it == *database);
+        if taken.len() >= UPLOADS_MAX || own.count() >= UPLOADS_MAX / 2 {
+            let why =
+                "this server is busy with other uploads: try again later, or use holdfast import";
+            return Err(Failure::new(Code::RateLimited, why));
+        }
+        let slot = Arc::from(database);
+        taken.push(Arc::downgrade(&slot));
+        Ok(slot)
     }
 }
 
@@ -106,6 +127,7 @@ pub(crate) async fn answer(
     let caller = entrance.caller(CALL, &headers, &parts.extensions).await?;
     let mut body = body.into_data_stream();
     let (UploadRequest { files, mut options }, begin) = read_head(&mut body).await?;
+    options.database.take_if(|it| it.is_empty());
     let first = files.first().map_or("", |it| &it.name);
     let names = Names {
         database: options
@@ -128,10 +150,9 @@ pub(crate) async fn answer(
     }
     let receiving = async {
         check_files(admin, &files)?;
-        let slot = slots.0.try_acquire_owned().map_err(|_| {
-            let why = format!("this server is busy with {UPLOADS_MAX} uploads: try again later, or use holdfast import");
-            Failure::new(Code::RateLimited, why)
-        })?;
+        let slot = slots
+            .take(options.database.as_deref().unwrap_or_default())
+            .await?;
         let patience = admin.proxy.options().memory_wait_max;
         let memory = admin
             .proxy

@@ -14,11 +14,14 @@ use holdfast_row_files::{
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{CollectionSchema, Failure};
 
+use crate::hive::{self, Constants};
+
 /// A file to import.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// One of this machine. It is open only while it is read, because a folder may have thousands.
-    Path(PathBuf),
+    /// One of this machine, with the columns that its folders name.
+    /// It is open only while it is read, because a folder may have thousands.
+    Path(PathBuf, Constants),
     /// One that was uploaded.
     Uploaded(Source),
 }
@@ -26,14 +29,14 @@ pub enum Input {
 impl Input {
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Path(path) => path.display().to_string(),
+            Self::Path(path, _) => path.display().to_string(),
             Self::Uploaded(source) => source.name().to_owned(),
         }
     }
 
     fn open(&self) -> anyhow::Result<Source> {
         match self {
-            Self::Path(path) => File::open(path)
+            Self::Path(path, _) => File::open(path)
                 .and_then(|file| Source::file(&self.name(), file))
                 .with_context(|| format!("cannot read {}", path.display())),
             Self::Uploaded(source) => Ok(source.clone()),
@@ -68,17 +71,14 @@ pub fn find(paths: &[PathBuf]) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
                 let (count, first) = (others.len(), first.display());
                 format!("Files of other formats are left out: {count}, such as {first}.")
             }));
-            let mut folders = files
-                .iter()
-                .filter_map(|it| it.strip_prefix(path).ok()?.parent());
-            if let Some(folder) = folders.find(|it| it.to_string_lossy().contains('=')) {
-                notes.push(format!(
-                    "Values in the names of folders, as in {}, are not imported. To keep them, write the files without partitioning.",
-                    folder.display()
-                ));
-            }
         }
-        inputs.extend(files.into_iter().map(Input::Path));
+        for file in files {
+            let constants = file
+                .strip_prefix(path)
+                .map(hive::constants)
+                .unwrap_or_default();
+            inputs.push(Input::Path(file, constants));
+        }
     }
     Ok((inputs, notes))
 }
@@ -117,6 +117,8 @@ pub(crate) struct Group {
     pub(crate) name: String,
     /// A hash of the content and the partition. No other group of the import has the same.
     pub(crate) fingerprint: u64,
+    /// After the survey, only those that the file does not have itself.
+    pub(crate) constants: Constants,
     /// Known after the survey.
     pub(crate) rows: u64,
 }
@@ -141,6 +143,11 @@ impl Group {
             let sources = sources.collect::<anyhow::Result<Vec<_>>>()?;
             let mut hasher = blake3::Hasher::new();
             hasher.update(partition.as_bytes());
+            let constants = match &inputs[0] {
+                Input::Path(_, constants) => constants.clone(),
+                Input::Uploaded(_) => Constants::new(),
+            };
+            hasher.update(&serde_json::to_vec(&constants)?);
             for source in &sources {
                 const STEP: u64 = 256 << 10;
                 for start in (0..source.bytes()).step_by(STEP as usize) {
@@ -159,6 +166,7 @@ impl Group {
                 versions: sources.iter().map(|it| it.version().to_owned()).collect(),
                 name: name_of(&sources),
                 fingerprint: u64::from_le_bytes(hash),
+                constants,
                 rows: 0,
             });
         }
@@ -201,14 +209,22 @@ impl Files {
         };
         for group in self.groups.iter().filter(|it| it.rows > 0) {
             let (sources, mut failed) = (self.open(group)?, None);
+            let (constants, rest) = hive::split(&group.constants, &self.columns, schema)?;
+            let mut complete = |mut piece: Piece| {
+                let more = hive::columns(&constants, piece.rows as usize, schema);
+                piece
+                    .columns
+                    .extend(more.with_context(|| format!("file {}", group.name))?);
+                each(group, piece)
+            };
             let mut pass_on = |piece| {
-                each(group, piece).map_err(|error| {
+                complete(piece).map_err(|error| {
                     failed = Some(error);
                     Failure::internal("stopped")
                 })
             };
             let memory = &mut self.memory();
-            let rows = read(&sources, &self.csv, schema, selection, memory, &mut pass_on);
+            let rows = read(&sources, &self.csv, &rest, selection, memory, &mut pass_on);
             failed.map_or(Ok(()), Err)?;
             let rows = rows.map_err(with_flags)?;
             self.open(group)?;

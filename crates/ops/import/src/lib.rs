@@ -8,6 +8,7 @@
 //! | `steps`      | [`run`]: survey, plan, check, create, write             |
 //! | `options`    | what users choose                                       |
 //! | `files`      | finds, identifies and reads the files                   |
+//! | `hive`       | columns in the names of folders                         |
 //! | `kinds`      | what one value looks like                               |
 //! | `profile`    | what the values of each column look like                |
 //! | `types`      | the type that holds all values of a column              |
@@ -21,6 +22,7 @@
 
 mod collection;
 mod files;
+mod hive;
 mod infer;
 mod keys;
 mod kinds;

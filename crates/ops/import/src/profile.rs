@@ -7,13 +7,14 @@ use std::{
 };
 
 use holdfast_proto::json::{read::plain, scalar};
-use holdfast_row_files::{Cell, Position, survey};
+use holdfast_row_files::{Cell, Position, Visit, survey};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::Failure;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    files::{Files, with_flags},
+    files::{Files, Group, with_flags},
+    hive::Constants,
     kinds::{self, Kind},
     report::{Observer, Stage},
 };
@@ -213,17 +214,12 @@ impl Profile {
                 profile.columns[number].add(&cell, text.as_deref(), &example);
                 Ok(())
             };
-            let rows = survey(
-                &files.open(group)?,
-                &files.csv,
-                &mut files.memory(),
-                &mut visit,
-            );
-            let rows = rows.map_err(with_flags)?;
+            let (rows, constants) = survey_group(files, group, &mut visit)?;
             if let Some((_, example)) = total.filter(|it| it.0 + 1 == rows) {
                 profile.total_row = Some(example);
             }
             files.groups[at].rows = rows;
+            files.groups[at].constants = constants;
             profile.rows += rows;
         }
         Ok(profile)
@@ -232,4 +228,37 @@ impl Profile {
     pub(crate) fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|it| it.name == name)
     }
+}
+
+/// Visits the values of a file, and those in the names of its folders unless it has these columns too.
+/// Returns its number of rows, and the constants that were visited.
+fn survey_group(
+    files: &Files,
+    group: &Group,
+    visit: Visit<'_>,
+) -> anyhow::Result<(u64, Constants)> {
+    let (sources, mut constants) = (files.open(group)?, group.constants.clone());
+    let rows = survey(
+        &sources,
+        &files.csv,
+        &mut files.memory(),
+        &mut |position, name, cell| {
+            constants.retain(|it| it.0 != name);
+            visit(position, name, cell)
+        },
+    );
+    let rows = rows.map_err(with_flags)?;
+    for (name, value) in &constants {
+        let value = value
+            .as_deref()
+            .filter(|_| files.columns.get(name) != Some(&None));
+        for row in 0..rows {
+            visit(
+                Position { row, line: None },
+                name,
+                value.map_or(Cell::Null, Cell::Untyped),
+            )?;
+        }
+    }
+    Ok((rows, constants))
 }

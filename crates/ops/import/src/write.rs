@@ -119,6 +119,10 @@ impl Writer<'_> {
             }
             Ok((self.observer)(Stage::Writing.at(done, Some(total)))?)
         })?;
+        if keys == Keys::Derived && report.skipped > 0 {
+            let note = "Rows of an earlier run stay as they are, even if it had other flags. To read them differently, name a new --collection.";
+            report.plan.notes.push(note.to_owned());
+        }
         let leftovers = Vec::from_iter(leftovers);
         if !leftovers.is_empty() && !runtime.block_on(alter(self.at, &[], &leftovers))? {
             report.plan.notes.push(format!(

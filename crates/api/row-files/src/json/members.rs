@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use holdfast_proto::json::read::each_member;
-use holdfast_types::Failure;
+use holdfast_proto::json::read::{each_member, plain};
+use holdfast_types::{CollectionSchema, DataType, Failure, FieldSchema};
 use serde_json::Value;
 
-use super::{LAYOUTS, Row, each_row};
+use super::{LAYOUTS, Row, checked, each_row};
 use crate::{Cell, Form, Memory, Position, Source, Visit};
 
 /// See [`crate::survey()`].
@@ -54,17 +54,35 @@ pub(crate) fn survey(
 }
 
 /// A row with the keys of [`Source::with_columns`]. What is no object stays as it is.
-pub(super) fn renamed<'r>(source: &Source, row: &'r str) -> Cow<'r, str> {
-    if source.columns().is_none_or(|it| it.is_empty()) {
+pub(super) fn for_fields<'r>(
+    source: &Source,
+    schema: &CollectionSchema,
+    row: &'r str,
+) -> Cow<'r, str> {
+    let is_json = |field: &FieldSchema| field.data_type == DataType::Json && !field.is_dynamic;
+    if source
+        .columns()
+        .is_none_or(|it| it.is_empty() && !schema.fields.iter().any(is_json))
+    {
         return row.into();
     }
     let mut text = "{".to_owned();
     let read = each_member::<serde_json::Error>(row, |key, value| {
         if let Some(field) = source.field_for(&key) {
             let comma = if text.len() > 1 { "," } else { "" };
+            let is_string = schema.field(field).is_some_and(is_json) && is_plain_string(value);
+            let encoded = is_string.then(|| Value::from(value).to_string());
+            let value = encoded.as_deref().unwrap_or(value);
             text.extend([comma, &Value::from(field).to_string(), ":", value]);
         }
         Ok(())
     });
     read.map_or(row.into(), |()| (text + "}").into())
+}
+
+/// A JSON field reads a string as JSON text, which is how exports and bulk writers mean it. In a column of
+/// mixed values, other strings must stay strings, also `"123"`.
+fn is_plain_string(value: &str) -> bool {
+    let is_encoded = |text: &str| text.starts_with(['"', '[', '{', 'n']) && checked(text).is_ok();
+    value.starts_with('"') && plain(value).is_ok_and(|it| !is_encoded(&it))
 }
