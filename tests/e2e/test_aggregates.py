@@ -171,8 +171,8 @@ def test_groups_are_ordered_by_their_aggregates(client, simple):
 def test_modest_groups_and_patterns_fit_a_small_budget(start_server):
     server = start_server(env={"HOLDFAST_MEMORY_BUDGET": str(128 << 20)})
     with closing(MilvusClient(server.uri)) as client:
-        client.create_collection("c", 2, metric_type="L2", consistency_level="Strong")
-        client.insert("c", [{"id": -1, "vector": [0, 0], "code": "E7-1234"}])
+        client.create_collection("c", 2, vector_field_name="v", metric_type="L2", consistency_level="Strong")
+        client.insert("c", [{"id": -1, "v": [0, 0], "code": "E7-1234"}])
         patterns = " or ".join(f'code =~ "E{number}-[0-9]{{4}}"' for number in range(40))
         assert ids(client.query("c", patterns, ["id"])) == [-1]
         bulk.insert(client, "c", 0, np.zeros((99_000, 2), np.float32))

@@ -47,7 +47,7 @@ REFUSED = {
     "pandas.json": 'orient="records"',
     "geopandas-mercator.parquet": "to_crs(4326)",
     "geopandas-mercator.geojson": "to_crs(4326)",
-    "spark.csv": "first line must name the fields",
+    "spark.csv": "in Spark",
     "spark-header.csv": "in Spark",
 }
 
@@ -125,6 +125,7 @@ WRONG = {
     "date.csv": ("id,day\n1,01/02/2024\n", "line 2", "with the year first"),
     "shortened.csv": (f"id,vector\n1,{np.zeros(1536)}\n", "line 2", "field vector: NumPy has printed ..."),
     "type.jsonl": ('{"id": 1}\r\n\r\n{"id": 2, "stock": "x"}\r\n', "line 3", "field stock"),
+    "element.jsonl": ('{"id": 1}\n{"id": 2, "vector": [1, null]}', "line 2", "field vector"),
     "long.json": (json.dumps([{"id": 1}, {"id": 2, "title": "x" * 21}], indent=1), "line 5", "field title"),
     "no-key.jsonl": ('{"id": 1}\n{"stock": 1}\n{"id": 3}\n', "line 2", "field id"),
     "uneven.jsonl": ('{"id": 1, "parts": {"page": [1], "text": []}}', "line 1", "text: it has 0 elements"),
@@ -136,3 +137,4 @@ def test_an_error_names_file_line_and_column(imports, file):
     content, line, cause = WRONG[file]
     reason = imports.run("books", saved(imports, file, content))
     assert f"{file}, {line}" in reason and cause in reason
+    assert reason.count("line ") == 1

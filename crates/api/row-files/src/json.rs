@@ -217,7 +217,17 @@ pub(crate) fn checked(text: &str) -> Result<&str, String> {
 
 /// A problem of a row as the end of an error message. That of a single field begins with a dot and its
 /// name.
-pub(crate) fn of_field(problem: String) -> String {
+pub(crate) fn of_field(mut problem: String) -> String {
+    // The JSON reader adds a position within the value, which would pass for one in the file.
+    let is_position = |end: &str| {
+        end.split(" column ")
+            .all(|number| number.parse::<u64>().is_ok())
+    };
+    if let Some((cause, end)) = problem.rsplit_once(" at line ")
+        && is_position(end)
+    {
+        problem.truncate(cause.len());
+    }
     match problem.strip_prefix('.') {
         Some(of_field) => format!("field {of_field}"),
         None => problem,

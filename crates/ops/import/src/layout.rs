@@ -143,7 +143,8 @@ impl Layout {
         let (mut filled, mut changed, mut dynamic) = (Vec::new(), ColumnMap::new(), Vec::new());
         for column in &profile.columns {
             let name = &column.name;
-            if is_left_out(column, options) {
+            let has_field = schema.field(name).is_some() && !options.exclude.contains(name);
+            if is_left_out(column, options) && !has_field {
                 if column.values() > 0 && !column.has_only(&[]) {
                     notes.push(format!("Column {name:?} is left out as the index of a data frame. --rename keeps it."));
                 }
