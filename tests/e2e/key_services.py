@@ -64,32 +64,33 @@ class Kms:
         from moto.moto_server.werkzeug_app import create_backend_app
         from werkzeug.serving import make_server
 
-        self.is_down, moto = False, create_backend_app("kms")
+        self.refusal, moto = None, create_backend_app("kms")
 
         def answer(environ, start_response):
-            if not self.is_down:
+            if not (refusal := self.refusal):
                 return moto(environ, start_response)
+            environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"]))
             start_response("400 Bad Request", [])
-            return [b'{"__type": "ThrottlingException"}']
+            return [json.dumps({"__type": refusal}).encode()]
 
         self.server = make_server("127.0.0.1", free_port(), answer)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
         url, region = f"http://127.0.0.1:{self.server.port}", "eu-west-1"
         login = {"aws_access_key_id": "AKIAKMS", "aws_secret_access_key": self.secret.decode()}
-        self.client = boto3.client("kms", endpoint_url=url, region_name=region, **login)
-        self.key = self.client.create_key()["KeyMetadata"]["KeyId"]
-        self.client.create_alias(AliasName="alias/shop", TargetKeyId=self.key)
+        client = boto3.client("kms", endpoint_url=url, region_name=region, **login)
+        key = client.create_key()["KeyMetadata"]["KeyId"]
+        client.create_alias(AliasName="alias/shop", TargetKeyId=key)
         (folder / "credentials").write_text("[default]\n" + "".join(f"{k} = {v}\n" for k, v in login.items()))
         settings = {"REGION": region, "ENDPOINT": url, "CREDENTIALS_FILE": folder / "credentials"}
         self.env = {f"HOLDFAST_ENCRYPTION__AWS_KMS__{name}": str(value) for name, value in settings.items()}
 
     def set_revoked(self, is_revoked: bool) -> None:
-        """Disables or enables the key."""
-        (self.client.disable_key if is_revoked else self.client.enable_key)(KeyId=self.key)
+        """Answers as KMS does for a disabled key, with which moto would go on decrypting."""
+        self.refusal = self.denial if is_revoked else None
 
     def set_down(self, is_down: bool) -> None:
         """Throttles all requests, which has the same status as a denial."""
-        self.is_down = is_down
+        self.refusal = "ThrottlingException" if is_down else None
 
     def stop(self) -> None:
         """Ends the thread."""
