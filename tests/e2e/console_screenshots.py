@@ -1,4 +1,7 @@
-"""Takes the manual's screenshots of the console: `.venv/bin/python tests/e2e/console_screenshots.py`."""
+"""Takes the manual's screenshots of the console: `.venv/bin/python tests/e2e/console_screenshots.py`.
+
+They look best with the font Inter installed.
+"""
 
 import base64
 import tempfile
@@ -9,7 +12,7 @@ from playwright.sync_api import expect
 from server import Server
 
 GUIDES = Path(__file__).parents[2] / "docs/guides"
-WIDTH, HEIGHT, MENU = 1200, 800, 216
+WIDTH, HEIGHT, MENU = 1200, 860, 216
 FAQ = b"""id,answer,zip,updated
 1,Reset your password on the login page,01067,2026-03-01T09:30:00Z
 2,Orders ship within two days,20095,

@@ -224,6 +224,7 @@ def test_a_file_becomes_a_collection_and_a_file_again(page, open_server, tmp_pat
     link(tabs, "Import").click()
     expect(rows_shown(page)).to_have_text("1")
     field(page, "Files").set_input_files(saved)
+    expect(page.get_by_text("2 rows for the existing collection faq")).to_be_visible()
     button(page, "Import").click()
     expect(button(page, f"Row {LARGE}")).to_be_visible()
     link(tabs, "Search").click()

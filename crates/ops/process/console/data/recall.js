@@ -44,7 +44,7 @@ const recallBar = (recall, error) => [
  */
 async function drawQueries(target, field, filter) {
   const total = await countRows(target, filter);
-  const sample = total > QUERIES && `random_sample(${(QUERIES / total).toFixed(12)})`;
+  const sample = total > QUERIES + 1 && `random_sample(${((QUERIES + 0.5) / total).toFixed(12)})`;
   /** @type {Row[]} */
   const rows = await rest("entities/query", {
     ...target,
@@ -183,7 +183,7 @@ function liveTable(classes) {
     return h(
       "p",
       { class: "padded muted" },
-      "The server checks a few searches in the background, once a field has had some hundred.",
+      "The server checks a few searches in the background, once a field has had a few hundred.",
     );
   return table(classes, [
     ["Recall", (it) => recallBar(it.recall, it.recall_error), "score"],

@@ -6,7 +6,7 @@ import { h } from "../lib/dom.js";
 import { checked, indent, items, members, objectOf } from "../lib/json.js";
 import { load, reloadContent } from "../lib/loading.js";
 import { button, checkbox, empty, input, labelled, muted, textarea } from "../lib/widgets.js";
-import { keyOf } from "./fields.js";
+import { isVector, keyOf } from "./fields.js";
 
 /** @typedef {{name: string, json: string, field?: Schema["fields"][0]}} Value `json` is as REST has sent it. */
 
@@ -109,6 +109,9 @@ export function showRow(target, about, key) {
       json,
       field: about.fields.find((it) => it.name === name),
     }));
+    // Long vectors would push the other values out of sight.
+    const rank = (/** @type {Value} */ { field }) => (field && isVector(field) ? 1 : 0);
+    values.sort((a, b) => rank(a) - rank(b));
     const edit = () => {
       dialog.close();
       editRow(target, about, key, values);

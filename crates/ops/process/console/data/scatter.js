@@ -43,12 +43,6 @@ export function scatter(length, { layout, describe, neighbours, open }) {
     const context = canvas.getContext("2d");
     if (!context) return;
     context.scale(devicePixelRatio, devicePixelRatio);
-    for (const other of chosen < 0 ? [] : neighbours(chosen)) {
-      context.moveTo(...pixels[chosen]);
-      context.lineTo(...pixels[other]);
-    }
-    context.strokeStyle = getComputedStyle(canvas).color;
-    context.stroke();
     pixels.forEach(([x, y], at) => {
       context.globalAlpha = at === chosen ? 1 : 0.8;
       context.fillStyle = colours[at];
@@ -56,6 +50,13 @@ export function scatter(length, { layout, describe, neighbours, open }) {
       context.arc(x, y, at === chosen ? 8 : length > 200 ? 3.5 : 5, 0, 2 * Math.PI);
       context.fill();
     });
+    context.beginPath();
+    for (const other of chosen < 0 ? [] : neighbours(chosen)) {
+      context.moveTo(...pixels[chosen]);
+      context.lineTo(...pixels[other]);
+    }
+    context.strokeStyle = getComputedStyle(canvas).color;
+    context.stroke();
   }
 
   /** @param {number} at */
