@@ -145,7 +145,7 @@ def test_rows_move_between_keyrings_and_a_lock_holds_up_nobody_else(start_server
         operator.run("branch", "a.books", "b.books")
         operator.create("both")
         b.release_collection("books")
-        assert plain_files(server)
+        wait_until("a.books is loaded", lambda: plain_files(server), 120)
 
         shutil.move(keys / "a", tmp_path / "a")
         wait_until("the plain copies are gone", lambda: not plain_files(server), 120)
