@@ -73,7 +73,7 @@ impl Link {
         if let Some(channel) = shared.get(address) {
             return Ok(channel.clone());
         }
-        let channel = self.open(address)?;
+        let channel = self.open(address, false)?;
         shared.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }
@@ -93,15 +93,21 @@ impl Link {
     /// # Errors
     /// As [`Self::connect`].
     pub fn connect_separately(&self, address: &str) -> Result<Connection, Failure> {
-        Ok(InterceptedService::new(self.open(address)?, self.login()?))
+        // With one stream and no client left, hyper takes a connection for idle. Without pings, that
+        // stream would wait forever for a site that has lost power.
+        Ok(InterceptedService::new(
+            self.open(address, true)?,
+            self.login()?,
+        ))
     }
 
-    fn open(&self, address: &str) -> Result<Channel, Failure> {
+    fn open(&self, address: &str, pings_while_idle: bool) -> Result<Channel, Failure> {
         let mut endpoint = endpoint(address)
             .map_err(Failure::invalid)?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .keep_alive_while_idle(pings_while_idle)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
         if address.starts_with("https://") {
