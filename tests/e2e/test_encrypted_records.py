@@ -126,13 +126,16 @@ def test_a_locked_database_leaves_the_log_and_loses_nothing(tmp_path, start_serv
     # The log is kept for requests that may be repeated, unless it is asked for.
     operator.run("store", "purge", "books")
     wait_until("the log is trimmed", lambda: not logged.exists(), TIMEOUT)
-    with closing(MilvusClient(server.uri, dedicated=True)) as client:
-        while_locked = moment(client)
     wait_for_archive(server)
     server.kill9()
     shutil.copytree(server.data_dir / "objects", tmp_path / "copy")
 
+    history = server.data_dir / "objects" / "history"
+    bases = set(history.rglob("*.base"))
     wait_until_locked(server.start(TIMEOUT))
+    wait_until("a base has the parked records", lambda: set(history.rglob("*.base")) - bases, TIMEOUT)
+    with closing(MilvusClient(server.uri, dedicated=True)) as client:
+        while_locked = moment(client)
     key.grant()
     check(server, range(5, 30))
     [event] = [
