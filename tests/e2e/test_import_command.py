@@ -74,7 +74,9 @@ def test_from_a_csv_file_to_a_keyword_search(shell, client, write, name):
     client.insert(name, {"question": "From a program?", "answer": "Yes."})
     shell("import", write("Answer,Question\nNo.,From another file?\n"))
     assert shell("query", name, "--count") == 12
-    assert [it["rows"] for it in shell("status")["collections"] if it["name"] == name] == [12]
+    wait_until(
+        "status has counted", lambda: (name, 12) in [(it["name"], it["rows"]) for it in shell("status")["collections"]]
+    )
 
 
 def test_parquet_keeps_its_types(shell, tmp_path, name):
