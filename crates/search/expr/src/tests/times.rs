@@ -76,8 +76,8 @@ fn mistakes_are_named() {
         ("t > '2025-05-01 12:00:00'", "write a time as in `ISO"),
         ("t > 1746072000", "write a time as in `ISO"),
         (
-            "t > ISO '2025-05-01'",
-            "invalid timestamp string: '2025-05-01'",
+            "t > ISO '01/05/2025'",
+            "invalid timestamp string: '01/05/2025'",
         ),
         ("t > ISO {n}", "`ISO` needs a string"),
         (
