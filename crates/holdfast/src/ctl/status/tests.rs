@@ -29,7 +29,7 @@ channels that are not archived: 1
 COLLECTION  ROWS  REPLICAS  SEGMENTS BY QUERY-NODE  SEARCHES
 books       1200  2         q: 3 (1 being opened)   q: 100%
 shop.cold   ?     0         -                       -
-not all rows could be counted: the coordinator or a stream-node failed, or did not answer in time
+not all rows could be counted: a database is locked, or a node failed or did not answer in time
 collection films can't be served by q, s1, s2, s3: segments/7 is missing
 the object store failed the last time that it was asked by q: their logs say how, holdfast store check says more
 

@@ -276,7 +276,7 @@ impl Cluster {
                 Err(problem) => Some(problem.clone()),
                 Ok(counts) if counts.iter().all(|count| count.rows.is_some()) => None,
                 Ok(_) => Some(
-                    "the coordinator or a stream-node failed, or did not answer in time".to_owned(),
+                    "a database is locked, or a node failed or did not answer in time".to_owned(),
                 ),
             },
             problems: self.problems(),
