@@ -52,6 +52,12 @@ class Login:
             raise RuntimeError(answer["message"])
         return answer["data"]
 
+    def download(self):
+        url, body = f"{self.server.uri}/v2/admin/export", {"database": self.database, "collection": "c"}
+        answer = requests.post(url, json=body, auth=(self.user, PASSWORD), timeout=60)
+        if not answer.ok:
+            raise RuntimeError(answer.json()["message"])
+
     def start_import(self, count, **row):
         name = f"{self.database}_{count}.json"
         if not (file := self.folder / "imports" / name).exists():
@@ -142,6 +148,7 @@ WAYS = {
     "HybridSearch": ({READING, SEARCHES}, lambda it: it.client.hybrid_search("c", [ANN], RRFRanker())),
     "Query": ({READING, QUERIES}, lambda it: it.client.query("c", "id >= 0")),
     "Query of the past": ({READING, QUERIES}, lambda it: it.client.query(f"c@{moment()}", "id >= 0")),
+    "Download": ({READING, QUERIES}, lambda it: it.download()),
     "Changes": ({READING, QUERIES}, "changes {db}.c --since {then}"),
     "CreateSnapshot": ({DISK}, lambda it: it.client.create_snapshot("second", "c")),
     "RestoreSnapshot": (COLLECTION_IN, lambda it: it.client.restore_snapshot("first", "c", "copy")),
