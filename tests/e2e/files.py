@@ -10,6 +10,11 @@ def files_in(folder: Path) -> list[Path]:
     return [Path(parent, name) for parent, _, names in os.walk(folder) for name in names]
 
 
+def files_matching(folder: Path, pattern: str) -> list[Path]:
+    """The files whose paths end with this pattern."""
+    return [path for path in files_in(folder) if path.match(pattern)]
+
+
 def files_with(folder: Path, marker: bytes) -> list[Path]:
     """The files that contain these bytes."""
     found = []

@@ -239,7 +239,7 @@ class Server:
         """Kills the process at once."""
         return self._end(signal.SIGKILL, 10)
 
-    def stop(self, number: int = signal.SIGTERM, timeout: float = 20.0) -> int:
+    def stop(self, number: int = signal.SIGTERM, timeout: float = 30.0) -> int:
         """Sends a signal to the process, waits for its end, and returns its exit code."""
         return self._end(number, timeout)
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import pytest
 from backups import moment
 from fake_clock import FakeClock
+from files import files_matching
 from link import Link
 from regions import TIMEOUT, run_regions
 from server import wait_until
@@ -260,7 +261,7 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
     west.env["HOLDFAST_SCRUB__REPAIR"] = "false"
     west.stop()
     west.start(TIMEOUT).wait_for("standby")
-    for file in west.data_dir.rglob("data/*/*/*/keys"):
+    for file in files_matching(west.data_dir, "data/*/*/*/keys"):
         replacement = file.with_suffix(".damaged")
         replacement.write_bytes(file.read_bytes()[::-1])
         replacement.replace(file)

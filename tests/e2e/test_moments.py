@@ -202,7 +202,7 @@ def test_a_copy_with_an_older_history_says_so_and_restores_the_rest(server, clie
     for name in ("books", "dropped", "healthy"):
         create(client, name)
     create(client, "scratch", properties={"recovery.window": "0s"})
-    shutil.copytree(objects / "history", copy / "history")
+    shutil.copytree(objects / "history", copy / "history", ignore=shutil.ignore_patterns("*#*"))
     run("branch", "books", "branch")
     then = moment()
     client.truncate_collection("branch")

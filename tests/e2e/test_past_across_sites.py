@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 from backups import moment
+from files import files_matching
 from regions import TIMEOUT, run_regions
 from server import wait_until
 from test_failover import call
@@ -270,11 +271,11 @@ def test_a_standby_erases_the_files_that_it_copied_for_the_past(regions):
     do(east, "drop_collection", "secret")
     regions.add_standby()
     caught_up(west)
-    assert list(files.rglob("*.arrow"))
+    assert files_matching(files, "*.arrow")
     west.stop()
     west.env |= {"HOLDFAST_RECOVERY__WINDOW": "0s", "HOLDFAST_COORDINATOR__GC_GRACE": "2s"}
     west.start(TIMEOUT)
-    wait_until("the files are deleted", lambda: not list(files.rglob("*.arrow")), TIMEOUT, interval=0.2)
+    wait_until("the files are deleted", lambda: not files_matching(files, "*.arrow"), TIMEOUT, interval=0.2)
 
 
 def test_a_synchronous_snapshot_is_at_the_standby_when_its_call_returns(tmp_path, request):

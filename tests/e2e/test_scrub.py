@@ -70,7 +70,7 @@ def wait_for_copy(server: Server, second: Path) -> None:
     store = server.data_dir / "objects"
 
     def has_arrived() -> bool:
-        is_idle = json.loads(server.get("/status")[1])["second_bucket"] == {
+        is_idle = json.loads(server.get("/status")[1]).get("second_bucket") == {
             "lag_ms": 0,
             "files_lag_ms": 0,
             "problems": [],
@@ -328,6 +328,9 @@ def test_a_cluster_repairs_its_bucket_from_the_cache_of_a_query_node(tmp_path, r
         closing(MilvusClient(cluster.with_role("proxy")[0].uri)) as client,
     ):
         fill(client, "books")
+        # Until then the stream-node answers from memory, and the cache may be empty.
+        log = cluster["b-1"].log
+        wait_until("the segment is served", lambda: re.search(r"serving .*segments=1 ", log.read_text()), timeout=120)
         assert nearest(client, "books") == [7, 8]
         bucket = cluster.s3.client()
         (name,) = (it for it in cluster.s3.names() if "/vector-" in it)

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 
 import pytest
 from backups import moment
+from files import files_matching
 from regions import TIMEOUT, run_regions
 from server import wait_until
 from test_failover import Refused, call, create, put, rows
@@ -72,7 +73,7 @@ def test_a_flushed_collection_whose_records_have_arrived_needs_no_files(start_re
         create(east)
         put(east, KEYS, "first")
         call(east, "collections/flush", collectionName="books")
-        for file in east.data_dir.rglob("columns.arrow"):
+        for file in files_matching(east.data_dir, "columns.arrow"):
             file.unlink()
         west.start(TIMEOUT)
         assert rows(west) == dict.fromkeys(KEYS, "first")
@@ -203,7 +204,7 @@ def test_a_site_that_is_being_seeded_again_takes_over_with_what_it_had(start_reg
         for site in regions.sites:
             assert rows(site) == {1: "east", 2: "west", 3: "east"}
             assert rows(site, "large") == large
-            assert not [file for file in site.data_dir.rglob("seed/*/*") if file.is_file()]
+            assert not files_matching(site.data_dir, "seed/*/*")
 
 
 def test_the_files_of_an_import_hold_up_no_other_change(start_regions, tmp_path):
@@ -262,7 +263,7 @@ def test_a_file_that_the_primary_has_lost_keeps_no_other_collection_from_being_s
         create(east, "damaged")
         put(east, KEYS, "first", "damaged")
         call(east, "collections/flush", collectionName="damaged")
-        next(east.data_dir.rglob("columns.arrow")).unlink()
+        files_matching(east.data_dir, "columns.arrow")[0].unlink()
         create(east)
         put(east, KEYS, "first")
         west.start(TIMEOUT)
