@@ -115,8 +115,8 @@ def test_a_locked_database_leaves_the_log_and_loses_nothing(tmp_path, start_serv
     create_both(server)
     began = moment()
     change(server)
-    logged = min(server.data_dir.rglob("*.wal"))
     server.kill9()
+    logged = min(server.data_dir.rglob("*.wal"))
     assert not markers.leaks(tmp_path)
 
     key.revoke()
@@ -131,9 +131,9 @@ def test_a_locked_database_leaves_the_log_and_loses_nothing(tmp_path, start_serv
     shutil.copytree(server.data_dir / "objects", tmp_path / "copy")
 
     history = server.data_dir / "objects" / "history"
-    bases = set(history.rglob("*.base"))
+    bases = set(history.glob("*/*.base"))
     wait_until_locked(server.start(TIMEOUT))
-    wait_until("a base has the parked records", lambda: set(history.rglob("*.base")) - bases, TIMEOUT)
+    wait_until("a base has the parked records", lambda: set(history.glob("*/*.base")) - bases, TIMEOUT)
     with closing(MilvusClient(server.uri, dedicated=True)) as client:
         while_locked = moment(client)
     key.grant()
@@ -255,7 +255,7 @@ def test_a_standby_without_the_key_takes_over_and_a_salvage_stays_encrypted(tmp_
         check(west, range(5, 40))
 
         east.start(TIMEOUT).wait_for("standby")
-        assert list(east.data_dir.rglob("salvage/*/records-*"))
+        assert list(east.data_dir.glob("objects/salvage/*/records-*"))
         west.operate("region", "salvage", "apply")
         for site in regions.sites:
             check(site, range(5, 51))
