@@ -44,7 +44,7 @@ impl Reencryption<'_> {
             .await
             {
                 Err(error) if is_dispensable && error.code() == Code::Corrupt => {
-                    lost.push(object.path.clone())
+                    lost.push(object.path.clone());
                 }
                 copied => {
                     *object = copied?;

@@ -63,7 +63,7 @@ pub(super) fn write(
         Category::Timestamp | Category::Geometry => row.push_str(&Value::from(text).to_string()),
         Category::Bool => row.push_str(&Value::from(text.to_ascii_lowercase()).to_string()),
         Category::Array if field.data_type.element_or_self().is_text() => {
-            row.push_str(&as_typed_json(text, 1)?)
+            row.push_str(&as_typed_json(text, 1)?);
         }
         Category::Json | Category::Array | Category::Vector => row.push_str(&as_json(text)?),
     }

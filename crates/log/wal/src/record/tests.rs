@@ -265,8 +265,8 @@ fn a_receipt_has_these_bytes() {
     assert!(matches!(Record::decode(bytes), Ok(Record::Write(it)) if it.receipt == receipt));
 }
 
-fn decrypt(payload: Bytes) -> Result<Record, RecordError> {
-    let record = EncryptedRecord::parse(&payload)?.ok_or(RecordError::UnknownKind)?;
+fn decrypt(payload: &Bytes) -> Result<Record, RecordError> {
+    let record = EncryptedRecord::parse(payload)?.ok_or(RecordError::UnknownKind)?;
     record.decrypt(&FixedKeys::data_key(1))
 }
 
@@ -280,11 +280,11 @@ fn an_encrypted_record_hides_its_rows_and_notices_any_change() {
     assert_eq!(Record::timestamp_of(payload.clone()).unwrap(), TS);
     let outside = EncryptedRecord::parse(&payload).unwrap().unwrap();
     assert_eq!((outside.counts(), outside.shards().count()), ((3, 2), 2));
-    assert_eq!(decrypt(payload.clone()).unwrap(), write(parts()));
+    assert_eq!(decrypt(&payload).unwrap(), write(parts()));
     for at in 0..payload.len() {
         let mut changed = payload.to_vec();
         changed[at] ^= 1;
-        assert!(decrypt(changed.into()).is_err(), "byte {at}");
+        assert!(decrypt(&changed.into()).is_err(), "byte {at}");
     }
 }
 
@@ -299,7 +299,7 @@ fn a_stored_encrypted_record_is_read() {
     let plain =
         EncodedRecord::write_with_receipt(CollectionId(5), REQUEST, Some(receipt), &parts()[1..]);
     let expect = Record::decode(plain.with_timestamp(TS)).unwrap();
-    assert_eq!(decrypt(golden.clone()).unwrap(), expect);
+    assert_eq!(decrypt(&golden).unwrap(), expect);
     let kept = EncryptedRecord::parse(&golden).unwrap().unwrap().receipt();
     assert_eq!(
         kept.unwrap().decrypt(&FixedKeys::data_key(1)).unwrap(),

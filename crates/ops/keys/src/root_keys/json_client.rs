@@ -88,5 +88,5 @@ pub(super) fn not_understood() -> RootKeyError {
 fn innermost(error: &dyn Error) -> String {
     error
         .source()
-        .map_or_else(|| error.to_string(), |cause| innermost(cause))
+        .map_or_else(|| error.to_string(), innermost)
 }

@@ -223,7 +223,7 @@ impl RestoreService {
             let name = to.database.unwrap_or(&database.name);
             match self.restore_database(database, name, false).await {
                 Err(failure) if failure.code == Code::Locked && !ready.is_empty() => {
-                    report.damage.push(failure.message)
+                    report.damage.push(failure.message);
                 }
                 restored => drop(restored?),
             }

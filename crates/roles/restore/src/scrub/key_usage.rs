@@ -61,7 +61,7 @@ impl RestoreService {
         let pass = Pass::new(self, ScrubRequest::default());
         let (mut counts, mut unchecked) = (Counts::default(), Vec::new());
         let mut note = |place: &str, outcome: Result<(), Failure>| {
-            unchecked.extend(outcome.err().map(|failure| format!("{place}: {failure}")))
+            unchecked.extend(outcome.err().map(|failure| format!("{place}: {failure}")));
         };
 
         let mut live = HashSet::new();
