@@ -172,6 +172,7 @@ impl Objects {
 
     /// The manifests and files that the bases of the history lead to, each with its base.
     fn in_history(&self) -> BTreeMap<String, String> {
+        let exempt = self.with_own_window();
         let mut files = BTreeMap::new();
         for base in self
             .list()
@@ -183,6 +184,14 @@ impl Objects {
                 .filter(|it| it.key.starts_with("manifest/"))
                 .filter_map(|it| decode::<Pointer>(&it.value?));
             for manifest in pointers.filter_map(|pointer| pointer.manifest) {
+                if manifest
+                    .path
+                    .split('/')
+                    .nth(1)
+                    .is_some_and(|id| exempt.contains(id))
+                {
+                    continue;
+                }
                 let named = self
                     .files_of(&manifest.path)
                     .into_iter()
@@ -191,6 +200,16 @@ impl Objects {
             }
         }
         files
+    }
+
+    /// The ids of the collections that set their own recovery window, as those of a test restore do.
+    fn with_own_window(&self) -> BTreeSet<String> {
+        let id_of = |name: &String| {
+            let (_, id) = name.strip_prefix("history/")?.split_once(".collection.")?;
+            let has_it = String::from_utf8_lossy(&self.get(name)?).contains("recovery.window");
+            has_it.then(|| id.to_owned())
+        };
+        self.list().iter().filter_map(id_of).collect()
     }
 
     /// Without indexes, which a scrub may give up.
