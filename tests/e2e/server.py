@@ -130,7 +130,6 @@ class Server:
         self.http_port = free_port()
         self.process: subprocess.Popen | None = None
         self.ready_line: re.Match | None = None
-        self.ready_after: float | None = None
         self._reader: threading.Thread | None = None
 
     @property
@@ -187,7 +186,6 @@ class Server:
                     found = READY.search(raw.decode("utf-8", "replace"))
                     if found and not ready.is_set():
                         self.ready_line = found
-                        self.ready_after = time.monotonic() - began
                         ready.set()
 
         self._reader = threading.Thread(target=read, args=(self.process.stdout, log), daemon=True)

@@ -165,8 +165,9 @@ def test_a_stream_ends_with_its_token(holdfast, provider, start_server, tmp_path
                 assert "definition" in reader.stdout.readline()
                 brief = provider.token(exp=time.time() + 1)
                 waiting = pool.submit(follow, brief)
-                # The command goes on with what the file has.
-                file.write_text(brief)
+                # The command goes on with what the file has, and may read it at any moment.
+                (new := tmp_path / "new").write_text(brief)
+                new.replace(file)
                 wait_until("the token has expired", lambda: session(server, brief)[0] == 401)
                 root.insert("books", [{"id": 1, "vector": [0.5, 1.0]}])
                 assert "has expired" in reader.communicate(timeout=60)[1] and reader.returncode != 0
