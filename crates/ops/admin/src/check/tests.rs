@@ -131,7 +131,7 @@ fn backups_must_be_recent_tried_and_protected() {
     check(
         |it| it.schedules[0].trial.good_ms = 0,
         single,
-        "no scheduled trial",
+        "no scheduled test restore",
     );
     check(
         |it| it.schedules[0].trial.good_ms -= 40 * DAY_MS,

@@ -146,7 +146,7 @@ async fn properties_of_a_new_collection_take_effect() {
         w.service
             .create_collection(with(schema(), "cipher.enabled", "true"))
             .await,
-        "property cipher.enabled: encryption of stored data: not built in this version of Holdfast",
+        "property cipher.enabled: encryption of one collection instead of its database: not built in this version of Holdfast",
     );
 }
 
