@@ -68,13 +68,14 @@ impl Claim {
 
     /// Takes a lock that other jobs hold for long, and lets another job run meanwhile.
     pub async fn lock<'m>(&self, mutex: &'m Mutex<()>) -> MutexGuard<'m, ()> {
-        loop {
-            if let Ok(guard) = mutex.try_lock() {
-                return guard;
-            }
-            // The lock is not kept during the wait for a slot, whose holder may need it.
-            self.without_slot(async { drop(mutex.lock().await) }).await;
+        if let Ok(guard) = mutex.try_lock() {
+            return guard;
         }
+        self.slot.set(SlotState::Free);
+        let guard = mutex.lock().await;
+        // It does not wait for a slot, whose holder may need the lock. So one job more may run.
+        self.slot.set(SlotState::Held);
+        guard
     }
 
     /// Changes the record, and returns it.
