@@ -86,7 +86,5 @@ pub(super) fn not_understood() -> RootKeyError {
 }
 
 fn innermost(error: &dyn Error) -> String {
-    error
-        .source()
-        .map_or_else(|| error.to_string(), innermost)
+    error.source().map_or_else(|| error.to_string(), innermost)
 }
