@@ -69,6 +69,10 @@ class Bench:
             result.cpu_ms[name] = (it.seconds - rest[name].seconds * took) * 1e3 / sent[0]
             result.calls[name] = (it.calls - rest[name].calls * took) / sent[0]
             result.background[name] = rest[name].seconds
+        costs = result.cpu_ms.values()
+        if sum(costs) < 0.75 * sum(ms for ms in costs if ms > 0):
+            # Negative times show that the background became cheaper, so this stays out of the ratios too.
+            result.case += ", on too few cores"
         self.record(result)
 
 
