@@ -185,3 +185,8 @@ pub trait Coded: std::error::Error {
         Failure::new(self.code(), message)
     }
 }
+
+/// The innermost cause of an error. Those of HTTP clients themselves only say which step has failed.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}

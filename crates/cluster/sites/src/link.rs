@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, error::Error, path::Path, sync::Arc, time::Duration};
 
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, root_cause};
 use parking_lot::Mutex;
 use tonic::{
     Request, Status,
@@ -117,7 +117,7 @@ impl Link {
             let refused = |error: tonic::transport::Error| {
                 Failure::invalid(format!(
                     "region.ca_file, region.cert_file: {}",
-                    root(&error)
+                    root_cause(&error)
                 ))
             };
             endpoint = endpoint.tls_config(tls).map_err(refused)?;
@@ -172,12 +172,6 @@ fn read(key: &str, file: &Path) -> Result<Option<String>, Failure> {
     Ok(Some(text))
 }
 
-/// The innermost cause of an error. The others only say that there was one.
-fn root(error: &(dyn Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.last().unwrap_or(error).to_string()
-}
-
 /// The status with which a site answers a failed call of another.
 #[must_use]
 pub fn status_of(failure: &Failure) -> Status {
@@ -193,7 +187,7 @@ pub fn failure_of(address: &str, status: &Status) -> Failure {
     }
     let message = status.message();
     let problem = match (status.source(), status.code()) {
-        (Some(source), _) => root(source),
+        (Some(source), _) => root_cause(source),
         (None, tonic::Code::Unauthenticated | tonic::Code::PermissionDenied) => format!(
             "{message}: set region.token_file to a file with user:password or an API key of a user with the role admin"
         ),

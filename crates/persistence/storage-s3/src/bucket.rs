@@ -12,10 +12,7 @@ use object_store::{
     prefix::PrefixStore,
 };
 
-use crate::{
-    Credentials, Options, Provider, explained_errors::ExplainedErrors, fault::innermost,
-    writer::Writer,
-};
+use crate::{Credentials, Options, Provider, explained_errors::ExplainedErrors, writer::Writer};
 
 /// Minimum and maximum backoff before a request is retried.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -90,7 +87,7 @@ impl OpenError {
         let text = error.to_string();
         let problem = if text.contains("Invalid Access Key") {
             "the account key is not Base64".to_owned()
-        } else if innermost(error).contains("No CA certificates") {
+        } else if holdfast_types::root_cause(error).contains("No CA certificates") {
             "this machine has no CA certificates: install the package ca-certificates, or set \
              SSL_CERT_FILE"
                 .to_owned()

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use holdfast_types::root_cause;
 use object_store::client::{HttpError, HttpErrorKind};
 
 use crate::{Options, Provider};
@@ -206,7 +207,7 @@ impl BucketError {
             _ if text.contains("token response") => missing("the access token can't be read"),
             (Some(http), _) => Self::Unreachable {
                 endpoint,
-                problem: innermost(http),
+                problem: root_cause(http),
             },
             (None, Some(status @ (429 | 500..))) => Self::Busy {
                 bucket,
@@ -293,7 +294,7 @@ impl BucketError {
             };
         }
         if let Some(http) = http {
-            let problem = innermost(http);
+            let problem = root_cause(http);
             return match http.kind() {
                 HttpErrorKind::Timeout => Self::TimedOut { endpoint, problem },
                 _ => Self::Unreachable { endpoint, problem },
@@ -365,14 +366,6 @@ fn chain(error: &(dyn Error + 'static)) -> String {
         cause = error.source();
     }
     text
-}
-
-pub(crate) fn innermost(error: &(dyn Error + 'static)) -> String {
-    let mut inner = error;
-    while let Some(cause) = inner.source() {
-        inner = cause;
-    }
-    inner.to_string()
 }
 
 fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {

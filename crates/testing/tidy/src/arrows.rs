@@ -41,7 +41,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The disk interface of both logs, so that the tests of both share one failing disk.
     ("disk", ""),
     // A separate crate, so that only the binary must build an HTTP client.
-    ("storage-s3", "runtime"),
+    ("storage-s3", "types runtime"),
     // A separate crate, so that only the binary must build the etcd client.
     ("meta-etcd", "types runtime meta"),
     ("wal", "crypto types disk proto runtime"),

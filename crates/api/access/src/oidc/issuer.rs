@@ -1,9 +1,10 @@
 //! The requests to the provider. Addresses come from the settings and from its discovery document,
 //! never from a token.
 
-use std::{error::Error, fs, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use holdfast_runtime::Secret;
+use holdfast_types::root_cause;
 use reqwest::{
     Certificate, Client, RequestBuilder, Url,
     header::{ACCEPT, CONTENT_TYPE},
@@ -177,11 +178,6 @@ async fn ask<T: DeserializeOwned>(url: &str, request: RequestBuilder) -> Result<
         ));
     }
     serde_json::from_slice(&body).map_err(|error| format!("the answer of {url}: {error}"))
-}
-
-/// The errors of `reqwest` themselves only say which step has failed.
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 fn read(key: &str, file: &Path) -> Result<Option<String>, String> {

@@ -1,8 +1,9 @@
 //! Requests to a key service that answers in JSON.
 
-use std::{error::Error, path::Path};
+use std::path::Path;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use holdfast_types::root_cause;
 use reqwest::{Certificate, Client, RequestBuilder, StatusCode, redirect::Policy};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -33,7 +34,7 @@ impl JsonClient {
             builder = builder.tls_certs_only(found.ok_or("ca_file: it has no PEM certificate")?);
         }
         Ok(Self {
-            client: builder.build().map_err(|error| innermost(&error))?,
+            client: builder.build().map_err(|error| root_cause(&error))?,
             slots: Semaphore::new(CONCURRENT_REQUESTS),
         })
     }
@@ -51,7 +52,7 @@ impl JsonClient {
         let failed = |error: reqwest::Error| {
             RootKeyError::Outage(format!(
                 "its provider is unreachable: {}",
-                innermost(&error.without_url())
+                root_cause(&error.without_url())
             ))
         };
         let mut response = request.send().await.map_err(failed)?;
@@ -83,8 +84,4 @@ pub(super) fn bytes_at(
 
 pub(super) fn not_understood() -> RootKeyError {
     RootKeyError::Outage("the answer of its provider is not understood".to_owned())
-}
-
-fn innermost(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), innermost)
 }
