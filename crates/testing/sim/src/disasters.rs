@@ -256,7 +256,7 @@ impl Context {
     }
 
     /// Starts a few of these operations and gives each a moment, so that they meet the caller's.
-    async fn provoke(&self, names: &[&'static str]) -> Done {
+    pub(crate) async fn provoke(&self, names: &[&'static str]) -> Done {
         for _ in 0..self.range(0..5) {
             let (cx, name) = (self.clone(), *self.pick(names)?);
             let running = spawn_local(async move {

@@ -8,7 +8,7 @@ use holdfast_mock_s3::Faults as BucketFaults;
 use holdfast_sim_os::{Disk, Machine};
 use tokio::time::timeout;
 
-use crate::{Context, Done, Etcd, Layout, Node, Operation, Shape};
+use crate::{Context, Done, Etcd, Layout, Node, Operation, Shape, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 15, crash),
@@ -111,7 +111,7 @@ async fn cut_off_from_log(cx: Context) -> Done {
     let others: Vec<Machine> = log_nodes
         .chain(site.etcd.iter().map(|etcd| etcd.machine))
         .collect();
-    cx.cut(&[owner.machine], &others, a_while(&cx)).await;
+    cx.cut(&[owner.machine], &others, a_busy_while(&cx)).await;
     Ok(())
 }
 
@@ -381,4 +381,13 @@ async fn downtime(cx: &Context) {
 
 async fn a_while(cx: &Context) {
     cx.sleep(500..8000).await;
+}
+
+/// The same with clients that keep proxies busy. Only then do those spread reads over several nodes.
+async fn a_busy_while(cx: &Context) {
+    let until = now() + Duration::from_millis(cx.range(500..8000));
+    while now() < until {
+        cx.sleep(200..800).await;
+        drop(cx.provoke(&["read_in_parallel", "read_after_write"]).await);
+    }
 }
