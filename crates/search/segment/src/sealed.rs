@@ -18,7 +18,8 @@
 //! | `filter_cache` | the rows that passed recent filters                       |
 //! | `fingerprints` | finds the rows of values of the partition key           |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
-//! | `search`     | plans and runs vector searches                              |
+//! | `plan`       | chooses between index and scan, and estimates the cost      |
+//! | `search`     | runs vector searches                                        |
 //! | `max_sim`    | searches by lists of vectors                                |
 //! | `beam`       | divides the hits of a search among its segments             |
 //! | `calibration` | calibrates indexes whose files have no calibration         |
@@ -37,6 +38,7 @@ mod indexes;
 mod lookups;
 mod max_sim;
 mod open;
+mod plan;
 mod pruning;
 mod query;
 mod ranged;

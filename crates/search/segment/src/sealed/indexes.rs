@@ -84,7 +84,7 @@ impl OpenIndex {
                 if !graph.fits(&data()?) || graph.metric() != metric {
                     return Err(foreign("the index was built over other vectors".to_owned()));
                 }
-                if graph.len() >= super::search::FLAT_ROWS {
+                if graph.len() >= super::plan::FLAT_ROWS {
                     let data = data()?;
                     let vector = |row: u32| std::iter::once(data.row_bytes(row as usize));
                     graph.prepare(&data, &|row| prefetch(&mut vector(row)));

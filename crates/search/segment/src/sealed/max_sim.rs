@@ -15,7 +15,7 @@ use holdfast_index::{
 };
 
 use super::{
-    Candidates, Prefetch, SealedSegment, beam, indexes::VectorIndex, search::nprobe,
+    Candidates, Prefetch, SealedSegment, beam, indexes::VectorIndex, plan::nprobe,
     visibility::RowSet,
 };
 use crate::{

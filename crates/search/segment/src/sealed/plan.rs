@@ -1,0 +1,161 @@
+//! Decides whether a vector search uses an index, and estimates what it costs.
+
+use holdfast_index::{HnswEffort, IvfIndex, RecallTarget};
+
+use super::{SealedSegment, beam::Beam, indexes::VectorIndex, visibility::RowSet};
+use crate::{SearchParams, SearchSpec, vectors::VectorColumn};
+
+/// A segment with fewer vectors than this is searched exactly, unless the search is large.
+pub(super) const FLAT_ROWS: usize = 4_096;
+/// A search is large from this number of rows in all its segments. Many small segments, such as those
+/// of many partitions, would otherwise be compared row by row.
+const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
+/// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
+const FLAT_PASSING: usize = 128;
+/// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.
+const FLAT_SHARE: f64 = 0.04;
+/// About how many rows a walk compares for each slot in its beam.
+const ROWS_PER_EF: usize = 16;
+/// This many rows are compared by their codes in the time of one by its vector.
+const CODES_PER_VECTOR: usize = 3;
+/// The same for the 1-bit codes of an IVF index.
+const BIT_CODES_PER_VECTOR: usize = 16;
+
+/// How a search is run.
+#[derive(Debug)]
+pub(super) enum Plan<'a> {
+    /// No row passes.
+    Nothing,
+    /// Exact search: compares every allowed row.
+    Flat,
+    /// Searches the index.
+    Index(&'a VectorIndex),
+}
+
+impl SealedSegment {
+    /// About how many vector elements a search compares. `None` if that is not known in advance, as
+    /// for a filter that this segment has not evaluated yet.
+    #[must_use]
+    pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
+        self.search_cost_among(spec, self.len())
+    }
+
+    /// Like [`Self::search_cost`], for [`Self::candidates`] with `rows_searched`.
+    #[must_use]
+    pub fn search_cost_among(&self, spec: &SearchSpec, rows_searched: usize) -> Option<u64> {
+        let (core, schema, rows) = (&*self.core, self.schema(), self.len());
+        let live = rows - self.deleted();
+        let passing = match &spec.filter {
+            None => live,
+            Some(filter) => self.passing_max(filter)?.min(live),
+        };
+        let vectors = core.vectors(spec.field).ok()?.positions();
+        let compared = match self.plan_among(spec, vectors, passing, rows_searched) {
+            Plan::Nothing | Plan::Flat => passing,
+            Plan::Index(VectorIndex::Ivf(index)) => {
+                let lists = match (nprobe(index, spec), spec.params.recall) {
+                    (None, Some(recall)) => index.typical_lists(recall, spec.top_k, passing),
+                    // Searches often double their lists, and a filter widens them.
+                    (lists, _) => lists
+                        .unwrap_or(index.nprobe_default())
+                        .saturating_mul(2 * rows / passing),
+                };
+                let scanned = lists.saturating_mul(vectors / index.lists().max(1));
+                scanned.min(vectors) / BIT_CODES_PER_VECTOR + 4 * spec.top_k
+            }
+            Plan::Index(VectorIndex::Hnsw(graph)) => {
+                let limit =
+                    Beam::of(spec, live, rows_searched).map_or(spec.top_k, |beam| beam.limit);
+                let walked = match graph_effort(spec, limit) {
+                    HnswEffort::Recall(target) => graph.cost_of_target(target, passing),
+                    HnswEffort::Beam(ef) => {
+                        ef.max(limit).saturating_mul(ROWS_PER_EF * rows / passing)
+                    }
+                };
+                walked.min(graph.filtered_scan_cost(passing, limit)) / CODES_PER_VECTOR
+            }
+            Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,
+        };
+        // In these cases each row is looked at, to find those that count.
+        let checks_rows =
+            spec.ttl_before.is_some() || spec.at < core.stats.max_ts || vectors < rows;
+        let selecting = if checks_rows { rows * 8 } else { rows / 16 };
+        Some(
+            spec.cost_of(&schema, compared)?
+                .saturating_add(selecting as u64),
+        )
+    }
+
+    /// The plan for a search of this segment alone.
+    pub(super) fn plan<'a>(
+        &'a self,
+        spec: &SearchSpec,
+        column: &VectorColumn,
+        allowed: &RowSet,
+    ) -> Plan<'a> {
+        let (vectors, passing) = (column.positions(), passing_vectors(column, allowed));
+        self.plan_among(spec, vectors, passing, 0)
+    }
+
+    /// The plan for a search of segments with `rows_searched` rows in all.
+    pub(super) fn plan_among(
+        &self,
+        spec: &SearchSpec,
+        vectors: usize,
+        passing: usize,
+        rows_searched: usize,
+    ) -> Plan<'_> {
+        if passing == 0 || spec.top_k == 0 {
+            return Plan::Nothing;
+        }
+        let mut indexes = self.indexes.iter();
+        let Some(index) = indexes.find_map(|index| index.vectors(spec.field, spec.metric)) else {
+            return Plan::Flat;
+        };
+        let is_small = vectors < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
+        let few = match index {
+            // The index itself chooses between a walk and a scan of its codes.
+            VectorIndex::Hnsw(_) | VectorIndex::Ivf(_) => is_small || passing < FLAT_PASSING,
+            VectorIndex::MinHash(..) => passing < FLAT_PASSING,
+            VectorIndex::Sparse(_) => {
+                passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
+            }
+        };
+        // For half of the rows, an index would visit most of them anyway.
+        match few || spec.params.exact || spec.top_k >= passing / 2 {
+            true => Plan::Flat,
+            false => Plan::Index(index),
+        }
+    }
+}
+
+/// How far a search goes in a graph, for this number of hits.
+pub(super) fn graph_effort(spec: &SearchSpec, limit: usize) -> HnswEffort {
+    match (spec.params.ef, spec.params.recall) {
+        (None, Some(recall)) => HnswEffort::Recall(RecallTarget { recall, limit }),
+        (ef, _) => HnswEffort::Beam(ef.unwrap_or(SearchParams::EF_DEFAULT)),
+    }
+}
+
+/// The number of lists that a search asks for, by name or by a beam that is wider than the default.
+/// More than half of them count as all: the answer is then practically exact, so its pages fit together.
+pub(super) fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
+    let wider = spec.params.ef.filter(|&ef| ef > SearchParams::EF_DEFAULT);
+    let widen = |ef| index.nprobe_default().saturating_mul(ef) / SearchParams::EF_DEFAULT;
+    let asked = spec.params.nprobe.or(wider.map(widen))?;
+    Some(match asked > index.lists() / 2 {
+        true => asked.max(index.lists()),
+        false => asked,
+    })
+}
+
+/// The number of allowed rows that have a vector.
+pub(super) fn passing_vectors(column: &VectorColumn, allowed: &RowSet) -> usize {
+    match (allowed, column.rows()) {
+        (RowSet::All, _) => column.positions(),
+        (RowSet::Some(bits), None) => bits.count(),
+        (RowSet::Some(bits), Some(rows)) => {
+            rows.iter().filter(|row| bits.get(**row as usize)).count()
+        }
+    }
+}
