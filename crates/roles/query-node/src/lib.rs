@@ -6,7 +6,9 @@
 //! | module         | what it knows                                                        |
 //! |----------------|----------------------------------------------------------------------|
 //! | [`options`]    | settings                                                             |
-//! | [`service`]    | the calls of other roles                                             |
+//! | [`service`]    | the calls that load, release and describe collections                |
+//! | [`reader`]     | searches, queries and the other reads                                |
+//! | [`read_views`] | what a read waits for, and which segments it gets                    |
 //! | [`replica`]    | searches that this node answers alone, with fresh rows and fields    |
 //! | [`node`]       | which collections are served                                         |
 //! | [`idle`]       | collections that are loaded, and cost nothing until they are read    |
@@ -49,6 +51,8 @@ mod node;
 mod opening;
 mod options;
 mod policy;
+mod read_views;
+mod reader;
 mod reading;
 mod recent;
 mod records;

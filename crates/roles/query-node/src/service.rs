@@ -1,49 +1,28 @@
-//! The calls of other roles.
+//! Starts a query-node, and answers the calls that load, release and describe collections.
 
-use std::{
-    collections::{BTreeSet, HashMap, HashSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashSet, sync::Arc};
 
-use arrow_array::RecordBatch;
 use async_trait::async_trait;
-use futures::future::try_join_all;
-use holdfast_meta::{Catalog, CollectionMeta};
+use holdfast_meta::Catalog;
 use holdfast_node_api::{
-    QueryNode, Reader, Topology,
-    placement::SegmentFilter,
+    QueryNode, Topology,
     query_node::{DamagedObject, LoadProgress, LoadedSegment},
-    read::{
-        HitLists, NodeAggregate, NodeFetch, NodeQuery, NodeSearch, NodeSort, NodeTerms,
-        PartialGroups, ReadView, RowSet, ShardView, SortedRows, TermStatistics,
-    },
     replica::{ListSegmentsRequest, ReplicaHits, ReplicaInfo, ReplicaSearch, SegmentList},
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown};
-use holdfast_scan::Summarizer;
-use holdfast_segment::{Groups, QuerySpec, RowRef, SearchSpec, Summary, TermSpec, TopRows};
 use holdfast_storage::{Manifests, Store};
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, FieldId, Lsn, ManifestVersion, PartitionId, SegmentId,
-    ShardId, Timestamp, TtlCutoff,
+    ChannelId, Code, CollectionId, Failure, FieldId, ManifestVersion, SegmentId, ShardId, Timestamp,
 };
 use holdfast_wal::Wal;
-use metrics::counter;
-use tokio::time::timeout;
 
 use crate::{
     assignment::Membership,
     node::Node,
-    opening::Purpose,
     options::Options,
-    reading::{Part, Reading},
     shard::{Phase, ServedShard},
-    view::{Extent, OpenSegment, View},
+    view::Extent,
 };
-
-/// A read that waits longer than this is reported in the log.
-const LOG_AFTER: Duration = Duration::from_secs(3);
 
 /// What a query-node is built from.
 #[derive(Clone)]
@@ -147,206 +126,9 @@ impl QueryNodeService {
 }
 
 impl Node {
-    fn first_shard(&self, collection: CollectionId) -> Option<Arc<ServedShard>> {
+    pub(crate) fn first_shard(&self, collection: CollectionId) -> Option<Arc<ServedShard>> {
         self.shards(collection).ok()?.first().cloned()
     }
-
-    /// Waits until the shard serves this version or a later one, or fails. Returns the newest
-    /// version.
-    async fn wait_for_version(
-        &self,
-        shard: &ServedShard,
-        at_least: ManifestVersion,
-    ) -> Result<ManifestVersion, Failure> {
-        let newest = || shard.newest().map_or(ManifestVersion(0), |v| v.version);
-        let mut phase = shard.phase.subscribe();
-        // `phase` is sent again with every new version.
-        let ready = async {
-            let ready = phase.wait_for(|p| match p {
-                Phase::Loading => false,
-                Phase::Failed(_) => true,
-                Phase::Serving => newest() >= at_least,
-            });
-            ready.await.map(|phase| phase.clone())
-        };
-        let ready = self.with_timeout(ready, || {
-            let is_loading = matches!(*shard.phase.borrow(), Phase::Loading);
-            match is_loading {
-                true => format!("shard {} is still being loaded", shard.id),
-                false => format!(
-                    "newly flushed segments are not served yet: shard {} is at manifest version \
-                     {}, and {at_least} is needed",
-                    shard.id,
-                    newest()
-                ),
-            }
-        });
-        match ready.await? {
-            Ok(phase) => match phase {
-                Phase::Failed(failure) => Err(failure),
-                Phase::Loading | Phase::Serving => Ok(newest()),
-            },
-            Err(_) => Err(Failure::new(
-                Code::CollectionNotLoaded,
-                "collection not loaded: it was released",
-            )),
-        }
-    }
-
-    async fn wait_for_log(&self, shard: &ServedShard, lsn: Lsn) -> Result<(), Failure> {
-        let reached = self.with_timeout(shard.applied.wait_for(lsn), || {
-            let applied = shard.applied.upto().unwrap_or(Lsn(0));
-            format!(
-                "shard {}: the read needs the deletes up to record {lsn} of the log, and they are \
-                 applied up to {applied}",
-                shard.id
-            )
-        });
-        reached.await
-    }
-
-    /// Waits for at most the time that a read may take. Long before that a line is logged, because
-    /// the client may give up earlier.
-    async fn with_timeout<T>(
-        &self,
-        wait: impl Future<Output = T>,
-        what: impl Fn() -> String,
-    ) -> Result<T, Failure> {
-        let mut wait = std::pin::pin!(wait);
-        let soon = LOG_AFTER.min(self.options.wait_max);
-        if let Ok(done) = timeout(soon, &mut wait).await {
-            return Ok(done);
-        }
-        if self.may_log_waiting() {
-            tracing::warn!("a read has waited for {soon:?}: {}", what());
-        }
-        let done = timeout(self.options.wait_max.saturating_sub(soon), wait).await;
-        done.map_err(|_| {
-            let what = what();
-            Failure::new(Code::Unavailable, format!("{what}; try again"))
-        })
-    }
-
-    /// What a read needs of a segment that is not open. `searched` is its vector field.
-    fn extent_of_read(&self, searched: Option<FieldId>) -> Extent {
-        match self.loader.reads_by_ranges() {
-            true => Extent::Ranges {
-                columns: BTreeSet::new(),
-                indexes: searched.into_iter().collect(),
-            },
-            false => Extent::Whole,
-        }
-    }
-
-    /// The segments of a view that are in the requested share.
-    async fn read(
-        self: &Arc<Self>,
-        view: &ReadView,
-        share: &SegmentFilter,
-        at: Timestamp,
-        searched: Option<FieldId>,
-    ) -> Result<Reading, Failure> {
-        counter!("holdfast_query_node_reads_total").increment(1);
-        let shards = self.shards_to_read(view.collection)?;
-        let meta = self.meta(view.collection)?;
-        let mut partitions: Vec<PartitionId> = match view.partitions.as_deref() {
-            Some(partitions) => partitions.to_vec(),
-            // The rows of a dropped partition disappear at once, whichever version is served.
-            None => meta.partitions.iter().map(|p| p.id).collect(),
-        };
-        partitions.sort_unstable();
-        let wanted = (share, &partitions[..]);
-        let parts = view.shards.iter();
-        let parts = parts.map(|requested| self.read_shard(&shards, &meta, requested, at, wanted));
-        let parts = try_join_all(parts).await?;
-        let extent = self.extent_of_read(searched);
-        Ok(Reading::new(Arc::clone(self), meta, extent, parts))
-    }
-
-    async fn read_shard(
-        &self,
-        shards: &[Arc<ServedShard>],
-        meta: &CollectionMeta,
-        requested: &ShardView,
-        at: Timestamp,
-        (share, partitions): (&SegmentFilter, &[PartitionId]),
-    ) -> Result<Part, Failure> {
-        let (shard, view) = self.shard_view(shards, meta, requested).await?;
-        view.check_read(at)?;
-        let mut left = view.share(share, partitions);
-        left.retain(|place| !view.entries()[*place].is_retired_by(at));
-        Ok(Part {
-            shard: Arc::clone(shard),
-            view,
-            left,
-            truncated: shard.truncated_upto(at),
-        })
-    }
-
-    /// A shard at the requested version, with the log applied as far as requested.
-    async fn shard_view<'a>(
-        &self,
-        shards: &'a [Arc<ServedShard>],
-        meta: &CollectionMeta,
-        requested: &ShardView,
-    ) -> Result<(&'a Arc<ServedShard>, Arc<View>), Failure> {
-        let shard = shards.get(requested.shard as usize).ok_or_else(|| {
-            Failure::invalid(format!(
-                "shard {} is not in 0..{}",
-                requested.shard,
-                shards.len()
-            ))
-        })?;
-        let is_ready =
-            || !matches!(*shard.phase.borrow(), Phase::Loading) && shard.applied.has_caught_up();
-        if self.membership.is_some() && !is_ready() {
-            // Another node can answer now.
-            return Err(Failure::new(
-                Code::CollectionNotLoaded,
-                format!(
-                    "shard {} is still being loaded on this query node",
-                    shard.id
-                ),
-            ));
-        }
-        self.wait_for_version(shard, ManifestVersion(0)).await?;
-        let generation = shard.generation();
-        // Do this before taking the view: a view from before the log was lost is refused
-        // afterwards.
-        self.wait_for_log(shard, requested.lsn).await?;
-        let view = self
-            .view(shard, generation, requested.version, meta)
-            .await?;
-        Ok((shard, view))
-    }
-
-    /// The segments that contain these rows, in any shard.
-    async fn segments_of(
-        self: &Arc<Self>,
-        view: &ReadView,
-        rows: &[RowRef],
-        meta: &Arc<CollectionMeta>,
-    ) -> Result<Vec<Arc<OpenSegment>>, Failure> {
-        let shards = self.shards_to_read(view.collection)?;
-        let wanted: HashSet<SegmentId> = rows.iter().map(|row| row.segment).collect();
-        let (mut found, extent) = (Vec::new(), self.extent_of_read(None));
-        for requested in view.shards.iter() {
-            if found.len() == wanted.len() {
-                break;
-            }
-            let (shard, view) = self.shard_view(&shards, meta, requested).await?;
-            let entries = view.entries().iter();
-            let entries: Vec<_> = entries.filter(|e| wanted.contains(&e.id)).collect();
-            let opened = self.open_all(shard, &view, meta, &entries, &extent, Purpose::Read);
-            found.extend(opened.await?);
-        }
-        Ok(found)
-    }
-}
-
-fn later(ttl_before: Option<TtlCutoff>, truncated: Option<Timestamp>) -> Option<TtlCutoff> {
-    let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
-    TtlCutoff::new(written.max(truncated), field)
 }
 
 impl Topology for QueryNodeService {}
@@ -520,151 +302,5 @@ impl QueryNode for QueryNodeService {
             }));
         }
         Ok(loaded)
-    }
-}
-
-impl QueryNodeService {
-    /// What `result` makes of the summary of the rows that match a query.
-    async fn summarize<T: Summary, R: Send + 'static>(
-        &self,
-        query: NodeQuery,
-        summary: T,
-        result: fn(T) -> R,
-    ) -> Result<R, Failure> {
-        let (view, share, spec) = (&query.view, &query.segment_filter, &query.spec);
-        let (meta, components) = (self.0.meta(view.collection)?, &self.0.components);
-        let mut total = Summarizer::new(summary, &meta.schema, &components.budget);
-        let mut reading = self.0.read(view, share, spec.at, None).await?;
-        while let Some((truncated, segments)) = reading.next().await? {
-            let spec = Arc::new(QuerySpec {
-                ttl_before: later(spec.ttl_before, truncated),
-                ..QuerySpec::clone(spec)
-            });
-            total = total.with_rows(&components.pool, segments, &spec).await?;
-        }
-        total.finish(&components.pool, result).await
-    }
-}
-
-#[async_trait]
-impl Reader for QueryNodeService {
-    async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        let NodeSearch {
-            view,
-            segment_filter: share,
-            spec,
-        } = search;
-        let mut found = Vec::new();
-        let mut reading = self
-            .0
-            .read(&view, &share, spec.at, Some(spec.field))
-            .await?;
-        while let Some((truncated, segments)) = reading.next().await? {
-            let spec = match truncated {
-                None => Arc::clone(&spec),
-                Some(_) => Arc::new(SearchSpec {
-                    ttl_before: later(spec.ttl_before, truncated),
-                    ..SearchSpec::clone(&spec)
-                }),
-            };
-            self.0.calibrate_later(&segments, &spec);
-            found.push(holdfast_scan::search(&self.0.components.pool, segments, &spec).await?);
-        }
-        if let Some(shard) = self.0.first_shard(view.collection) {
-            shard
-                .searches
-                .lock()
-                .add(self.0.components.clock.monotonic());
-        }
-        Ok(holdfast_segment::merge_hit_lists(found, &spec))
-    }
-
-    async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
-        let NodeQuery {
-            view,
-            segment_filter: share,
-            spec,
-            bytes_max,
-        } = query;
-        let meta = self.0.meta(view.collection)?;
-        let mut parts = Vec::new();
-        let mut reading = self.0.read(&view, &share, spec.at, None).await?;
-        while let Some((truncated, segments)) = reading.next().await? {
-            let scan = holdfast_scan::Query {
-                spec: Arc::new(QuerySpec {
-                    ttl_before: later(spec.ttl_before, truncated),
-                    ..QuerySpec::clone(&spec)
-                }),
-                schema: Arc::clone(&meta.schema),
-                bytes_max,
-                budget: Arc::clone(&self.0.components.budget),
-            };
-            parts.push(scan.run(&self.0.components.pool, segments).await?);
-        }
-        holdfast_segment::merge_rows(parts, spec.limit).map_err(Failure::from)
-    }
-
-    async fn count(&self, query: NodeQuery) -> Result<u64, Failure> {
-        let NodeQuery {
-            view,
-            segment_filter: share,
-            spec,
-            bytes_max: _,
-        } = query;
-        let mut rows = 0;
-        let mut reading = self.0.read(&view, &share, spec.at, None).await?;
-        while let Some((truncated, segments)) = reading.next().await? {
-            let spec = Arc::new(QuerySpec {
-                ttl_before: later(spec.ttl_before, truncated),
-                ..QuerySpec::clone(&spec)
-            });
-            rows += holdfast_scan::count(&self.0.components.pool, segments, &spec).await?;
-        }
-        Ok(rows)
-    }
-
-    async fn sort(&self, sort: NodeSort) -> Result<SortedRows, Failure> {
-        let rows = TopRows::new(sort.keys, sort.query.spec.limit.unwrap_or(usize::MAX));
-        self.summarize(sort.query, rows, TopRows::into_rows).await
-    }
-
-    async fn aggregate(&self, aggregate: NodeAggregate) -> Result<PartialGroups, Failure> {
-        let NodeAggregate { query, spec } = aggregate;
-        self.summarize(query, Groups::new(spec), Groups::into_groups)
-            .await
-    }
-
-    async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
-        let mut parts = Vec::new();
-        let (view, share) = (&terms.view, &terms.segment_filter);
-        let (at, field) = (terms.spec.at, terms.spec.field);
-        let mut reading = self.0.read(view, share, at, Some(field)).await?;
-        while let Some((truncated, segments)) = reading.next().await? {
-            let spec = Arc::new(TermSpec {
-                ttl_before: later(terms.spec.ttl_before, truncated),
-                ..TermSpec::clone(&terms.spec)
-            });
-            let pool = &self.0.components.pool;
-            parts.push(holdfast_scan::term_statistics(pool, segments, &spec).await?);
-        }
-        terms.add_up(parts)
-    }
-
-    async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        let NodeFetch { view, rows, fields } = fetch;
-        let meta = self.0.meta(view.collection)?;
-        let open = self.0.segments_of(&view, &rows, &meta).await?;
-        let segments: HashMap<_, _> = open
-            .iter()
-            .map(|open| (open.entry.id, Arc::clone(&open.segment)))
-            .collect();
-        holdfast_scan::fetch(
-            &self.0.components.pool,
-            segments,
-            rows,
-            fields,
-            Arc::clone(&meta.schema),
-        )
-        .await
     }
 }
