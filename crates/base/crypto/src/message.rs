@@ -15,27 +15,28 @@ impl DataKey {
     /// Encrypts a message with a new salt. `associated` is authenticated, but not stored.
     #[must_use]
     pub fn encrypt(&self, associated: &[u8], plain: &[u8]) -> Vec<u8> {
-        self.encrypt_parts(associated, &[plain])
+        let mut message = Vec::with_capacity(HEADER_BYTES + plain.len() + TAG_BYTES);
+        self.append_encrypted(associated, &mut message, |out| out.extend_from_slice(plain));
+        message
     }
 
-    /// Like [`Self::encrypt`], for the concatenation of `parts`.
+    /// Like [`Self::encrypt`], for the bytes that `append` adds to `out`. They are encrypted in place.
     ///
     /// # Panics
     /// If they have 64 GiB or more.
-    #[must_use]
-    pub fn encrypt_parts(&self, associated: &[u8], parts: &[&[u8]]) -> Vec<u8> {
+    pub fn append_encrypted(
+        &self,
+        associated: &[u8],
+        out: &mut Vec<u8>,
+        append: impl FnOnce(&mut Vec<u8>),
+    ) {
         let header = Header::random(self.id());
-        let size: usize = parts.iter().map(|part| part.len()).sum();
-        let mut message = Vec::with_capacity(HEADER_BYTES + size + TAG_BYTES);
-        message.extend_from_slice(&header.to_bytes());
-        for part in parts {
-            message.extend_from_slice(part);
-        }
+        out.extend_from_slice(&header.to_bytes());
+        let start = out.len();
+        append(out);
         let key = self.derive(&header, PURPOSE);
-        let body = &mut message[HEADER_BYTES..];
-        let tag = key.seal_in_place_separate_tag(nonce(), Aad::from(associated), body);
-        message.extend_from_slice(tag.expect("a message is below 64 GiB").as_ref());
-        message
+        let tag = key.seal_in_place_separate_tag(nonce(), Aad::from(associated), &mut out[start..]);
+        out.extend_from_slice(tag.expect("a message is below 64 GiB").as_ref());
     }
 
     /// Decrypts a message whose [`Header`] names this key.

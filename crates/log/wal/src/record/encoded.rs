@@ -39,16 +39,17 @@ impl EncodedRecord {
         request: Option<(u64, u64)>,
         parts: &[WritePart],
     ) -> Self {
-        Self::write_with_receipt(collection, request, None, parts)
+        Self::write_with(collection, request, None, parts, None)
     }
 
-    /// The same for a write that may have an idempotency key.
+    /// The same for a write that may have an idempotency key, and may be [encrypted](Self::encrypted).
     #[must_use]
-    pub fn write_with_receipt(
+    pub fn write_with(
         collection: CollectionId,
         request: Option<(u64, u64)>,
         receipt: Option<Receipt>,
         parts: &[WritePart],
+        encryption: Option<(&DataKey, FieldId)>,
     ) -> Self {
         let mut counts = (0, 0);
         for part in parts {
@@ -67,7 +68,7 @@ impl EncodedRecord {
             deletes: part.deletes.as_ref().map(encode_keys),
             delete_partition: None,
         });
-        let record = Self::new(pb::record::Body::Write(pb::Write {
+        let body = pb::record::Body::Write(pb::Write {
             ts: NO_TIMESTAMP,
             collection: collection.0,
             client: request.map(|(client, _)| client),
@@ -78,8 +79,8 @@ impl EncodedRecord {
                 first_key: it.first_key,
                 found: it.found,
             }),
-        }));
-        Self { counts, ..record }
+        });
+        Self::encode(&pb::Record { body: Some(body) }, counts, encryption)
     }
 
     /// The record of an import, whose own timestamp does not count.
@@ -115,15 +116,27 @@ impl EncodedRecord {
         let Some(key) = key else {
             return self;
         };
-        let (body, signer) = encrypted::encrypt(key, &self.bytes.into(), self.counts, next_field);
-        Self {
-            signer: Some(Box::new(signer)),
-            ..Self::new(body)
-        }
+        let plain = pb::Record::decode(Bytes::from(self.bytes));
+        let plain = plain.unwrap_or_else(|_| unreachable!("this process has encoded it"));
+        Self::encode(&plain, self.counts, Some((key, next_field)))
     }
 
     fn new(body: pb::record::Body) -> Self {
-        let bytes = pb::Record { body: Some(body) }.encode_to_vec();
+        Self::encode(&pb::Record { body: Some(body) }, (0, 0), None)
+    }
+
+    fn encode(
+        record: &pb::Record,
+        counts: (u64, u64),
+        encryption: Option<(&DataKey, FieldId)>,
+    ) -> Self {
+        let (bytes, signer) = match encryption {
+            None => (record.encode_to_vec(), None),
+            Some((key, next_field)) => {
+                let (bytes, signer) = encrypted::encrypt(key, record, counts, next_field);
+                (bytes, Some(Box::new(signer)))
+            }
+        };
         // The tag of the body, its length in seven bits a byte, the tag of its first field, which
         // is the timestamp.
         let more = |byte: &&u8| **byte >= 0x80;
@@ -136,8 +149,8 @@ impl EncodedRecord {
         Self {
             bytes,
             timestamp_at,
-            counts: (0, 0),
-            signer: None,
+            counts,
+            signer,
         }
     }
 

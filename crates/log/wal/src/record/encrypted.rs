@@ -9,12 +9,16 @@ use bytes::Bytes;
 use holdfast_crypto::{DataKey, HEADER_BYTES, Header, KeyId, TAG_BYTES};
 use holdfast_proto::persisted::record::{self as pb, record::Body};
 use holdfast_types::{CollectionId, FieldId, PartitionId, ShardId, Timestamp};
-use prost::Message;
+use prost::{Message, encode_length_delimiter, length_delimiter_len};
 
 use super::{Receipt, Record, RecordError, decode_receipt, encoded::NO_TIMESTAMP, without_changes};
 
-/// The first byte of an encrypted write and of an encrypted import: fields 6 and 7 of `Record`.
-const TAGS: [u8; 2] = [0x32, 0x3a];
+/// The first byte of an encrypted write: field 6 of `Record`.
+const WRITE_TAG: u8 = 0x32;
+/// That of an encrypted import: field 7.
+const IMPORT_TAG: u8 = 0x3a;
+/// The tag of `record`, the last field of `Encrypted`.
+const RECORD_TAG: u8 = 0x6a;
 
 /// A write or an import that is not decrypted.
 #[derive(Clone, Debug)]
@@ -46,13 +50,13 @@ impl TimestampSigner {
     }
 }
 
-/// Encrypts a write or an import that this process has encoded.
+/// The bytes of the encrypted record of a write or an import. Its rows are copied once.
 pub(super) fn encrypt(
     key: &DataKey,
-    plain: &Bytes,
+    plain: &pb::Record,
     (rows, deletes): (u64, u64),
     next_field: FieldId,
-) -> (Body, TimestampSigner) {
+) -> (Vec<u8>, TimestampSigner) {
     let mut message = pb::Encrypted {
         ts: NO_TIMESTAMP,
         ts_tag: Bytes::from_static(&[0; HEADER_BYTES + TAG_BYTES]),
@@ -62,10 +66,7 @@ pub(super) fn encrypt(
         ..pb::Encrypted::default()
     };
     let (mut shards, mut partitions) = (BTreeSet::new(), BTreeSet::new());
-    let body = pb::Record::decode(plain.clone())
-        .ok()
-        .and_then(|it| it.body);
-    let kind: fn(pb::Encrypted) -> Body = match body {
+    let tag = match &plain.body {
         Some(Body::Write(write)) => {
             message.collection = write.collection;
             (message.client, message.sequence) = (write.client, write.sequence);
@@ -73,32 +74,46 @@ pub(super) fn encrypt(
                 shards.insert(part.shard);
                 partitions.extend((!part.rows.is_empty()).then_some(part.partition));
             }
-            if let Some(receipt) = write.receipt {
+            if let Some(receipt) = &write.receipt {
                 let associated = associated_with_receipt(&message);
                 message.receipt = key.encrypt(&associated, &receipt.encode_to_vec()).into();
             }
-            Body::EncryptedWrite
+            WRITE_TAG
         }
         Some(Body::Import(import)) => {
             message.collection = import.collection;
             (message.client, message.sequence) = (import.client, import.sequence);
-            for part in import.parts {
+            for part in &import.parts {
                 shards.insert(part.shard);
                 partitions.insert(part.partition);
-                message.segments.extend(part.segments);
+                message.segments.extend_from_slice(&part.segments);
             }
-            Body::EncryptedImport
+            IMPORT_TAG
         }
         _ => unreachable!("only writes and imports are encrypted, and only once"),
     };
     message.shards.extend(shards);
     message.partitions.extend(partitions);
-    message.record = key.encrypt(&associated_with_record(&message), plain).into();
+
+    // The last field is encoded here, so that it is encrypted where it stays.
+    const GROWS: &str = "a Vec grows";
+    let ciphertext = HEADER_BYTES + plain.encoded_len() + TAG_BYTES;
+    let size = message.encoded_len() + 1 + length_delimiter_len(ciphertext) + ciphertext;
+    let mut bytes = Vec::with_capacity(1 + length_delimiter_len(size) + size);
+    bytes.push(tag);
+    encode_length_delimiter(size, &mut bytes).expect(GROWS);
+    message.encode(&mut bytes).expect(GROWS);
+    bytes.push(RECORD_TAG);
+    encode_length_delimiter(ciphertext, &mut bytes).expect(GROWS);
+    let (start, associated) = (bytes.len(), associated_with_record(&message));
+    key.append_encrypted(&associated, &mut bytes, |out| {
+        plain.encode(out).expect(GROWS);
+    });
     let signer = TimestampSigner {
         key: key.clone(),
-        ciphertext_header: message.record[..HEADER_BYTES].to_vec(),
+        ciphertext_header: bytes[start..][..HEADER_BYTES].to_vec(),
     };
-    (kind(message), signer)
+    (bytes, signer)
 }
 
 fn associated_with_record(message: &pb::Encrypted) -> Vec<u8> {
@@ -131,7 +146,10 @@ impl EncryptedRecord {
     /// # Errors
     /// It is damaged. Malicious bytes cause an error, not a panic.
     pub fn parse(payload: &Bytes) -> Result<Option<Self>, RecordError> {
-        if !payload.first().is_some_and(|tag| TAGS.contains(tag)) {
+        if !payload
+            .first()
+            .is_some_and(|tag| [WRITE_TAG, IMPORT_TAG].contains(tag))
+        {
             return Ok(None);
         }
         let Some(Body::EncryptedWrite(message) | Body::EncryptedImport(message)) =

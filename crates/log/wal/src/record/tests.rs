@@ -259,7 +259,7 @@ fn a_receipt_has_these_bytes() {
         first_key: 8,
         found: 9,
     });
-    let record = EncodedRecord::write_with_receipt(CollectionId(5), REQUEST, receipt, &[]);
+    let record = EncodedRecord::write_with(CollectionId(5), REQUEST, receipt, &[], None);
     let bytes = record.with_timestamp(TS);
     assert!(bytes.ends_with(&[0x32, 13, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 8, 0x18, 9]));
     assert!(matches!(Record::decode(bytes), Ok(Record::Write(it)) if it.receipt == receipt));
@@ -276,6 +276,9 @@ fn an_encrypted_record_hides_its_rows_and_notices_any_change() {
     let encrypted = plain.encrypted(Some(&FixedKeys::data_key(1)), FieldId(103));
     let payload = encrypted.with_timestamp(TS);
     assert!(!payload.windows(5).any(|bytes| bytes == b"title"));
+    let decoded: holdfast_proto::persisted::record::Record =
+        prost::Message::decode(payload.clone()).unwrap();
+    assert_eq!(prost::Message::encode_to_vec(&decoded), payload);
     assert!(Record::decode(payload.clone()).is_err());
     assert_eq!(Record::timestamp_of(payload.clone()).unwrap(), TS);
     let outside = EncryptedRecord::parse(&payload).unwrap().unwrap();
@@ -297,7 +300,7 @@ fn a_stored_encrypted_record_is_read() {
         found: 8,
     };
     let plain =
-        EncodedRecord::write_with_receipt(CollectionId(5), REQUEST, Some(receipt), &parts()[1..]);
+        EncodedRecord::write_with(CollectionId(5), REQUEST, Some(receipt), &parts()[1..], None);
     let expect = Record::decode(plain.with_timestamp(TS)).unwrap();
     assert_eq!(decrypt(&golden).unwrap(), expect);
     let kept = EncryptedRecord::parse(&golden).unwrap().unwrap().receipt();

@@ -66,8 +66,8 @@ impl PreparedRecord {
             // In the log, an empty part would end the growing segments.
             parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
         }
-        let encoded = EncodedRecord::write_with_receipt(collection, request, receipt, &parts);
-        let encoded = encoded.encrypted(key, meta.next_field_id);
+        let encryption = key.map(|key| (key, meta.next_field_id));
+        let encoded = EncodedRecord::write_with(collection, request, receipt, &parts, encryption);
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection,
