@@ -30,6 +30,7 @@ use tonic::{Response, Status};
 
 use crate::{
     history::Row,
+    markers::MARKER,
     public_api::{PublicApi, Service},
 };
 
@@ -586,9 +587,11 @@ pub fn among(field: &str, values: &[i64]) -> String {
 }
 
 /// The vector of the row with this serial number.
-fn vector(serial: i64) -> [f32; DIM] {
+pub(crate) fn vector(serial: i64) -> [f32; DIM] {
     let mut rng = StdRng::seed_from_u64(serial.cast_unsigned());
-    std::array::from_fn(|_| rng.random_range(-1.0..1.0))
+    let mut vector = std::array::from_fn(|_| rng.random_range(-1.0..1.0));
+    vector[DIM - MARKER.len()..].copy_from_slice(&MARKER);
+    vector
 }
 
 fn long(name: &str, data: Vec<i64>) -> FieldData {

@@ -36,6 +36,8 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const STOP_MAX: Duration = Duration::from_secs(20);
 /// Time between two checks of a condition.
 const POLL_EVERY: Duration = Duration::from_millis(50);
+/// The variable that names the root key.
+const KEY_FILE: &str = "HOLDFAST_ENCRYPTION__KEY_FILE";
 /// Settings with which all processes of a cluster can share one machine.
 const SETTINGS: [(&str, &str); 5] = [
     ("channels", "4"),
@@ -59,6 +61,8 @@ pub struct Setup {
     pub port_base: Option<u16>,
     /// Turns everything on: clients log in, and TLS for all connections.
     pub secure: bool,
+    /// Encrypts every database.
+    pub encrypted: bool,
     /// Settings of all `holdfast` processes. A later one replaces an earlier one of the same name.
     pub settings: Vec<(String, String)>,
 }
@@ -74,6 +78,7 @@ impl Setup {
             dir: None,
             port_base: None,
             secure: false,
+            encrypted: false,
             settings: settings.into(),
         }
     }
@@ -95,7 +100,7 @@ pub struct Cluster {
     // Declared after the processes and their namespaces, so that it is dropped after them.
     _switch: Option<Switch>,
     dir: TempDir,
-    _etcd_dir: Option<TempDir>,
+    etcd_dir: Option<TempDir>,
 }
 
 /// A new directory in `parent`, or in the system's temporary directory.
@@ -259,15 +264,22 @@ impl Cluster {
         }
         let security = setup.secure.then(|| secure(&mut members, dir.path()));
         let security = security.transpose()?;
+        let mut env = cluster_env(&members, dir.path(), security, &setup.settings)?;
+        if setup.encrypted {
+            let key = dir.path().join("root.key");
+            fs::write(&key, rand::random::<[u8; 32]>())?;
+            env.settings
+                .push((KEY_FILE.to_owned(), key.display().to_string()));
+        }
         Ok(Self {
-            env: cluster_env(&members, dir.path(), security, &setup.settings)?,
+            env,
             members,
             ended: Vec::new(),
             removed: Vec::new(),
             next_port: setup.port_base.map(|_| first_port + count),
             _switch: switch,
             dir,
-            _etcd_dir: etcd_dir,
+            etcd_dir,
         })
     }
 
@@ -375,6 +387,12 @@ impl Cluster {
     #[must_use]
     pub fn security(&self) -> Option<&Security> {
         self.env.security.as_ref()
+    }
+
+    /// The environment variable with the root key, if the cluster is encrypted.
+    pub(crate) fn root_key(&self) -> Option<(String, String)> {
+        let mut variables = self.env.settings.iter();
+        variables.find(|(name, _)| name == KEY_FILE).cloned()
     }
 
     /// Where objects are kept.
@@ -517,6 +535,12 @@ impl Cluster {
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
+    }
+
+    /// All folders in which its processes write.
+    pub(crate) fn folders(&self) -> Vec<PathBuf> {
+        let folders = self.etcd_dir.iter().chain([&self.dir]);
+        folders.map(|folder| folder.path().to_owned()).collect()
     }
 
     /// Keeps the directory when this value is dropped, for inspection.

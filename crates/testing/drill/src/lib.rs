@@ -37,6 +37,7 @@
 //! | [`fault`]        | injects faults and repairs them                    |
 //! | [`clocks`]       | makes clocks jump                                  |
 //! | `damage`         | damages objects, and checks what is read then      |
+//! | `markers`        | finds readable rows of an encrypted cluster        |
 //! | `scale`          | adds and removes nodes                             |
 //! | [`recovery`]     | loses what only a recovery or a backup brings back |
 //! | [`testbed`]      | runs one drill, from its start to the final check  |
@@ -59,6 +60,7 @@ pub mod history;
 mod http;
 pub mod latency;
 pub mod load;
+mod markers;
 pub mod member;
 pub mod network;
 mod operator;

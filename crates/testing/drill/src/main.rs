@@ -40,7 +40,7 @@ enum Command {
     /// input.
     Cluster {
         /// With 2, start two smaller clusters, of which the second is a standby of the first.
-        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2), conflicts_with = "secure")]
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2), conflicts_with_all = ["secure", "encrypted"])]
         regions: u8,
         #[command(flatten)]
         options: ClusterOptions,
@@ -103,6 +103,9 @@ struct ClusterOptions {
     /// Turn on authentication, and TLS for clients, between the processes and to etcd.
     #[arg(long)]
     secure: bool,
+    /// Encrypt every database. A drill then fails if a row can be read in a file outside the caches.
+    #[arg(long)]
+    encrypted: bool,
     /// A setting of all servers, such as session_ttl=2s. Can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
@@ -140,6 +143,7 @@ impl ClusterOptions {
         setup.dir = self.dir;
         setup.port_base = self.port_base;
         setup.secure = self.secure;
+        setup.encrypted = self.encrypted;
         setup.settings.extend(self.settings);
         setup
     }
@@ -202,6 +206,7 @@ async fn run(given: Run) -> anyhow::Result<ExitCode> {
         port_base: given.options.port_base,
         keep: given.keep,
         secure: given.options.secure,
+        encrypted: given.options.encrypted,
         settings: given.options.settings,
         profile: LoadProfile::default(),
     };

@@ -1,6 +1,12 @@
 //! Runs one drill, from the start of its cluster to the final check.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::ensure;
 use holdfast_members::{CoordinatorWatch, Owners};
@@ -18,6 +24,7 @@ use crate::{
     drills::Drill,
     fault::Fault,
     load::{Definition, Load, LoadProfile},
+    markers,
     member::State,
     network,
     recovery::Recovery,
@@ -52,6 +59,8 @@ pub struct Plan {
     pub keep: bool,
     /// Turns authentication and TLS on.
     pub secure: bool,
+    /// Encrypts every database.
+    pub encrypted: bool,
     /// Settings of all `holdfast` processes.
     pub settings: Vec<(String, String)>,
     /// The load from clients.
@@ -67,6 +76,7 @@ impl Default for Plan {
             port_base: None,
             keep: false,
             secure: false,
+            encrypted: false,
             settings: Vec::new(),
             profile: LoadProfile::default(),
         }
@@ -133,6 +143,7 @@ fn setup(drill: &Drill, plan: &Plan) -> Setup {
     setup.dir.clone_from(&plan.dir);
     setup.port_base = plan.port_base;
     setup.secure = plan.secure;
+    setup.encrypted = plan.encrypted;
     setup.settings.extend(plan.settings.iter().cloned());
     setup
 }
@@ -228,6 +239,7 @@ impl Testbed {
         outcome.ended = self.cluster.ended().to_vec();
         let panics = self.cluster.panics();
         outcome.failures.extend(panics);
+        self.check_all_encrypted()?;
         outcome.failures.append(&mut self.fault_failures);
         outcome.measured = std::mem::take(&mut self.measured);
         outcome.violations = std::mem::take(&mut self.fault_violations);
@@ -241,6 +253,33 @@ impl Testbed {
             tracing::error!(dir = %self.cluster.dir().display(), "kept");
         }
         result
+    }
+
+    /// Removes a backup or a copy of the data. In an encrypted cluster, no row may be readable in it.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub(crate) fn remove_copy(&mut self, folder: &Path) -> io::Result<()> {
+        self.check_encrypted(folder)?;
+        fs::remove_dir_all(folder)
+    }
+
+    /// In an encrypted cluster, notes every file outside the caches in which a row is readable.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub(crate) fn check_all_encrypted(&mut self) -> io::Result<()> {
+        let folders = self.cluster.folders();
+        folders.iter().try_for_each(|it| self.check_encrypted(it))
+    }
+
+    fn check_encrypted(&mut self, folder: &Path) -> io::Result<()> {
+        if self.cluster.root_key().is_some() {
+            let describe = |file: PathBuf| format!("a row is readable in {}", file.display());
+            let files = markers::readable_files(folder)?;
+            self.fault_failures.extend(files.into_iter().map(describe));
+        }
+        Ok(())
     }
 
     /// Errors that clients have received so far, and how often.

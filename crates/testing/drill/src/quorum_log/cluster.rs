@@ -104,6 +104,7 @@ impl LogCluster {
             dir: setup.dir.clone(),
             port_base: None,
             secure: false,
+            encrypted: false,
             settings,
         })
         .await?;

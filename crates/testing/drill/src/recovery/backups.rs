@@ -50,7 +50,7 @@ pub(super) async fn under_load(testbed: &mut Testbed) -> anyhow::Result<()> {
         let report = create(testbed, &operator, &place, &[]).await?;
         bytes += report["bytes_copied"].as_u64().unwrap_or_default();
         copies += 1;
-        fs::remove_dir_all(place)?;
+        testbed.remove_copy(&place)?;
     }
     let ended = Instant::now();
     testbed.mark_repaired();
@@ -92,7 +92,8 @@ pub(super) async fn restore_elsewhere(testbed: &mut Testbed) -> anyhow::Result<(
     let dir = testbed.cluster.dir().join("elsewhere");
     let data = dir.display().to_string();
     let words = ["bootstrap", "--from", &from, "--data-dir", &data];
-    testbed.during(run(&words, &[])).await??;
+    let root_key = Vec::from_iter(testbed.cluster.root_key());
+    testbed.during(run(&words, &root_key)).await??;
     testbed.measure_time("bootstrap_ms", empty.elapsed());
     let log = testbed.cluster.dir().join("elsewhere.log");
     let mut server = Process::new("elsewhere".to_owned(), log);
@@ -108,6 +109,7 @@ pub(super) async fn restore_elsewhere(testbed: &mut Testbed) -> anyhow::Result<(
     ]);
     command.args(["--grpc-address", &address(port)]);
     command.args(["--http-address", &address(port + 1)]);
+    command.envs(root_key);
     server.spawn(command)?;
     let api = PublicApi::new([address(port)].into(), None)?;
     let rows = books.rows.clone();
@@ -128,8 +130,8 @@ pub(super) async fn restore_elsewhere(testbed: &mut Testbed) -> anyhow::Result<(
     testbed.fault_violations.extend(violations);
     testbed.measure("written_during_backup_and_not_in_it", lost.rows);
     server.stop(STOP_MAX).await?;
-    fs::remove_dir_all(dir)?;
-    fs::remove_dir_all(place)?;
+    testbed.remove_copy(&dir)?;
+    testbed.remove_copy(&place)?;
     testbed.mark_repaired();
     books.move_to(here);
     testbed.during(books.remove()).await?
@@ -165,7 +167,7 @@ pub(super) async fn restore_undo(testbed: &mut Testbed) -> anyhow::Result<()> {
     }
     let same = testbed.during(books.check_same()).await?;
     same.context("after the undo")?;
-    fs::remove_dir_all(place)?;
+    testbed.remove_copy(&place)?;
     testbed.mark_repaired();
     testbed.during(books.remove()).await?
 }
@@ -230,7 +232,7 @@ pub(super) async fn damaged(testbed: &mut Testbed) -> anyhow::Result<()> {
         let repaired = testbed.during(operator.ask(&verify)).await?;
         repaired.with_context(|| format!("{how} object, after the next backup"))?;
     }
-    fs::remove_dir_all(place)?;
+    testbed.remove_copy(&place)?;
     testbed.mark_repaired();
     testbed.during(books.remove()).await?
 }

@@ -124,6 +124,7 @@ async fn lose(
     try_join_all(killed.map(|member| member.process.kill())).await?;
     let lost_at = Instant::now();
     testbed.load.stop().await?;
+    testbed.check_all_encrypted()?;
     for member in &testbed.cluster.members {
         if is_lost(&member.spec) && member.data.exists() {
             member.wipe()?;
@@ -133,7 +134,7 @@ async fn lose(
     if let Some((_, copy)) = copy {
         testbed.cluster.members[bucket].wipe()?;
         copy_folder(copy, &testbed.cluster.members[bucket].data)?;
-        std::fs::remove_dir_all(copy)?;
+        testbed.remove_copy(copy)?;
         testbed.cluster.launch(bucket)?;
         testbed.until_back(&[bucket]).await?;
     }
