@@ -23,8 +23,9 @@ WARM_UP = 4
 #: Seconds after which nothing is left of the work that a call has caused.
 SETTLE = 12
 INSERTS_A_SECOND = 200
-#: Beside those inserts. On a saturated machine they would share batches, and cost less than what is subtracted.
-SEARCHES_A_SECOND = 200
+#: The first search after each insert asks the stream-nodes. So as many searches as inserts belong to the background, and
+#: this many more are measured. On a saturated machine the background would share batches, and become cheaper.
+MORE_SEARCHES_A_SECOND = 300
 #: Not the proxy: any number of those can be added.
 SEARCH_ROLES = ("query-node", "stream-node", "log-node")
 
@@ -49,22 +50,27 @@ class Bench:
         traffic.flush_and_index(client)
 
     def warm_up(self, under: Deployment, seconds: float = WARM_UP) -> None:
-        traffic.send(under.entry.grpc_port, seconds, traffic.searches(self.queries, self.options.clients))
+        traffic.send(under.ports, seconds, traffic.searches(self.queries, self.options.clients))
 
     def background(self, under: Deployment, *beside: Calls) -> dict[str, Usage]:
         """What each process uses in a second with only these calls."""
         with under.usage() as used:
-            _, took = traffic.send(under.entry.grpc_port, self.options.seconds, *beside)
+            _, took = traffic.send(under.ports, self.options.seconds, *beside)
         return {name: Usage(it.seconds / took, it.calls / took) for name, it in used.items()}
 
     def measure(self, case: str, nodes: int, under: Deployment, rest: dict[str, Usage], *calls: Calls) -> None:
         """Records what the first kind of calls costs on top of the background `rest`."""
         with under.usage() as used:
-            sent, took = traffic.send(under.entry.grpc_port, self.options.seconds, *calls)
+            sent, took = traffic.send(under.ports, self.options.seconds, *calls)
         if any(count < 0.9 * kind.rate * self.options.seconds for count, kind in zip(sent, calls, strict=True)):
             # The background is another one then, so the result must stay out of the ratios.
             case += ", which fell behind"
-        result = Result(case, nodes, sent[0] / took, beside=sum(sent[1:]) / took)
+        result = Result(case, nodes, sent[0] / took)
+        for count, kind in zip(sent[1:], calls[1:], strict=True):
+            if kind.method == calls[0].method:
+                result.in_background += count / took
+            else:
+                result.beside += count / took
         for name, it in used.items():
             result.cpu_ms[name] = (it.seconds - rest[name].seconds * took) * 1e3 / sent[0]
             result.calls[name] = (it.calls - rest[name].calls * took) / sent[0]
@@ -109,8 +115,8 @@ def with_fresh_rows(bench: Bench, under: Deployment, client: MilvusClient, nodes
     bench.warm_up(under, WARM_UP / 2)
     bench.measure("unflushed", nodes, under, idle, calls)
     writes = traffic.inserts(-bench.queries, 32, INSERTS_A_SECOND, "fresh")
-    calls = replace(calls, rate=SEARCHES_A_SECOND)
-    bench.measure("beside inserts", nodes, under, bench.background(under, writes), calls, writes)
+    first, more = (replace(calls, rate=rate) for rate in (INSERTS_A_SECOND, MORE_SEARCHES_A_SECOND))
+    bench.measure("beside inserts", nodes, under, bench.background(under, writes, first), more, writes, first)
     client.release_partitions(NAME, ["fresh"])
     client.drop_partition(NAME, "fresh")
     traffic.flush_and_index(client)
@@ -170,7 +176,7 @@ def inserts(bench: Bench) -> None:
             with closing(MilvusClient(under.entry.uri)) as client:
                 traffic.create(client, bench.rows.shape[1], channels)
             one, many = (traffic.inserts(bench.queries, clients) for clients in (1, options.clients))
-            traffic.send(under.entry.grpc_port, 1, one)
+            traffic.send(under.ports, 1, one)
             rest = bench.background(under)
             bench.measure("inserts, one client", nodes, under, rest, one)
             bench.measure("inserts", nodes, under, rest, many)

@@ -39,6 +39,11 @@ class Deployment:
         """The process that clients call."""
         return self.alone or self.cluster.with_role("proxy")[0]
 
+    @property
+    def ports(self) -> list[int]:
+        """Those of all proxies, over which a load balancer would spread the clients."""
+        return [it.grpc_port for it in ([self.alone] if self.alone else self.cluster.with_role("proxy"))]
+
     def start_standalone(self) -> None:
         self.alone = Server(self.folder / "data", self.logs / "standalone.log")
         self.alone.binary = self.binary

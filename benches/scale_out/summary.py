@@ -18,6 +18,8 @@ class Result:
     per_second: float
     #: Inserts a second that were made meanwhile.
     beside: float = 0
+    #: Calls of the measured kind that the background has in a second.
+    in_background: float = 0
     #: CPU time and received internal calls for a unit, by process, without the background.
     cpu_ms: dict[str, float] = field(default_factory=dict)
     calls: dict[str, float] = field(default_factory=dict)
@@ -36,7 +38,7 @@ class Result:
     def allowed(self) -> float:
         """Units a second until a process other than the proxy would fill a core of its own."""
         costs = ((name, ms) for name, ms in self.cpu_ms.items() if ms > 0 and role(name) != "proxy")
-        return min(1e3 * (1 - self.background.get(name, 0)) / ms for name, ms in costs)
+        return self.in_background + min(1e3 * (1 - self.background.get(name, 0)) / ms for name, ms in costs)
 
 
 def role(process: str) -> str:

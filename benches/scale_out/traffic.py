@@ -124,15 +124,15 @@ def inserts(vectors: np.ndarray, clients: int, rate: float = 0, partition: str =
     return Calls("Insert", itertools.cycle([encode(vector) for vector in vectors]), check, clients, rate)
 
 
-def send(port: int, seconds: float, *kinds: Calls) -> tuple[list[int], float]:
+def send(ports: list[int], seconds: float, *kinds: Calls) -> tuple[list[int], float]:
     """Sends calls for this long and awaits their answers. Returns the number of each kind, and the time taken."""
     with ExitStack() as stack:
 
-        def connect(kind: Calls) -> http2.Connection:
+        def connect(kind: Calls, client: int) -> http2.Connection:
             method = f"/milvus.proto.milvus.MilvusService/{kind.method}"
-            return stack.enter_context(closing(http2.Connection(port, method)))
+            return stack.enter_context(closing(http2.Connection(ports[client % len(ports)], method)))
 
-        free = [[connect(kind) for _ in range(kind.clients)] for kind in kinds]
+        free = [[connect(kind, client) for client in range(kind.clients)] for kind in kinds]
         busy: dict[int, tuple[http2.Connection, int]] = {}
         sent, began = [0] * len(kinds), time.monotonic()
         pause = min((1 / kind.rate for kind in kinds if kind.rate), default=0.1)
