@@ -29,12 +29,23 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 15, key_service_outage, applies: Layout::has_keys),
 ];
 
-pub(crate) const SCENARIOS: &[Scenario] = &[scenario!(a_site_takes_over_parked_records, || {
-    let mut layout = Layout::of(&[Shape::Folder, Shape::Bucket]);
-    layout.encryption = Encryption::Always;
-    layout.settings.set("stream_node.unflushed_age_max", "4s");
-    layout
-})];
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    scenario!(a_site_takes_over_parked_records, || {
+        let mut layout = Layout::of(&[Shape::Folder, Shape::Bucket]);
+        layout.encryption = Encryption::Always;
+        layout.settings.set("stream_node.unflushed_age_max", "4s");
+        layout
+    }),
+    scenario!(
+        a_truncate_that_meets_a_revocation_is_not_called_refused,
+        || {
+            let mut layout = Layout::of(&[Shape::Separate]);
+            layout.encryption = Encryption::Always;
+            layout.settings.set("channels", 1);
+            layout
+        }
+    ),
+];
 
 /// The files of `encryption.key_file`, and of the root key in `encryption.key_dir`.
 const KEY_FILES: [&str; 2] = ["server", "named/other"];
@@ -210,6 +221,28 @@ pub(super) fn check_files(cx: &Context) -> Done {
         }
     }
     Ok(())
+}
+
+async fn a_truncate_that_meets_a_revocation_is_not_called_refused(cx: Context) -> Done {
+    let (site, client, table) = (cx.site(0), cx.client()?, cx.table()?);
+    let (owner, bucket) = (cx.pick(site.owners())?, cx.pick(&site.bucket)?.machine);
+    client.write(&table).await?;
+    let revocation = async {
+        cx.sleep(100..200).await;
+        let locked = async {
+            cx.sleep(6000..6100).await;
+            Ok(())
+        };
+        with_key_service(&cx, &cx.sites(), KeyService::Revoked, locked).await
+    };
+    // The owner logs the truncate, and is locked before it has written the manifest.
+    let both = async { tokio::join!(client.truncate(&table), revocation) };
+    let slow = Duration::from_millis(700);
+    let (outcome, revoked) = cx.delay(&[owner.machine], &[bucket], slow, both).await;
+    cx.note(format_args!("{outcome:?}"));
+    revoked?;
+    cx.retry(PATIENCE, async || client.check_table(&table).await)
+        .await
 }
 
 async fn a_site_takes_over_parked_records(cx: Context) -> Done {

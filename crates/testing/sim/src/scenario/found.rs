@@ -20,6 +20,11 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_proxy_without_etcd_omits_no_new_partition, || Layout::of(
         &[Shape::Separate]
     )),
+    scenario!(a_truncate_is_not_repeated_at_the_next_owner, || {
+        let mut layout = Layout::of(&[Shape::Separate]);
+        layout.settings.set("channels", 1);
+        layout
+    }),
     scenario!(a_truncate_on_a_full_disk_is_not_called_refused, || {
         Layout::of(&[Shape::Folder])
     }),
@@ -33,6 +38,26 @@ async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
     let outcome = client.truncate(&table).await;
     client.node.machine.set_disk(Disk::Healthy);
     cx.note(format_args!("{outcome:?}"));
+    client.check_table(&table).await
+}
+
+async fn a_truncate_is_not_repeated_at_the_next_owner(cx: Context) -> Done {
+    let (site, client, table) = (cx.site(0), cx.client()?, plain_table(&cx).await?);
+    let (owner, bucket) = (cx.pick(site.owners())?, cx.pick(&site.bucket)?.machine);
+    client.write_keys(&table, &[1]).await?;
+    let meanwhile = async {
+        cx.sleep(300..400).await;
+        client.check_table(&table).await?;
+        client.write_keys(&table, &[1]).await?;
+        owner.kill();
+        Done::Ok(())
+    };
+    // The owner logs the truncate, and can't write the manifest.
+    let both = async { tokio::join!(client.truncate(&table), meanwhile) };
+    let (outcome, written) = cx.cut(&[owner.machine], &[bucket], both).await;
+    cx.note(format_args!("{outcome:?}"));
+    owner.start();
+    written?;
     client.check_table(&table).await
 }
 
