@@ -83,6 +83,11 @@ impl Retries {
         Ok(())
     }
 
+    /// Notes that a part of the call may have had an effect.
+    pub(crate) fn note_effect(&mut self) {
+        self.unknown = true;
+    }
+
     /// What the caller gets if this failure ends the call.
     pub(crate) fn final_failure(&self, failure: Failure) -> Failure {
         let code = match failure.code {

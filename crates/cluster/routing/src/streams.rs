@@ -207,7 +207,18 @@ impl StreamRouter {
                     let answer = self.unless_taken_over((&channels, &address), idempotency, answer);
                     (shards, answer.await)
                 });
-            for (shards, answer) in join_all(asked).await {
+            let answered = join_all(asked).await;
+            let may_be_done = |answer: &Result<T, Failure>| match answer {
+                Ok(_) => true,
+                Err(failure) => failure.code == Code::OutcomeUnknown,
+            };
+            // The refusal of one owner must not pass for that of the whole call.
+            if idempotency == Idempotency::NotIdempotent
+                && answered.iter().any(|(_, answer)| may_be_done(answer))
+            {
+                retries.note_effect();
+            }
+            for (shards, answer) in answered {
                 match answer {
                     Ok(answer) => answers.push(answer),
                     Err(failure) if idempotency.allows_retry(&failure) => {

@@ -355,12 +355,12 @@ impl CoordinatorService {
             new.truncated = old.truncated.max(truncated);
             Ok(new)
         });
-        changed.await.map_err(|failure| match failure.code {
-            Code::Unavailable | Code::QuotaExceeded => Failure::new(
+        changed.await.map_err(|failure| {
+            let failure = with_client_name(failure, name);
+            Failure::new(
                 Code::OutcomeUnknown,
                 format!("the rows are removed, but the catalog does not say so: {failure}"),
-            ),
-            _ => with_client_name(failure, name),
+            )
         })?;
         self.announce_segments(id);
         Ok(())

@@ -167,27 +167,31 @@ impl StreamNode for StreamNodeService {
     async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
         let collection = shards.collection;
         let meta = self.meta(collection, |_| true).await?;
-        let mut ts = Timestamp::ZERO;
         for (index, id) in Self::requested(&meta, &shards) {
             // A shard without writes since the start may still have segments in its manifest.
-            self.owned_channel(id)?
-                .channel
-                .state
-                .shard_of(&meta, index)?;
+            let owned = self.owned_channel(id)?;
+            let shard = owned.channel.state.shard_of(&meta, index)?;
+            shard.check_unlocked()?;
         }
-        for owned in self.channels_of(&meta, &shards)? {
-            let term = owned.channel.admit().await?;
-            let ack = owned.channel.truncate(collection).await?;
-            ts = ts.max(owned.channel.acknowledge(term, ack).await?.ts);
+        // Any other code says that nothing was done, and may have the call sent again.
+        let unfinished = |what: &str, failure: Failure| {
+            Failure::new(Code::OutcomeUnknown, format!("{what}: {failure}"))
+        };
+        let mut ts = Timestamp::ZERO;
+        for (done, owned) in self.channels_of(&meta, &shards)?.iter().enumerate() {
+            let truncating = async {
+                let term = owned.channel.admit().await?;
+                let ack = owned.channel.truncate(collection).await?;
+                owned.channel.acknowledge(term, ack).await
+            };
+            let ack = truncating.await.map_err(|failure| match done {
+                0 => failure,
+                _ => unfinished("the rows of some shards are removed", failure),
+            })?;
+            ts = ts.max(ack.ts);
         }
         let flushed = self.flush(shards).await;
-        flushed.map_err(|failure| match failure.code {
-            Code::Unavailable | Code::QuotaExceeded => Failure::new(
-                Code::OutcomeUnknown,
-                format!("the rows are removed, but their files are not: {failure}"),
-            ),
-            _ => failure,
-        })?;
+        flushed.map_err(|it| unfinished("the rows are removed, but their files are not", it))?;
         Ok(ts)
     }
 
