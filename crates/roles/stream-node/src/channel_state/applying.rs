@@ -135,7 +135,8 @@ impl ChannelState {
             let change = holdfast_history::Change::of(&record);
             self.observe(change.ts);
             let meta = catalog.collection(change.collection);
-            if !meta.map_or(change.parts.is_empty(), |meta| change.is_known_to(meta)) {
+            let names_nothing = change.parts.is_empty() && !change.truncates;
+            if !meta.map_or(names_nothing, |meta| change.is_known_to(meta)) {
                 changed.insert(change.collection);
             }
             records.push((entry.lsn, Decoded::Record(record)));
@@ -233,6 +234,14 @@ impl ChannelState {
                 Ok(ts)
             }
             Record::Truncate { ts, collection } => {
+                // A branch has rows in shards that no record has named yet.
+                if let Some(meta) = catalog.collection(collection) {
+                    for (id, &channel) in meta.shard_ids().zip(&meta.shards) {
+                        if channel == self.id && !self.damage.has(id) {
+                            self.shard_or_empty(id);
+                        }
+                    }
+                }
                 let shards: Vec<_> = {
                     let all = self.shards.read();
                     all.values()

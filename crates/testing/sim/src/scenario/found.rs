@@ -20,11 +20,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_proxy_without_etcd_omits_no_new_partition, || Layout::of(
         &[Shape::Separate]
     )),
-    scenario!(a_truncate_is_not_repeated_at_the_next_owner, || {
-        let mut layout = Layout::of(&[Shape::Separate]);
-        layout.settings.set("channels", 1);
-        layout
-    }),
+    scenario!(a_truncate_is_not_repeated_at_the_next_owner, one_channel),
+    scenario!(the_next_owner_knows_the_truncate_of_a_branch, one_channel),
     scenario!(a_truncate_on_a_full_disk_is_not_called_refused, || {
         Layout::of(&[Shape::Folder])
     }),
@@ -41,24 +38,41 @@ async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
     client.check_table(&table).await
 }
 
+fn one_channel() -> Layout {
+    let mut layout = Layout::of(&[Shape::Separate]);
+    layout.settings.set("channels", 1);
+    layout
+}
+
 async fn a_truncate_is_not_repeated_at_the_next_owner(cx: Context) -> Done {
-    let (site, client, table) = (cx.site(0), cx.client()?, plain_table(&cx).await?);
+    let table = plain_table(&cx).await?;
+    cx.client()?.write_keys(&table, &[1]).await?;
+    lose_owner_during_truncate(&cx, &table).await
+}
+
+async fn the_next_owner_knows_the_truncate_of_a_branch(cx: Context) -> Done {
+    cx.run("branch").await?;
+    lose_owner_during_truncate(&cx, &cx.pick(cx.model.tables().pop())?).await
+}
+
+/// The owner logs the truncate and a later write, and dies before it has written a manifest.
+async fn lose_owner_during_truncate(cx: &Context, table: &Table) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
     let (owner, bucket) = (cx.pick(site.owners())?, cx.pick(&site.bucket)?.machine);
-    client.write_keys(&table, &[1]).await?;
     let meanwhile = async {
         cx.sleep(300..400).await;
-        client.check_table(&table).await?;
-        client.write_keys(&table, &[1]).await?;
+        client.check_table(table).await?;
+        client.write_keys(table, &[1]).await?;
         owner.kill();
         Done::Ok(())
     };
-    // The owner logs the truncate, and can't write the manifest.
-    let both = async { tokio::join!(client.truncate(&table), meanwhile) };
+    let both = Box::pin(async { tokio::join!(client.truncate(table), meanwhile) });
     let (outcome, written) = cx.cut(&[owner.machine], &[bucket], both).await;
     cx.note(format_args!("{outcome:?}"));
-    owner.start();
     written?;
-    client.check_table(&table).await
+    let checked = client.check_table(table).await;
+    owner.start();
+    checked
 }
 
 async fn a_server_knows_its_bucket_after_a_power_loss(cx: Context) -> Done {
