@@ -6,7 +6,13 @@ use anyhow::ensure;
 use holdfast_sim_os::Disk;
 
 use super::PATIENCE;
-use crate::{Context, Done, Layout, Scenario, Shape::Folder, model::View, now};
+use crate::{
+    Context, Done, Layout, Scenario,
+    Shape::Folder,
+    model::{Spec, View},
+    now,
+    rows::keys_of,
+};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(
@@ -21,6 +27,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         a_first_flush_that_a_failover_loses_drops_no_collection,
         || Layout::of(&[Folder, Folder])
     ),
+    scenario!(a_branch_without_a_window_has_no_later_partition, || {
+        let mut layout = Layout::of(&[Folder]);
+        layout.settings.set("recovery.window", "0s");
+        layout
+    }),
     scenario!(a_definition_whose_caller_has_left_is_mirrored, || {
         Layout::of(&[Folder])
     }),
@@ -107,6 +118,33 @@ async fn a_first_flush_that_a_failover_loses_drops_no_collection(cx: Context) ->
     super::objects::check_proofs_of_drops(&cx).await?;
     cx.run("switchover").await?;
     cx.client_at(0)?.flush(&table).await
+}
+
+async fn a_branch_without_a_window_has_no_later_partition(cx: Context) -> Done {
+    let client = cx.client()?;
+    let spec = Spec {
+        shards: 1,
+        auto_id: false,
+        partition_key: false,
+    };
+    let table = client.create_table_with("default", spec).await?;
+    client.create_partition(&table).await?;
+    client.write(&table).await?;
+    cx.sleep(5000..5100).await;
+    let moment = cx.this_moment();
+    cx.sleep(100..200).await;
+    let later = keys_of(client.create_partition(&table).await?);
+    client.write_keys(&table, &[later.start]).await?;
+    cx.admin(
+        0,
+        &["branch", &table.name(), "then", "--at", &moment.text()],
+    )
+    .await?
+    .success()?;
+    client
+        .check_definition(&table, "then", &moment.view)
+        .await?;
+    cx.drop_copy("default", "then").await
 }
 
 /// The scrub at the end compares the mirror with the metadata.

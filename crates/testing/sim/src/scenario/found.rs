@@ -1,11 +1,11 @@
 //! Faults within one site that were found once.
 
-use std::{fs, time::Duration};
+use std::{fs, rc::Rc, time::Duration};
 
 use holdfast_sim_os::Disk;
 
 use crate::{
-    Client, Context, Done, Layout, Scenario, Shape,
+    Client, Context, Done, Layout, Node, Scenario, Shape,
     model::{Spec, Table},
     rows,
 };
@@ -17,6 +17,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_lagging_proxy_keeps_a_new_field, || Layout::of(&[
         Shape::Combined
     ])),
+    scenario!(a_partial_upsert_brings_no_truncated_row_back, || {
+        Layout::of(&[Shape::Combined])
+    }),
     scenario!(a_proxy_without_etcd_omits_no_new_partition, || Layout::of(
         &[Shape::Separate]
     )),
@@ -129,6 +132,30 @@ async fn a_lagging_proxy_keeps_a_new_field(cx: Context) -> Done {
     .await
 }
 
+async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
+    let table = plain_table(&cx).await?;
+    let (owner, other) = owner_and_bystander(&cx)?;
+    let (near, far) = (Client::new(&cx, &owner), Client::new(&cx, &other));
+    // One of the truncates comes between the read and the write.
+    for pause in [300, 500, 700] {
+        near.write_keys(&table, &[1]).await?;
+        let truncate = async {
+            cx.sleep(pause..pause + 10).await;
+            near.truncate(&table).await
+        };
+        let both = async { tokio::join!(far.write_notes(&table, &[1]), truncate) };
+        let delay = Duration::from_millis(200);
+        let (upserted, truncated) = cx
+            .delay(&[other.machine], &[owner.machine], delay, both)
+            .await;
+        // Without a row, it lacks fields.
+        cx.note(format_args!("{upserted:?}"));
+        truncated?;
+        near.check_table(&table).await?;
+    }
+    Ok(())
+}
+
 async fn plain_table(cx: &Context) -> anyhow::Result<Table> {
     let spec = Spec {
         shards: 1,
@@ -138,11 +165,8 @@ async fn plain_table(cx: &Context) -> anyhow::Result<Table> {
     cx.client()?.create_table_with("default", spec).await
 }
 
-/// Runs `script` with clients of two proxies. The second hears from etcd late.
-async fn with_lagging_proxy(
-    cx: &Context,
-    script: impl AsyncFnOnce(Client, Client) -> Done,
-) -> Done {
+/// The owner of a channel, and a node that is neither that nor the active coordinator.
+fn owner_and_bystander(cx: &Context) -> anyhow::Result<(Rc<Node>, Rc<Node>)> {
     let site = cx.site(0);
     let (etcd, owner) = (cx.pick(&site.etcd)?, cx.pick(site.owners())?);
     let (_, active) = cx.pick(etcd.mock.keys("/holdfast/default/coordinator/active"))?;
@@ -150,8 +174,19 @@ async fn with_lagging_proxy(
         .nodes
         .iter()
         .filter(|node| node.name != owner.name && !active.starts_with(node.name.as_bytes()));
-    let lagging = cx.pick(others)?;
-    let script = script(Client::new(cx, &owner), Client::new(cx, lagging));
+    let other = Rc::clone(cx.pick(others)?);
+    Ok((owner, other))
+}
+
+/// Runs `script` with clients of two proxies. The second hears from etcd late.
+async fn with_lagging_proxy(
+    cx: &Context,
+    script: impl AsyncFnOnce(Client, Client) -> Done,
+) -> Done {
+    let site = cx.site(0);
+    let etcd = cx.pick(&site.etcd)?;
+    let (owner, lagging) = owner_and_bystander(cx)?;
+    let script = script(Client::new(cx, &owner), Client::new(cx, &lagging));
     cx.delay(
         &[etcd.machine],
         &[lagging.machine],
