@@ -10,13 +10,18 @@
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_types::{Pk, Timestamp};
+use holdfast_types::{CollectionId, Pk, Timestamp};
 
 /// Keys per generation, which takes about 1 MiB.
 const GENERATION: usize = 1 << 15;
 /// Bytes per entry of the map's capacity: hash, timestamp, a control byte, and the share that a map
 /// keeps free.
 const ENTRY_BYTES: usize = 20;
+
+/// The key that stands for all rows of a collection: a truncate changes them without naming any.
+pub(crate) fn all_rows_of(collection: CollectionId) -> Pk {
+    Pk::Int(i64::MIN ^ collection.0)
+}
 
 /// Timestamps of the last writes of recently written keys. A hash collision only causes a needless
 /// retry.

@@ -11,12 +11,15 @@ use std::{
 use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
 use holdfast_runtime::Reservation;
-use holdfast_types::{Code, Failure, PkList, Timestamp, columns};
+use holdfast_types::{Code, Failure, Pk, PkList, Timestamp, columns};
 use holdfast_wal::{AppendDone, record::Record};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::{Channel, preparing::PreparedRecord};
-use crate::{channel_state::RowKeys, recent_keys::RecentKeys};
+use crate::{
+    channel_state::RowKeys,
+    recent_keys::{RecentKeys, all_rows_of},
+};
 
 /// What is assigned under the lock.
 pub(super) struct Sequencer {
@@ -148,6 +151,9 @@ impl Channel {
             for key in write.prepared.written_keys().flat_map(PkList::iter) {
                 sequencer.recent.record(&key, ts);
             }
+            if let Record::Truncate { collection, .. } = &write.prepared.record {
+                sequencer.recent.record(&all_rows_of(*collection), ts);
+            }
             sequencer.recent.account();
         }
         self.queue(sequencer, write, ts, reply)?;
@@ -158,7 +164,7 @@ impl Channel {
         Ok(Sequenced::Queued)
     }
 
-    /// Refuses a write if one of its keys was written after `since`.
+    /// Refuses a write if one of its keys was written, or its collection truncated, after `since`.
     fn check_unchanged(
         &self,
         sequencer: &mut Sequencer,
@@ -169,8 +175,13 @@ impl Channel {
         // Every later write that already has an outcome was refused, so none of it is stored.
         let settled = (applied.sequence == sequencer.issued).then_some(applied.ts);
         sequencer.recent.track_after(self.node.hlc.last());
+        let has_changed = |key: &Pk| !sequencer.recent.unchanged(key, since, settled);
+        let may_be_truncated = matches!(
+            &write.record,
+            Record::Write(record) if has_changed(&all_rows_of(record.collection))
+        );
         let mut keys = write.written_keys().flat_map(PkList::iter);
-        match keys.find(|key| !sequencer.recent.unchanged(key, since, settled)) {
+        match keys.find(|key| may_be_truncated || has_changed(key)) {
             None => Ok(()),
             Some(key) => Err(Failure::new(
                 Code::Conflict,
