@@ -1,6 +1,6 @@
 //! The state of one collection, of a database, or of everything at a moment of the past.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use holdfast_backup::{ExportedCollection, LeftOut};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta, FormatLevel};
@@ -221,7 +221,9 @@ impl RestoreService {
             };
             match Box::pin(self.live_state(today, Arc::clone(&meta), moment.at)).await {
                 Ok(live) => {
-                    rows.collections.extend(live.state.collections);
+                    let collections = live.state.collections.into_iter();
+                    rows.collections
+                        .extend(collections.map(|it| without_later_partitions(it, moment.at)));
                     rows.pins.extend(live.pins);
                 }
                 Err(failure) => rows.refuse(meta, failure.within(outside))?,
@@ -305,6 +307,32 @@ impl RestoreService {
             _ => failure,
         })
     }
+}
+
+/// Takes the partitions that were created after `at` out of a definition of today.
+fn without_later_partitions(
+    mut collection: ExportedCollection,
+    at: Timestamp,
+) -> ExportedCollection {
+    let manifests = collection.manifests.iter().flatten();
+    let segments = manifests.flat_map(|manifest| &manifest.segments);
+    let with_rows: BTreeSet<_> = segments.map(|segment| segment.partition).collect();
+    let meta = Arc::make_mut(&mut collection.meta);
+    // Another clock has dated them. If that was ahead, the first ones and those with rows still stay.
+    let until = meta.partitions.first().map_or(at, |it| it.created.max(at));
+    meta.partitions
+        .retain(|it| it.created <= until || with_rows.contains(&it.id));
+    if let Some(load) = meta.load.as_mut().filter(|it| !it.partitions.is_empty()) {
+        let existing = &meta.partitions;
+        load.partitions
+            .retain(|id| existing.iter().any(|it| it.id == *id));
+        if load.partitions.is_empty() {
+            meta.load = None;
+        } else {
+            load.make_whole(existing);
+        }
+    }
+    collection
 }
 
 /// Whether a failure says something about a collection, and not about a node or a store.
