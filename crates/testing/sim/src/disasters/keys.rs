@@ -15,7 +15,7 @@ use std::{
 use anyhow::ensure;
 use holdfast_proto::admin::{RootKeys, RotateKeyRequest};
 
-use super::{PATIENCE, objects::Objects};
+use super::{PATIENCE, elements, objects::Objects};
 use crate::{
     Context, Done, Encryption, Invariant, Layout, Operation, Scenario, Settings, Shape, Site,
     World, now, rows,
@@ -45,7 +45,22 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             layout
         }
     ),
+    scenario!(
+        a_moment_before_the_encryption_is_restored_encrypted,
+        encrypted_later
+    ),
+    scenario!(
+        plain_files_of_an_encrypted_database_enter_no_plain_one,
+        encrypted_later
+    ),
 ];
+
+fn encrypted_later() -> Layout {
+    Layout {
+        encryption: Encryption::Later,
+        ..Layout::of(&[Shape::Folder])
+    }
+}
 
 /// The files of `encryption.key_file`, and of the root key in `encryption.key_dir`.
 const KEY_FILES: [&str; 2] = ["server", "named/other"];
@@ -243,6 +258,67 @@ async fn a_truncate_that_meets_a_revocation_is_not_called_refused(cx: Context) -
     revoked?;
     cx.retry(PATIENCE, async || client.check_table(&table).await)
         .await
+}
+
+async fn a_moment_before_the_encryption_is_restored_encrypted(cx: Context) -> Done {
+    cx.sleep(3000..3100).await;
+    let (table, moment) = (cx.table()?, cx.this_moment());
+    cx.sleep(100..200).await;
+    cx.run("encrypt_database").await?;
+    cx.sleep(1000..1100).await;
+    let args = [
+        "restore",
+        "database",
+        "default",
+        "--as",
+        "copy",
+        "--at",
+        &moment.text(),
+    ];
+    cx.admin(0, &args).await?.success()?;
+    let status = cx.admin(0, &["keys", "status", "--json"]).await?.json()?;
+    let mut databases = elements(&status["databases"]).iter();
+    ensure!(
+        databases.any(|it| it["name"] == "copy" && it["state"] != "plain"),
+        "the copy is plain: {status}"
+    );
+    let rows = cx.read_restored("copy", &table.name(), now()).await?;
+    cx.check_moment(&table, &moment, rows);
+    cx.drop_copy("copy", &table.name()).await
+}
+
+/// A dropped branch keeps its plain files in the window.
+async fn plain_files_of_an_encrypted_database_enter_no_plain_one(cx: Context) -> Done {
+    let (client, table, db_name) = (cx.client()?, cx.table()?, "plain".to_owned());
+    let request = request!(CreateDatabaseRequest { db_name });
+    client.change("CreateDatabase", request).await?;
+    client.flush(&table).await?;
+    cx.admin(0, &["branch", &table.name(), "old"])
+        .await?
+        .success()?;
+    cx.sleep(3000..3100).await;
+    cx.drop_copy("default", "old").await?;
+    cx.run("encrypt_database").await?;
+    cx.sleep(1000..1100).await;
+    let status = cx.admin(0, &["keys", "status", "--json"]).await?.json()?;
+    let mut usage = elements(&status["databases"])
+        .iter()
+        .flat_map(|it| elements(&it["usage"]));
+    ensure!(
+        usage.any(|it| it["data_key"] == "plain"),
+        "no file is plain: {status}"
+    );
+    let done = cx
+        .admin(
+            0,
+            &["restore", "dropped", "default.old", "--as", "plain.old"],
+        )
+        .await?;
+    ensure!(done.stderr.contains("database plain is not"), "{done:?}");
+    cx.admin(0, &["restore", "dropped", "default.old"])
+        .await?
+        .success()?;
+    cx.drop_copy("default", "old").await
 }
 
 async fn a_site_takes_over_parked_records(cx: Context) -> Done {

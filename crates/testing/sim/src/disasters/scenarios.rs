@@ -8,7 +8,7 @@ use holdfast_sim_os::Disk;
 use super::PATIENCE;
 use crate::{
     Context, Done, Layout, Scenario,
-    Shape::Folder,
+    Shape::{Bucket, Folder},
     model::{Spec, View},
     now,
     rows::keys_of,
@@ -30,6 +30,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_branch_without_a_window_has_no_later_partition, || {
         let mut layout = Layout::of(&[Folder]);
         layout.settings.set("recovery.window", "0s");
+        layout
+    }),
+    scenario!(rows_are_restored_from_files_beyond_the_cache, || {
+        let mut layout = Layout::of(&[Bucket]);
+        layout.settings.set("store.cache_bytes_max", "4MiB");
         layout
     }),
     scenario!(a_definition_whose_caller_has_left_is_mirrored, || {
@@ -145,6 +150,32 @@ async fn a_branch_without_a_window_has_no_later_partition(cx: Context) -> Done {
         .check_definition(&table, "then", &moment.view)
         .await?;
     cx.drop_copy("default", "then").await
+}
+
+async fn rows_are_restored_from_files_beyond_the_cache(cx: Context) -> Done {
+    let client = cx.client()?;
+    let spec = Spec {
+        shards: 1,
+        auto_id: false,
+        partition_key: false,
+    };
+    let table = client.create_table_with("default", spec).await?;
+    table.is_retired.set(true);
+    for keys in Vec::from_iter(0..80).chunks(10) {
+        client.write_large_rows(&table, keys).await?;
+    }
+    client.flush(&table).await?;
+    cx.sleep(3000..3100).await;
+    let (name, at) = (table.name(), cx.this_moment().text());
+    cx.sleep(100..200).await;
+    client.delete_keys(&table, &[1, 2, 3]).await?;
+    let args = [
+        "restore", "rows", &name, "--filter", "key < 5", "--at", &at, "--json",
+    ];
+    let report = cx.admin(0, &args).await?.json()?;
+    let rows = &report["rows"];
+    ensure!(rows["deleted"] == 3 && rows["unchanged"] == 2, "{report}");
+    cx.drop_copy("default", &name).await
 }
 
 /// The scrub at the end compares the mirror with the metadata.

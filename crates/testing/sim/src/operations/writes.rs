@@ -27,9 +27,7 @@ async fn insert(cx: Context) -> Done {
 async fn insert_large_rows(cx: Context) -> Done {
     let table = cx.table()?;
     let keys = cx.draw_keys(&table, 4..12);
-    cx.client()?
-        .insert(&table, &keys, rows::LARGE + cx.model.serial())
-        .await
+    cx.client()?.write_large_rows(&table, &keys).await
 }
 
 async fn upsert(cx: Context) -> Done {
@@ -116,6 +114,12 @@ impl Client {
     /// Inserts rows with these keys of one partition.
     pub async fn write_keys(&self, table: &Table, keys: &[i64]) -> Done {
         self.insert(table, keys, self.cx.model.serial()).await
+    }
+
+    /// Inserts rows of 60 kB.
+    pub async fn write_large_rows(&self, table: &Table, keys: &[i64]) -> Done {
+        self.insert(table, keys, rows::LARGE + self.cx.model.serial())
+            .await
     }
 
     /// Changes one field of these rows with a partial upsert.
