@@ -108,6 +108,10 @@ impl RestoreService {
         points: &HashMap<ChannelId, Lsn>,
         report: &mut BackupReport,
     ) -> Result<CollectionMeta, Failure> {
+        // A hidden branch shows the past of its own collection.
+        if parent.meta.moment.is_none() {
+            self.check_stays_encrypted(state, parent, &to.database)?;
+        }
         let (target, placement) = (self.restore_target(), self.place(&parent.meta, to, points)?);
         let mut verifier = self.verifier();
         let mut files = Vec::from_iter(

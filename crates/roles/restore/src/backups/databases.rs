@@ -1,8 +1,13 @@
 //! The databases of a restore. An encrypted one is created before anything is copied, because the
 //! copies need its key. A plain one is created when its collections are ready.
 
-use holdfast_backup::{Backup, Location};
-use holdfast_meta::{DatabaseMeta, keyring::is_cipher_property};
+use std::sync::Arc;
+
+use holdfast_backup::{BackedUpState, Backup, ExportedCollection, Location};
+use holdfast_meta::{
+    DatabaseMeta,
+    keyring::{CIPHER_ENABLED, CIPHER_KEY, is_cipher_property},
+};
 use holdfast_types::{
     Code, Failure,
     backup::{BackupReport, BackupScope, Restore},
@@ -15,6 +20,60 @@ impl RestoreService {
     /// Whether a database has a keyring when it is restored here.
     pub(super) fn gets_keyring(&self, database: &DatabaseMeta) -> bool {
         database.is_encrypted() || !self.parts.catalog.default_root_keys().is_empty()
+    }
+
+    /// Gives earlier definitions of databases the encryption that they have today, or had when they
+    /// were dropped. Their rows may be in newer files, and a root key may have been replaced because
+    /// it has leaked. Call it after the files of a state are known.
+    pub(crate) fn with_present_keys(
+        &self,
+        mut databases: Vec<Arc<DatabaseMeta>>,
+    ) -> Vec<Arc<DatabaseMeta>> {
+        let snapshot = self.parts.catalog.snapshot();
+        for database in &mut databases {
+            let keyring = snapshot.keyrings().of(database.id);
+            let Some(keyring) = keyring.filter(|it| it.current.is_some()) else {
+                continue;
+            };
+            let cipher = [
+                (CIPHER_ENABLED.to_owned(), "true".to_owned()),
+                (CIPHER_KEY.to_owned(), keyring.root_keys().join(",")),
+            ];
+            if !cipher.iter().all(|it| database.properties.contains(it)) {
+                let properties = &mut Arc::make_mut(database).properties;
+                properties.retain(|(key, _)| !is_cipher_property(key));
+                properties.extend(cipher);
+            }
+        }
+        databases
+    }
+
+    /// Keeps the rows of an encrypted database out of a plain one, even if their files are still plain.
+    pub(super) fn check_stays_encrypted(
+        &self,
+        state: &BackedUpState,
+        collection: &ExportedCollection,
+        to: &str,
+    ) -> Result<(), Failure> {
+        let source = state
+            .databases
+            .iter()
+            .find(|it| it.id == collection.meta.database);
+        let has_rows = collection
+            .manifests
+            .iter()
+            .flatten()
+            .any(|it| !it.segments.is_empty());
+        let snapshot = self.parts.catalog.snapshot();
+        if has_rows
+            && source.is_some_and(|it| it.is_encrypted())
+            && !snapshot.database(to).is_ok_and(|it| it.is_encrypted())
+        {
+            return Err(Failure::invalid(format!(
+                "its rows are encrypted, and database {to} is not: choose another database, or run `holdfast keys encrypt {to}` first"
+            )));
+        }
+        Ok(())
     }
 
     /// Creates the encrypted databases of a restore. Those that are locked are reported and removed

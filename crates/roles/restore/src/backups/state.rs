@@ -186,7 +186,7 @@ impl RestoreService {
             state: BackedUpState {
                 ts,
                 release: self.parts.release.clone(),
-                databases,
+                databases: self.with_present_keys(databases),
                 collections,
                 logins: Logins::Unknown,
                 users: None,

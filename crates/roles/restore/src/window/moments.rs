@@ -168,7 +168,7 @@ impl RestoreService {
         let state = BackedUpState {
             ts,
             release: self.parts.release.clone(),
-            databases,
+            databases: self.with_present_keys(databases),
             collections,
             logins: Logins::Unknown,
             users: None,
