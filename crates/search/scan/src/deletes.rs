@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{PastDeletes, SegmentFile, StoredDeletes};
-use holdfast_storage::{SegmentEntry, Store};
+use holdfast_storage::{Readers, SegmentEntry, Store};
 use holdfast_types::{Failure, FileRole, PkList, Timestamp};
+
+use crate::map_any_size;
 
 /// What has happened to the rows of stored segments up to a timestamp.
 #[derive(Clone, Debug)]
@@ -67,7 +69,7 @@ async fn verified_file(
     let found = entry.files.iter().find(|file| file.role == role);
     let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
     let object = &found.ok_or_else(missing)?.object;
-    let bytes = store.map(object).await?;
+    let bytes = map_any_size(store, object, Readers::Trusting).await?;
     let (checked, mapped) = (object.clone(), bytes.clone());
     pool.run(move || checked.check(&mapped)).await??;
     Ok(SegmentFile {

@@ -37,7 +37,7 @@ pub use holdfast_segment::CancelOnDrop;
 pub use index_kind::{build_of_file, index_build, index_label};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,
-    open_any_size, open_segment, uncached_after,
+    map_any_size, open_any_size, open_segment, uncached_after,
 };
 pub use query::Query;
 pub use ranges::{open_by_ranges, prewarm, whole_file_bytes};

@@ -120,6 +120,30 @@ pub async fn open_any_size(
     open_segment(&uncached, pool, entry, meta, IndexFiles::default()).await
 }
 
+/// Maps one file, from a temporary copy if it does not fit into the cache. See [`Store::map`] for what
+/// the caller must check.
+///
+/// # Errors
+/// The file is missing, damaged or unreachable; or the local disk is too full.
+pub async fn map_any_size(
+    store: &Store,
+    object: &ObjectInfo,
+    readers: Readers,
+) -> Result<Bytes, Failure> {
+    let uncached = match map_for(store, object, readers).await {
+        Ok(bytes) => return Ok(bytes),
+        Err(failure) => uncached_after(store, failure)?,
+    };
+    map_for(&uncached, object, readers).await
+}
+
+async fn map_for(store: &Store, object: &ObjectInfo, readers: Readers) -> Result<Bytes, Failure> {
+    Ok(match readers {
+        Readers::Trusting => store.map(object).await?,
+        Readers::Checking => store.map_checked(object).await?,
+    })
+}
+
 /// The store from which to open segments again, if they failed to open for lack of space in the cache.
 /// All their files bypass it then, so that they do not take from reads what space there is.
 ///

@@ -9,7 +9,7 @@ use holdfast_meta::{
 };
 use holdfast_proxy::Sites;
 use holdfast_runtime::CpuPool;
-use holdfast_scan::{IndexFiles, Query, check_intact, open_segment};
+use holdfast_scan::{Query, check_intact, open_any_size};
 use holdfast_segment::QuerySpec;
 use holdfast_storage::{SegmentEntry, decode_manifest};
 use holdfast_types::{Code, CollectionId, Failure, FieldId, PartitionId, Timestamp};
@@ -156,7 +156,7 @@ async fn add_segment(
     (spec, question): (&QuerySpec, &RowsQuestion),
     mut digest: Digest,
 ) -> Result<Digest, Failure> {
-    let segment = open_segment(&region.store, pool, entry, meta, IndexFiles::default()).await?;
+    let segment = open_any_size(&region.store, pool, entry, meta).await?;
     let mut after = None;
     loop {
         let query = Query {

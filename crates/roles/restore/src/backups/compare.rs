@@ -8,7 +8,7 @@ use holdfast_node_api::{
     read::{NodeQuery, ReadView, ShardView},
 };
 use holdfast_runtime::CpuPool;
-use holdfast_scan::{IndexFiles, Query, open_segment};
+use holdfast_scan::{Query, open_any_size};
 use holdfast_segment::{QuerySpec, SealedSegment};
 use holdfast_storage::Manifest;
 use holdfast_types::{Failure, FieldId, Pk, Timestamp};
@@ -55,8 +55,7 @@ impl RestoreService {
     ) -> Result<Compared, Failure> {
         let mut segments = Vec::with_capacity(manifest.segments.len());
         for entry in &manifest.segments {
-            let no_indexes = IndexFiles::default();
-            let opened = open_segment(&self.parts.store, pool, entry, meta, no_indexes);
+            let opened = open_any_size(&self.parts.store, pool, entry, meta);
             segments.push(opened.await?);
         }
         let shard = ShardView {

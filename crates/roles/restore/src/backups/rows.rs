@@ -29,7 +29,7 @@ use holdfast_node_api::{
     write::{EncodedRows, WritePart, WriteRequest},
 };
 use holdfast_runtime::CpuPool;
-use holdfast_scan::{IndexFiles, Query, open_segment};
+use holdfast_scan::{Query, open_any_size};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
     Code, Coded, CollectionSchema, Failure, PartitionId, Pk, PkList, Timestamp, Zone,
@@ -269,9 +269,8 @@ impl RestoreService {
         };
         for entry in &manifest.segments {
             if partition.is_none_or(|partition| entry.partition == partition) {
-                let (store, no_indexes) = (&self.parts.store, IndexFiles::default());
-                segments
-                    .push(open_segment(store, pool, entry, &collection.meta, no_indexes).await?);
+                let opened = open_any_size(&self.parts.store, pool, entry, &collection.meta);
+                segments.push(opened.await?);
             }
         }
         Ok(segments)

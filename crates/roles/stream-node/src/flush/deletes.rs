@@ -7,9 +7,10 @@ use std::{collections::HashMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_runtime::MemoryKind;
+use holdfast_scan::map_any_size;
 use holdfast_segment::KeySet;
 use holdfast_storage::{
-    DeleteLogEntry, Manifest, ObjectInfo, ObjectPath, SegmentEntry,
+    DeleteLogEntry, Manifest, ObjectInfo, ObjectPath, Readers, SegmentEntry,
     delete_log::{self, DeleteLog, DeleteLogRange},
 };
 use holdfast_types::{Code, Failure, FileRole, Pk, ShardId, Timestamp};
@@ -105,7 +106,7 @@ impl Flusher {
     }
 
     pub(super) async fn open_keys(&self, object: &ObjectInfo) -> Result<Arc<KeyFile>, Failure> {
-        let bytes = self.store().map_checked(object).await?;
+        let bytes = map_any_size(self.store(), object, Readers::Checking).await?;
         let object = object.clone();
         let opening = self.channel.node.components.pool.run(move || {
             let keys = KeySet::open(object.path.as_str(), &bytes)?;
