@@ -4,8 +4,8 @@
     python benches/encryption.py --bin target/release/holdfast
 
 Both servers store their objects in one mock of S3. They take turns, and a share is the median over the rounds. CPU time
-is that of the server. Inserts include their flush, which encrypts the rows a second time. For the cold search, the
-requests for segment and index files are counted, from a start with an empty cache to the first answer.
+is that of the server. Inserts include the archive, and their flush, which encrypts the rows a second time. For the cold
+search, the requests for segment and index files are counted, from a start with an empty cache to the first answer.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import shutil
 import statistics
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from pymilvus import MilvusClient
@@ -31,6 +32,8 @@ from s3 import S3, S3Proxy
 from server import Server
 
 LOADS = (inserts.Load(rows=1, requests=300, clients=8), inserts.Load(rows=1_000, requests=10, clients=2))
+#: Seconds until the last insert is in the archive. Without this wait, chance decides how much of that work counts.
+ARCHIVED_AFTER = 0.8
 
 
 def insert_cost(server: Server, load: inserts.Load, body: bytes, dim: int) -> float:
@@ -40,6 +43,7 @@ def insert_cost(server: Server, load: inserts.Load, body: bytes, dim: int) -> fl
         before = server.cpu_seconds()
         asyncio.run(inserts.send(server.grpc_address, load, body))
         client.flush(inserts.COLLECTION)
+        time.sleep(ARCHIVED_AFTER)
         spent = server.cpu_seconds() - before
         client.drop_collection(inserts.COLLECTION)
     return float(spent / (load.rows * load.requests) * 1e6)
