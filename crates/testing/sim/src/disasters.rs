@@ -109,7 +109,9 @@ pub(crate) struct State {
     incidents: Cell<u32>,
     /// Whether a trim or a purge has begun, which may end idempotency keys early.
     was_trimmed: Cell<bool>,
-    /// Whether all steps have ended and all sites work, so that nothing excuses a failure.
+    /// Whether all steps have ended.
+    have_steps_ended: Cell<bool>,
+    /// Whether all sites work again after that, so that nothing excuses a failure.
     is_settled: Cell<bool>,
 }
 
@@ -134,6 +136,7 @@ pub(crate) async fn start(cx: &Context) -> Done {
 
 /// Runs when all steps have ended: does what an operator must do for all sites to work again.
 pub(crate) async fn settle(cx: &Context) -> Done {
+    cx.disasters.have_steps_ended.set(true);
     if cx.layout.has_regions() {
         salvage::recover(cx).await?;
     }
@@ -154,6 +157,13 @@ pub(crate) async fn check(cx: &Context) -> Done {
     ] {
         // Each reports its own violations, and may find nothing to restore.
         drop(cx.run(name).await);
+    }
+    // The oldest collection has been through the most.
+    if let Some(oldest) = cx.model.tables().first() {
+        let cx = cx.on_table(oldest);
+        for name in ["read_past", "read_past", "restore_rows"] {
+            drop(cx.run(name).await);
+        }
     }
     if cx.layout.second_bucket {
         bootstrap::check_second_buckets(cx).await?;

@@ -86,6 +86,9 @@ pub struct Context {
     pub world: Rc<World>,
     label: Rc<str>,
     rng: Rc<RefCell<StdRng>>,
+    /// The collection and the site that it chooses while they are in use.
+    table: Option<Table>,
+    site: Option<usize>,
 }
 
 impl Deref for Context {
@@ -102,6 +105,24 @@ impl Context {
             world: Rc::clone(world),
             label: label.into(),
             rng: Rc::new(RefCell::new(StdRng::seed_from_u64(seed))),
+            table: None,
+            site: None,
+        }
+    }
+
+    /// A context whose operations prefer this collection, so that they build on each other.
+    pub(crate) fn on_table(&self, table: &Table) -> Self {
+        Self {
+            table: Some(Rc::clone(table)),
+            ..self.clone()
+        }
+    }
+
+    /// A context whose clients prefer this site.
+    pub(crate) fn at_site(&self, site: usize) -> Self {
+        Self {
+            site: Some(site),
+            ..self.clone()
         }
     }
 
@@ -129,12 +150,18 @@ impl Context {
 
     /// A collection that is in use. The oldest is chosen most often, so that operations meet.
     pub fn table(&self) -> anyhow::Result<Table> {
+        if let Some(table) = self.table.as_ref().filter(|it| !it.is_retired.get()) {
+            return Ok(Rc::clone(table));
+        }
         let among = if self.chance(0.4) { 1 } else { usize::MAX };
         self.pick(self.model.tables().into_iter().take(among))
     }
 
     /// A client of a running proxy at any site that takes clients.
     pub fn client(&self) -> anyhow::Result<Client> {
+        if let Some(site) = self.site.filter(|it| self.site(*it).takes_clients.get()) {
+            return self.client_at(site);
+        }
         let open = self
             .sites()
             .into_iter()

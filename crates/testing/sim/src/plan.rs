@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{Encryption, Kind, Layout, Operation};
+use crate::{Encryption, Kind, Layout, Operation, disasters};
 
 /// One operation of a plan. It begins at its time, whether or not earlier ones have ended.
 #[derive(Clone, Copy, Debug)]
@@ -32,8 +32,18 @@ impl Plan {
         let rng = &mut StdRng::seed_from_u64(seed);
         let layout = Layout::draw(rng, Encryption::of_seed(seed));
         let seconds = rng.random_range(8..20);
-        // A fault excuses a refused command, so some plans have many commands and few faults.
-        let counts = if seed % 4 == 3 {
+        let mut steps: Vec<Step> = Vec::new();
+        let counts = if seed % 8 == 1 {
+            // Many promises about a disaster hold only if nothing else goes wrong.
+            steps.extend(draw_disaster(rng, &layout, seconds));
+            [
+                (Kind::Admin, rng.random_range(0..4)),
+                (Kind::Definition, seconds * 2),
+                (Kind::Fault, 0),
+                (Kind::Rows, seconds * 5),
+            ]
+        } else if seed % 4 == 3 {
+            // A fault excuses a refused command, so some plans have many commands and few faults.
             [
                 (Kind::Admin, seconds * 3 / 2),
                 (Kind::Definition, seconds),
@@ -48,7 +58,6 @@ impl Plan {
                 (Kind::Rows, seconds * 7),
             ]
         };
-        let mut steps: Vec<Step> = Vec::new();
         for (kind, count) in counts {
             let weights = draw_weights(rng, &layout, kind);
             for _ in 0..count {
@@ -70,6 +79,20 @@ impl Plan {
         steps.sort_by_key(|step| step.at);
         Self { layout, steps }
     }
+}
+
+/// One fault that needs an operator or a witness. It comes late, when there is something to lose.
+fn draw_disaster(rng: &mut StdRng, layout: &Layout, seconds: u64) -> Option<Step> {
+    let all = disasters::OPERATIONS.iter().copied().flatten();
+    let faults: Vec<&'static Operation> = all
+        .filter(|it| it.kind == Kind::Fault && (it.applies)(layout))
+        .collect();
+    let operation = *faults.choose_weighted(rng, |it| it.weight).ok()?;
+    Some(Step {
+        at: Duration::from_millis(rng.random_range(seconds * 500..seconds * 1000)),
+        operation,
+        seed: rng.random(),
+    })
 }
 
 /// Each run leaves some operations out and favors others, which reaches states that an even mix

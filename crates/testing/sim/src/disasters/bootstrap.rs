@@ -165,11 +165,16 @@ async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) 
         FIRST_LAG_MAX
     };
     let due = copied.saturating_sub(lag_max);
+    // Damage to the history shows only at some moments.
+    let moments_of = |table: &Table| {
+        let count = if is_damaged { 6 } else { 1 };
+        Vec::from_iter((0..count).filter_map(|_| cx.moment_of(table).ok()))
+    };
     let mut targets: Vec<_> = cx
         .model
         .tables()
         .iter()
-        .map(|table| (Target::new(table), table.name(), cx.moment_of(table)))
+        .map(|table| (Target::new(table), table.name(), moments_of(table)))
         .collect();
     targets.retain(|(target, ..)| target.has_name(cx));
     if is_damaged {
@@ -197,7 +202,7 @@ async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) 
             ..
         },
         name,
-        moment,
+        moments,
     ) in &targets
     {
         let prefix = format!("collection {full_name}: complete up to ");
@@ -224,10 +229,10 @@ async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) 
         if is_healthy {
             from = from.max(due);
         }
-        if let Some(moment) = moment.as_ref().ok().filter(|moment| moment.view.to < from)
-            && let Ok(rows) = read_at(&client, table, moment).await
-        {
-            cx.check_moment(table, moment, rows);
+        for moment in moments.iter().filter(|moment| moment.view.to < from) {
+            if let Ok(rows) = read_at(&client, table, moment).await {
+                cx.check_moment(table, moment, rows);
+            }
         }
         trial
             .check(table, name, &View::between(from, copied))

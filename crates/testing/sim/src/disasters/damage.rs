@@ -41,10 +41,27 @@ pub(super) fn damage(cx: &Context, store: &Objects) -> anyhow::Result<(String, B
     Ok((name, original))
 }
 
+/// Flushes twice, because a file counts as needed only when two manifests name it.
+async fn make_files(cx: &Context) -> Done {
+    let _shared = cx.clients.try_read()?;
+    let (client, table) = (cx.client()?, cx.table()?);
+    for _ in 0..2 {
+        client.write(&table).await?;
+        client.flush(&table).await?;
+    }
+    // Other sites and second buckets get them a little later.
+    cx.sleep(500..2000).await;
+    Ok(())
+}
+
 async fn damage_object(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
     let (site, began) = (cx.pick(cx.sites())?, now());
     let (first, second) = (Objects::first(&site), Objects::second(&site));
+    if first.live().is_empty() {
+        // If that fails, there are other objects to damage.
+        drop(Box::pin(make_files(&cx)).await);
+    }
     let is_second = second.is_some() && cx.chance(0.3);
     let store = second.as_ref().filter(|_| is_second).unwrap_or(&first);
     cx.note(format_args!(

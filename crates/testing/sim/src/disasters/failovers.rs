@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures::future::LocalBoxFuture;
+use holdfast_proto::admin::{ChangeBatch, ReadChanges, read_changes};
 use holdfast_sim_os::Machine;
 use tokio::time::sleep;
 
@@ -17,7 +18,7 @@ use super::{
 use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
-    operation!(Fault, 80, failover, applies: is_manual, calls: &["Regions/Failover", "Regions/AcceptLoss", "Regions/ApplySalvage", "Regions/DiscardSalvage"], events: &["rows are salvaged", "a salvage is checked", "a failover must lose nothing"]),
+    operation!(Fault, 80, failover, applies: is_manual, calls: &["Regions/Failover", "Regions/AcceptLoss", "Regions/ApplySalvage", "Regions/DiscardSalvage"], events: &["rows are salvaged", "a salvage is checked", "a failover must lose nothing", "a cursor survives a failover"]),
     operation!(Fault, 80, site_outage, applies: |layout| layout.witness, events: &["the witness replaces a primary"]),
     operation!(Fault, 15, slow_sites, applies: Layout::has_regions),
     operation!(Fault, 25, roll_back_primary, applies: |layout| layout.sites.len() == 2 && always_waits(layout)),
@@ -39,6 +40,7 @@ const UNDER_WAY: &[&str] = &[
     "create_partition",
     "drop_partition",
     "add_field",
+    "drop_field",
     "truncate",
 ];
 
@@ -131,6 +133,8 @@ struct Probe {
     cx: Context,
     table: Table,
     acknowledged: Vec<i64>,
+    /// Where a reader of its changes is.
+    cursor: Option<String>,
 }
 
 impl Probe {
@@ -144,6 +148,7 @@ impl Probe {
             cx: cx.clone(),
             table,
             acknowledged: Vec::new(),
+            cursor: None,
         })
     }
 
@@ -153,6 +158,46 @@ impl Probe {
         client.write_keys(&self.table, &[key]).await?;
         self.acknowledged.push(key);
         Ok(())
+    }
+
+    /// Opens a cursor before a row that all sites have.
+    async fn open_cursor(&mut self) -> Done {
+        let primary = self.cx.primary();
+        let cursor = self.read_changes(primary).await?;
+        self.write(primary).await?;
+        for site in self.cx.sites() {
+            self.check(site.index, "a Strong read is behind").await?;
+        }
+        self.cursor = Some(cursor);
+        Ok(())
+    }
+
+    /// Returns whether the cursor has moved on. Whatever other collections lose must not end it.
+    async fn advance_cursor(&mut self, site: usize) -> bool {
+        if self.cursor.is_none() {
+            return false;
+        }
+        let read = self.read_changes(site).await;
+        let has_ended = read
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("lost in a failover"));
+        let read = read.with_context(|| format!("{} has lost no change", self.table));
+        self.cursor = self.cx.require_if(has_ended, Invariant::Copies, read).ok();
+        self.cursor.is_some()
+    }
+
+    /// Returns the next cursor.
+    async fn read_changes(&self, site: usize) -> anyhow::Result<String> {
+        let mut client = self.cx.client_at(site)?;
+        client.patience = Duration::from_secs(2);
+        let request = ReadChanges {
+            database: self.table.database.clone(),
+            collection: self.table.name(),
+            from: self.cursor.clone().map(read_changes::From::Cursor),
+            ..ReadChanges::default()
+        };
+        let batch: ChangeBatch = client.admin("Changes/Read", request).await?;
+        Ok(batch.cursor)
     }
 
     /// Checks that a site has all rows, unless it does not answer.
@@ -244,6 +289,8 @@ async fn failover(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
     wait_for_partner(&cx).await;
     let mut probe = Probe::new(&cx).await?;
+    // A server without a recovery window has no change stream.
+    drop(Box::pin(probe.open_cursor()).await);
     cx.check_sites().await?;
     let (old, began, faults) = (cx.site(cx.primary()), now(), cx.history.faults());
     let was_healthy = cx.is_only_fault_since(began);
@@ -261,12 +308,20 @@ async fn failover(cx: Context) -> Done {
     ];
     let delay = if outage == Outage::Etcd {
         delays[0]
+    } else if cx.layout.settings.text("region.synchronous") == "off" && cx.chance(0.5) {
+        // The primary goes on alone, and leaves the most to salvage.
+        Duration::MAX
     } else {
         cx.pick(delays)?
     };
+    // Both sites change the same collection, so that the salvage has to reconcile them.
+    let contested = cx.on_table(&cx.table()?);
+    let (at_old, at_new) = (contested.at_site(old.index), contested.at_site(new.index));
     let mut fork = None;
     let losing = async {
-        cx.provoke(UNDER_WAY).await?;
+        at_old.provoke(UNDER_WAY).await?;
+        probe.advance_cursor(old.index).await;
+        at_old.provoke(UNDER_WAY).await?;
         // Of three sites, only one is the synchronous partner. With `fall_back`, a living primary goes on alone.
         let is_lossless = cx
             .groups_at(old.index)
@@ -294,7 +349,10 @@ async fn failover(cx: Context) -> Done {
             }
             take_over(&cx, &old, &new, is_lossless).await?;
             drop(alone);
-            cx.provoke(UNDER_WAY).await?;
+            at_new.provoke(UNDER_WAY).await?;
+            if probe.advance_cursor(new.index).await {
+                cx.count("a cursor survives a failover");
+            }
             if outage == Outage::Etcd {
                 sleep(Duration::from_secs(3)).await;
                 drop(probe.write(old.index).await);
@@ -320,7 +378,7 @@ async fn failover(cx: Context) -> Done {
         .extend(fork.map(|fork| fork.end(&cx)));
     old.takes_clients.set(true);
     if cx.chance(0.5) {
-        cx.provoke(UNDER_WAY).await?;
+        contested.provoke(UNDER_WAY).await?;
     }
     cx.require(Invariant::Liveness, Box::pin(salvage::recover(&cx)).await)
 }

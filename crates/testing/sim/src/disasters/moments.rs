@@ -86,7 +86,13 @@ pub(super) async fn record(cx: Context) {
             past.is_shortened
                 .set(past.is_shortened.get() || name == "full_disk");
         }
-        if !past.had_wrong_clock.get() && cx.chance(0.2) {
+        // Moments after the last step are all alike, and must not crowd out the others.
+        let rate = if cx.disasters.have_steps_ended.get() {
+            0.02
+        } else {
+            0.2
+        };
+        if !past.had_wrong_clock.get() && cx.chance(rate) {
             past.moments.borrow_mut().push(cx.this_moment());
         }
         cx.sleep(50..150).await;
@@ -110,7 +116,7 @@ impl Context {
     pub(super) fn moment_of(&self, table: &Table) -> anyhow::Result<Rc<Moment>> {
         let mut moments = self.disasters.past.moments.borrow().clone();
         moments.retain(|moment| self.is_defined(table, moment) && moment.view.to < now());
-        let preferred: Vec<_> = match self.range(0..4) {
+        let mut preferred: Vec<_> = match self.range(0..4) {
             0 => Vec::new(),
             1 => moments
                 .iter()
@@ -123,6 +129,10 @@ impl Context {
                 .cloned()
                 .collect(),
         };
+        if self.chance(0.5) {
+            // More has changed since an early moment.
+            preferred.truncate(preferred.len().div_ceil(3));
+        }
         self.pick(preferred).or_else(|_| self.pick(moments))
     }
 
