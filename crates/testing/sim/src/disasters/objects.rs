@@ -172,7 +172,7 @@ impl Objects {
 
     /// The manifests and files that the bases of the history lead to, each with its base.
     fn in_history(&self) -> BTreeMap<String, String> {
-        let exempt = self.with_own_window();
+        let kept = self.with_common_window();
         let mut files = BTreeMap::new();
         for base in self
             .list()
@@ -188,7 +188,7 @@ impl Objects {
                     .path
                     .split('/')
                     .nth(1)
-                    .is_some_and(|id| exempt.contains(id))
+                    .is_some_and(|id| !kept.contains(id))
                 {
                     continue;
                 }
@@ -202,14 +202,20 @@ impl Objects {
         files
     }
 
-    /// The ids of the collections that set their own recovery window, as those of a test restore do.
-    fn with_own_window(&self) -> BTreeSet<String> {
-        let id_of = |name: &String| {
-            let (_, id) = name.strip_prefix("history/")?.split_once(".collection.")?;
-            let has_it = String::from_utf8_lossy(&self.get(name)?).contains("recovery.window");
-            has_it.then(|| id.to_owned())
-        };
-        self.list().iter().filter_map(id_of).collect()
+    /// The ids of the collections whose past the server's window keeps. Those of a test restore set their
+    /// own. A restore that was never published has no past, although a base may name its manifests.
+    fn with_common_window(&self) -> BTreeSet<String> {
+        let (mut published, mut exempt) = (BTreeSet::new(), BTreeSet::new());
+        for name in self.list().iter().filter(|it| it.starts_with("history/")) {
+            if let Some((_, id)) = name.split_once(".collection.") {
+                published.insert(id.to_owned());
+                let change = self.get(name).unwrap_or_default();
+                if String::from_utf8_lossy(&change).contains("recovery.window") {
+                    exempt.insert(id.to_owned());
+                }
+            }
+        }
+        &published - &exempt
     }
 
     /// Without indexes, which a scrub may give up.

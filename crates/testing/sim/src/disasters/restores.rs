@@ -107,6 +107,12 @@ impl Context {
         Ok(self.client()?.change("DropCollection", request).await?)
     }
 
+    /// Whether a restore in place may still give the name of a collection to another one.
+    pub(crate) fn is_being_replaced(&self, table: &Table) -> bool {
+        let replaced = &self.disasters.past.replaced;
+        replaced.overlap(table, Duration::MAX, Duration::MAX)
+    }
+
     /// A collection that the model can follow through a restore in place.
     pub(super) fn replaceable(&self, table: &Table) -> anyhow::Result<Target> {
         let target = Target::new(table);

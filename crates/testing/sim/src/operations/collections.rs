@@ -42,6 +42,8 @@ async fn drop_collection(cx: Context) -> Done {
 
 async fn rename_collection(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.table()?);
+    // That would leave two collections, and the model can't tell which of them a call has reached.
+    ensure!(!cx.is_being_replaced(&table), "it is being restored");
     let name = format!("renamed_{}", cx.model.serial());
     client.note(format_args!("{table} to {name}"));
     table.names.borrow_mut().insert(0, name.clone());
