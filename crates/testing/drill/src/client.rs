@@ -17,25 +17,21 @@ use holdfast_proto::{
             LoadCollectionRequest, MutationResult, QueryRequest, QueryResults, SearchRequest,
             SearchResults, UpsertRequest,
         },
-        schema::{
-            CollectionSchema, DataType, FieldData, FieldSchema, FloatArray, LongArray, ScalarField,
-            VectorField, field_data::Field, i_ds::IdField, scalar_field, vector_field,
-        },
+        schema::i_ds::IdField,
     },
 };
 use prost::Message;
-use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::timeout;
 use tonic::{Response, Status};
 
+use self::columns::{DIM, any_columns, columns, int_column, rows, schema, vector};
 use crate::{
     history::Row,
-    markers::MARKER,
     public_api::{PublicApi, Service},
 };
 
-/// Dimension of the vectors that are checked.
-const DIM: usize = 8;
+pub(crate) mod columns;
+
 /// Error codes that mean that nothing was written: unavailable, quota exceeded, not the owner.
 const REFUSALS: [i32; 4] = [2, 8, 9, 503];
 
@@ -212,24 +208,9 @@ impl Client {
     /// # Errors
     /// The server's error.
     pub async fn create(&mut self, name: &str, spec: CollectionSpec) -> Result<(), ClientError> {
-        let field = |name: &str, data_type: DataType| FieldSchema {
-            name: name.to_owned(),
-            data_type: data_type.into(),
-            ..FieldSchema::default()
-        };
-        let mut id = field("id", DataType::Int64);
-        id.is_primary_key = true;
-        id.auto_id = spec.keys == KeySource::Server;
-        let mut vector = field("vector", DataType::FloatVector);
-        vector.type_params = vec![pair("dim", spec.dim.to_string())];
-        let schema = CollectionSchema {
-            name: name.to_owned(),
-            fields: vec![id, field("serial", DataType::Int64), vector],
-            ..CollectionSchema::default()
-        };
         let create = CreateCollectionRequest {
             collection_name: name.to_owned(),
-            schema: schema.encode_to_vec().into(),
+            schema: schema(name, spec).encode_to_vec().into(),
             shards_num: i32::try_from(spec.shards).unwrap_or(i32::MAX),
             consistency_level: ConsistencyLevel::Strong.into(),
             ..CreateCollectionRequest::default()
@@ -388,10 +369,9 @@ impl Client {
         rows: usize,
         dim: usize,
     ) -> Result<(), ClientError> {
-        let vectors = (0..rows * dim).map(|at| at as f32).collect();
         let request = InsertRequest {
             collection_name: name.to_owned(),
-            fields_data: vec![long("serial", vec![0; rows]), floats(dim, vectors)],
+            fields_data: any_columns(rows, dim),
             num_rows: rows as u32,
             ..InsertRequest::default()
         };
@@ -584,78 +564,6 @@ fn from_answer_status(address: &str, status: &ApiStatus) -> Option<ClientError> 
 pub fn among(field: &str, values: &[i64]) -> String {
     let values: Vec<String> = values.iter().map(i64::to_string).collect();
     format!("{field} in [{}]", values.join(", "))
-}
-
-/// The vector of the row with this serial number.
-pub(crate) fn vector(serial: i64) -> [f32; DIM] {
-    let mut rng = StdRng::seed_from_u64(serial.cast_unsigned());
-    let mut vector = std::array::from_fn(|_| rng.random_range(-1.0..1.0));
-    vector[DIM - MARKER.len()..].copy_from_slice(&MARKER);
-    vector
-}
-
-fn long(name: &str, data: Vec<i64>) -> FieldData {
-    FieldData {
-        r#type: DataType::Int64.into(),
-        field_name: name.to_owned(),
-        field: Some(Field::Scalars(ScalarField {
-            data: Some(scalar_field::Data::LongData(LongArray { data })),
-            ..ScalarField::default()
-        })),
-        ..FieldData::default()
-    }
-}
-
-fn floats(dim: usize, data: Vec<f32>) -> FieldData {
-    FieldData {
-        r#type: DataType::FloatVector.into(),
-        field_name: "vector".to_owned(),
-        field: Some(Field::Vectors(VectorField {
-            dim: dim as i64,
-            data: Some(vector_field::Data::FloatVector(FloatArray { data })),
-            ..VectorField::default()
-        })),
-        ..FieldData::default()
-    }
-}
-
-fn columns(keys: KeySource, rows: &[Row]) -> Vec<FieldData> {
-    let vectors = rows.iter().flat_map(|row| vector(row.serial)).collect();
-    let mut columns = vec![
-        long("serial", rows.iter().map(|row| row.serial).collect()),
-        floats(DIM, vectors),
-    ];
-    if keys == KeySource::Client {
-        columns.push(long("id", rows.iter().map(|row| row.key).collect()));
-    }
-    columns
-}
-
-/// The column of 64-bit integers with this name, if there is one.
-fn int_column<'a>(columns: &'a [FieldData], name: &str) -> Option<&'a [i64]> {
-    let column = columns.iter().find(|column| column.field_name == name)?;
-    match column.field.as_ref()? {
-        Field::Scalars(ScalarField {
-            data: Some(scalar_field::Data::LongData(int_column)),
-            ..
-        }) => Some(&int_column.data),
-        _ => None,
-    }
-}
-
-fn rows(keys: Option<&[i64]>, serials: Option<&[i64]>) -> Result<Vec<Row>, ClientError> {
-    match (keys, serials) {
-        (Some(keys), Some(serials)) if keys.len() == serials.len() => {
-            let pairs = keys.iter().zip(serials);
-            Ok(pairs
-                .map(|(key, serial)| Row {
-                    key: *key,
-                    serial: *serial,
-                })
-                .collect())
-        }
-        _ => Err(ClientError::Invalid("an answer lacks a column".to_owned())),
-    }
 }
 
 #[cfg(test)]

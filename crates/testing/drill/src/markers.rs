@@ -1,20 +1,39 @@
-//! Bytes that every row of a drill has, by which files with readable rows are found.
+//! Values that the rows of a drill have, by which files with readable rows are found.
 
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 
+use memchr::memmem;
+
 /// The last elements of every vector.
-pub(crate) const MARKER: [f32; 2] = [0.687_312_4, -0.413_579_2];
+pub(crate) const VECTOR: [f32; 2] = [0.687_312_4, -0.413_579_2];
+/// The text of every row.
+pub(crate) const TEXT: &str = "markertext";
+/// The first key of the collection that is recovered. The next 16,383 differ only in two bytes.
+pub(crate) const FIRST_KEY: i64 = 0x5ac3_9e71_b4d2_0000;
 /// The folder in which a server keeps plain copies of encrypted files.
 const CACHE: &str = "cache";
+
+/// The bytes of the markers. Keys may be stored in columns, in protobuf or as text.
+fn patterns() -> [Vec<u8>; 5] {
+    let mut varint = Vec::new();
+    prost::encoding::encode_varint(FIRST_KEY.cast_unsigned(), &mut varint);
+    [
+        VECTOR.map(f32::to_le_bytes).concat(),
+        TEXT.into(),
+        FIRST_KEY.to_le_bytes()[2..].into(),
+        varint.split_off(2),
+        (FIRST_KEY / 1_000_000).to_string().into(),
+    ]
+}
 
 /// The files in a folder and its subfolders that have a readable row, except those in a cache. Files
 /// that vanish meanwhile are left out.
 pub(crate) fn readable_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let marker = MARKER.map(f32::to_le_bytes);
-    let has_marker = |bytes: Vec<u8>| memchr::memmem::find(&bytes, marker.as_flattened()).is_some();
+    let patterns = patterns();
+    let has_marker = |bytes: Vec<u8>| patterns.iter().any(|it| memmem::find(&bytes, it).is_some());
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -33,19 +52,29 @@ pub(crate) fn readable_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
-    use crate::client::vector;
+    use crate::client::columns::vector;
 
     #[test]
-    fn a_vector_is_found_in_any_file_outside_a_cache() {
-        let dir = tempfile::tempdir().unwrap();
-        let row = vector(7).map(f32::to_le_bytes).concat();
-        for (folder, bytes) in [("log", &row[..]), ("cache", &row), ("other", &row[..28])] {
-            let folder = dir.path().join("node").join(folder);
-            fs::create_dir_all(&folder).unwrap();
-            fs::write(folder.join("file"), [b"odd", bytes].concat()).unwrap();
+    fn any_value_of_a_row_is_found_in_any_file_outside_a_cache() {
+        let key = FIRST_KEY + 16_383;
+        for value in [
+            vector(7).map(f32::to_le_bytes).concat(),
+            TEXT.into(),
+            key.to_le_bytes().into(),
+            key.encode_to_vec(),
+            key.to_string().into(),
+        ] {
+            let (dir, half) = (tempfile::tempdir().unwrap(), &value[..value.len() / 2]);
+            for (folder, bytes) in [("log", &value[..]), ("cache", &value), ("other", half)] {
+                let folder = dir.path().join("node").join(folder);
+                fs::create_dir_all(&folder).unwrap();
+                fs::write(folder.join("file"), [b"odd", bytes].concat()).unwrap();
+            }
+            let found = readable_files(dir.path()).unwrap();
+            assert_eq!(found, [dir.path().join("node/log/file")]);
         }
-        let found = readable_files(dir.path()).unwrap();
-        assert_eq!(found, [dir.path().join("node/log/file")]);
     }
 }

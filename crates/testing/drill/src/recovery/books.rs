@@ -8,6 +8,7 @@ use crate::{
     client::{Client, ClientError, CollectionSpec},
     history::Row,
     load::retry,
+    markers::FIRST_KEY,
     testbed::Testbed,
 };
 
@@ -64,7 +65,10 @@ impl Books {
     /// Writes more rows.
     pub(super) async fn insert(&mut self, count: i64) -> anyhow::Result<()> {
         let first = self.rows.len() as i64;
-        let row = |key| Row { key, serial: key };
+        let row = |serial| Row {
+            key: FIRST_KEY + serial,
+            serial,
+        };
         let rows: Vec<Row> = (first..first + count).map(row).collect();
         for page in rows.chunks(PAGE as usize) {
             retry(&mut self.client, async |client| {

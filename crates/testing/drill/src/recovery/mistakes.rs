@@ -15,7 +15,8 @@ const ROWS: i64 = 10 * PAGE;
 /// Deletes half of the rows, finds that in the history, and restores the moment before.
 pub(super) async fn wrong_delete(testbed: &mut Testbed) -> anyhow::Result<()> {
     let (books, mut client) = written(testbed).await?;
-    let keys: Vec<i64> = (0..ROWS / 2).collect();
+    let half = &books.rows[..books.rows.len() / 2];
+    let keys: Vec<i64> = half.iter().map(|row| row.key).collect();
     testbed.during(client.delete(NAME, &keys)).await??;
     let operator = testbed.cluster.operator()?;
     let began = Instant::now();
