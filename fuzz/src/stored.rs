@@ -220,7 +220,7 @@ pub fn delete_log(input: &[u8]) {
 /// Decrypts an object of two chunks. Only the unchanged one is accepted.
 pub fn encrypted_object(input: &[u8]) {
     static VALID: LazyLock<Vec<u8>> =
-        LazyLock::new(|| FixedKeys::data_key(1).encrypt_object(&[7; 4200]).1);
+        LazyLock::new(|| FixedKeys::data_key(1).encrypt_object(vec![7; 4200]).1);
     let bytes = edits::file(&VALID, input, |_| {});
     assert_eq!(
         FixedKeys::data_key(1).decrypt_object(&bytes).is_ok(),

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce, Tag};
 
 use crate::{Damaged, DataKey, HEADER_BYTES, Header, TAG_BYTES};
 
@@ -28,6 +28,11 @@ fn nonce(chunk: u64, is_last: bool) -> Nonce {
     nonce[..8].copy_from_slice(&chunk.to_le_bytes());
     nonce[8] = u8::from(is_last);
     Nonce::assume_unique_for_key(nonce)
+}
+
+fn seal(key: &LessSafeKey, nonce: Nonce, chunk: &mut [u8]) -> Tag {
+    let tag = key.seal_in_place_separate_tag(nonce, Aad::empty(), chunk);
+    tag.expect("a chunk is below 64 GiB")
 }
 
 /// The stored size of an object with this many plain bytes.
@@ -100,11 +105,12 @@ impl Encryptor {
         let start = out.len();
         out.append(&mut self.pending);
         out.extend_from_slice(filling);
-        let (nonce, chunk) = (nonce(self.next_chunk, is_last), &mut out[start..]);
-        let tag = self
-            .key
-            .seal_in_place_separate_tag(nonce, Aad::empty(), chunk);
-        out.extend_from_slice(tag.expect("a chunk is below 64 GiB").as_ref());
+        let tag = seal(
+            &self.key,
+            nonce(self.next_chunk, is_last),
+            &mut out[start..],
+        );
+        out.extend_from_slice(tag.as_ref());
         self.next_chunk += 1;
     }
 }
@@ -175,15 +181,25 @@ impl Decryptor {
 }
 
 impl DataKey {
-    /// Encrypts a whole object with a new salt. The bytes begin with the header.
+    /// Encrypts a whole object in place, with a new salt: the pages of a second buffer would cost more
+    /// than the cipher. The bytes begin with the header.
     #[must_use]
-    pub fn encrypt_object(&self, plain: &[u8]) -> (Header, Vec<u8>) {
-        let mut stored = Vec::with_capacity(encrypted_size(plain.len() as u64) as usize);
-        let mut encryptor = Encryptor::new(self);
-        let header = encryptor.header();
-        encryptor.update(plain, &mut stored);
-        encryptor.finish(&mut stored);
-        (header, stored)
+    pub fn encrypt_object(&self, mut bytes: Vec<u8>) -> (Header, Vec<u8>) {
+        let (header, size) = (Header::random(self.id()), bytes.len());
+        let (key, chunks) = (self.derive(&header, PURPOSE), chunks_of(size as u64));
+        let stored_size = encrypted_size(size as u64) as usize;
+        bytes.reserve_exact(stored_size - size);
+        bytes.resize(stored_size, 0);
+        // From the end, because each chunk moves into the place of later ones.
+        for number in (0..chunks).rev() {
+            let (from, to) = (number as usize * CHUNK_BYTES, offset_of(number) as usize);
+            let len = CHUNK_BYTES.min(size - from);
+            bytes.copy_within(from..from + len, to);
+            let (chunk, tag) = bytes[to..to + len + TAG_BYTES].split_at_mut(len);
+            tag.copy_from_slice(seal(&key, nonce(number, number + 1 == chunks), chunk).as_ref());
+        }
+        bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        (header, bytes)
     }
 
     /// Decrypts a whole object whose [`Header`] names this key.

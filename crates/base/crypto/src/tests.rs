@@ -1,7 +1,8 @@
 //! Round trips, damage and golden bytes.
 
 use crate::{
-    CHUNK_BYTES, Decryptor, FixedKeys, HEADER_BYTES, STORED_CHUNK_BYTES, encrypted_size, plain_size,
+    CHUNK_BYTES, Decryptor, Encryptor, FixedKeys, HEADER_BYTES, STORED_CHUNK_BYTES, encrypted_size,
+    plain_size,
 };
 
 fn sample(size: usize) -> Vec<u8> {
@@ -34,7 +35,11 @@ fn objects_of_any_size_are_read_whole_and_by_ranges() {
         3 * CHUNK_BYTES,
     ] {
         let plain = sample(size);
-        let (header, stored) = key.encrypt_object(&plain);
+        let (header, stored) = key.encrypt_object(plain.clone());
+        let (mut encryptor, mut streamed) = (Encryptor::repeat(&key, header), Vec::new());
+        encryptor.update(&plain, &mut streamed);
+        encryptor.finish(&mut streamed);
+        assert_eq!(streamed, stored);
         assert_eq!(encrypted_size(size as u64), stored.len() as u64);
         assert_eq!(plain_size(stored.len() as u64), Some(size as u64));
         assert_eq!(key.decrypt_object(&stored).unwrap(), plain);
@@ -71,7 +76,7 @@ fn every_change_of_a_message_is_noticed() {
 #[test]
 fn chunks_can_be_neither_cut_off_nor_swapped() {
     let key = FixedKeys::data_key(1);
-    let (_, mut stored) = key.encrypt_object(&sample(3 * CHUNK_BYTES));
+    let (_, mut stored) = key.encrypt_object(sample(3 * CHUNK_BYTES));
     let two_chunks = HEADER_BYTES + 2 * STORED_CHUNK_BYTES;
     assert!(key.decrypt_object(&stored[..two_chunks]).is_err());
     stored[HEADER_BYTES..two_chunks].rotate_left(STORED_CHUNK_BYTES);

@@ -36,7 +36,10 @@ fn plain(size: usize) -> Bytes {
 
 async fn put(store: &Store, size: usize) -> Result<ObjectInfo, StorageError> {
     let path = paths::segment_file(SHARD, SegmentId(1), Epoch(1), size as u32, FileRole::Keys);
-    store.put(&path, plain(size)).await
+    let bytes = plain(size);
+    // Those of odd sizes are shared, and so can't be encrypted in place.
+    let _shared = (size % 2 == 1).then(|| bytes.clone());
+    store.put(&path, bytes).await
 }
 
 #[tokio::test]

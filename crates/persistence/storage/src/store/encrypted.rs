@@ -11,7 +11,8 @@ use crate::{
     transfer::{self, Place, Throttle},
 };
 
-/// A larger ciphertext is sent from a temporary file, because no memory is reserved for it.
+/// Bytes that are shared or mapped must be copied for their encryption. More than these go to a temporary
+/// file, because no memory is reserved for them.
 const IN_MEMORY_BYTES_MAX: usize = 16 << 20;
 
 impl Store {
@@ -100,8 +101,8 @@ impl Store {
     ) -> Result<ObjectInfo, StorageError> {
         let (key, folder) = (key.clone(), self.scratch_folder.clone());
         let encrypt = move || {
-            if plain.len() <= IN_MEMORY_BYTES_MAX {
-                let (header, stored) = key.encrypt_object(&plain);
+            if plain.is_unique() || plain.len() <= IN_MEMORY_BYTES_MAX {
+                let (header, stored) = key.encrypt_object(plain.into());
                 return Ok((header, stored.into()));
             }
             let encryptor = Encryptor::new(&key);
