@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     estimates::{Estimate, Estimates, ROWS_AHEAD},
-    kernel::{ordered, prefetch, prefetch_ends},
+    kernel::{ordered, prefetch, prefetch_ends, prefetch_line},
     search::{Cancelled, DistanceRange, Neighbor},
 };
 
@@ -145,6 +145,13 @@ impl<'a> Rescore<'a> {
         if let Some(last) = nearest.get(search.k - 1).or(nearest.last()) {
             self.error = DEVIATIONS_ASSUMED * self.distance.deviation(last.distance);
         }
+        for candidate in nearest.iter().take(search.k + MARGIN_SAMPLE) {
+            prefetch_line(&search.index.order()[candidate.node as usize]);
+            self.blind_spots.prefetch(candidate.node);
+        }
+        self.listed
+            .estimated
+            .reserve(nearest.len().min(search.k + MARGIN_SAMPLE));
         let mut ruled_out = false;
         for (i, &candidate) in nearest.iter().enumerate() {
             let is_outlier = self.seen.contains(candidate.node);
@@ -228,8 +235,10 @@ impl<'a> Rescore<'a> {
         if self.search.only_estimates {
             let reach = Some(self.bound(MARGINS_LISTED));
             let mut listed = self.listed;
-            // A node at the end of the beam may be a near-duplicate too.
-            listed.estimated.sort_unstable_by_key(|e| e.row);
+            // A node at the end of the beam may be a near-duplicate too. Most are in this order already.
+            listed
+                .estimated
+                .sort_by_key(|&Estimate { row, distance, .. }| Neighbor { row, distance });
             listed.estimated.dedup_by_key(|e| e.row);
             return Estimates { reach, ..listed };
         }

@@ -175,7 +175,9 @@ impl Comparison<'_> {
         open.sort_unstable_by(|a, b| a.estimate.distance.total_cmp(&b.estimate.distance));
 
         let (mut size, mut stretch) = (k.max(FIRST_ROUND_MIN), 1.0_f32);
-        let mut round: Vec<Open> = Vec::new();
+        let mut round: Vec<Open> = Vec::with_capacity(open.len());
+        known.reserve(open.len());
+        let is_ranged = self.columns.iter().flatten().any(|it| it.is_ranged());
         let bound = loop {
             self.cancel.check()?;
             let bound = keep_nearest(&mut known, k);
@@ -190,7 +192,8 @@ impl Comparison<'_> {
             if round.is_empty() {
                 break bound;
             }
-            round.sort_unstable_by_key(|c| (c.segment, c.estimate.row));
+            // Rows of one block follow each other. Mapped ones stay in the order of their estimates.
+            round.sort_by_key(|c| (c.segment, is_ranged.then_some(c.estimate.row)));
             let distances = self.distances(&round).map_err(|error| {
                 error.with_blocks(|missing| {
                     let next = open.iter().filter(|c| !c.is_ruled_out(bound, stretch));
@@ -223,7 +226,6 @@ impl Comparison<'_> {
                 && nearest.estimate.distance < f32::INFINITY
                 && !nearest.is_ruled_out(bound, stretch);
         }
-        known.sort_unstable_by_key(|(_, hit)| *hit);
         for (segment, hit) in known {
             let hits = &mut outcomes[segment].hits;
             if hits.len() < k && self.spec.within.contains(hit.distance) {
@@ -257,14 +259,14 @@ impl Comparison<'_> {
     }
 }
 
-/// Drops the rows that are farther than the `k`-th, and returns its distance. Ties stay, because
+/// Sorts the rows, drops those beyond the `k`-th, and returns its distance. Ties stay, because
 /// keys decide among them.
 fn keep_nearest(known: &mut Vec<(usize, Neighbor)>, k: usize) -> f32 {
+    known.sort_by_key(|(_, hit)| *hit);
     if k == 0 || known.len() < k {
         return f32::INFINITY;
     }
-    let (_, (_, last), _) = known.select_nth_unstable_by_key(k - 1, |(_, hit)| *hit);
-    let bound = last.distance;
-    known.retain(|(_, hit)| hit.distance <= bound);
+    let bound = known[k - 1].1.distance;
+    known.truncate(known.partition_point(|(_, hit)| hit.distance <= bound));
     bound
 }
