@@ -2,7 +2,7 @@
 
 use roaring::RoaringBitmap;
 
-use crate::kernel::{signs::word_of, with_wide_vectors};
+use crate::kernel::with_wide_vectors;
 
 /// A bit set of fixed length.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl BitSet {
             #[inline(always)]
             || {
                 for (word, values) in bits.words.iter_mut().zip(whole) {
-                    *word = word_of(values, &holds);
+                    *word = values.iter().enumerate().fold(0, add);
                 }
             },
         );

@@ -12,7 +12,8 @@
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
 //! | [`search`]      | one search: chooses between walks and a scan                               |
-//! | [`sign_codes`]  | 1-bit codes that rule out most rows of a filtered scan                     |
+//! | [`sign_codes`]  | 1-bit codes of the rows, which are derived in memory                       |
+//! | [`sign_scan`]   | rules out most rows of a scan by those                                     |
 //! | [`rescore`]     | compares candidates exactly                                                |
 //! | [`blind_spots`] | near-duplicates and outliers, which walks can miss                         |
 //! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
@@ -41,6 +42,7 @@ mod quantizer;
 mod rescore;
 mod search;
 mod sign_codes;
+mod sign_scan;
 mod target;
 mod tuning;
 mod visited;

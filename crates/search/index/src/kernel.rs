@@ -11,17 +11,17 @@
 //! | [`codes`]  | inner products of 8-bit codes                                                |
 //! | [`floats`] | sums, maxima and rounding that prepare queries and rows                      |
 //! | [`lookup`] | estimated distances to 32 rows at a time, from 1-bit codes                  |
-//! | [`signs`]  | inner products with the 1-bit codes of single rows                           |
+//! | [`gather`] | a block for those from the 1-bit codes of any rows                           |
 //! | [`tile`]   | the distances between 6 rows and 16 query vectors at a time                  |
 //! | [`scalar`] | the reference implementation: plain loops in f64                             |
 
 pub(crate) mod codes;
 pub(crate) mod dense;
 pub(crate) mod floats;
+pub(crate) mod gather;
 mod half16;
 pub(crate) mod lookup;
 pub(crate) mod scalar;
-pub(crate) mod signs;
 pub(crate) mod tile;
 
 use holdfast_types::Metric;
@@ -53,12 +53,15 @@ pub(crate) fn ordered(distance: f32) -> f32 {
 pub(crate) fn with_wide_vectors<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(target_arch = "x86_64")]
     {
-        #[target_feature(enable = "avx2")]
+        #[target_feature(enable = "avx2,bmi1,popcnt")]
         fn wide<T>(work: impl FnOnce() -> T) -> T {
             work()
         }
-        if is_x86_feature_detected!("avx2") {
-            // SAFETY: AVX2 is present.
+        if is_x86_feature_detected!("avx2")
+            && is_x86_feature_detected!("bmi1")
+            && is_x86_feature_detected!("popcnt")
+        {
+            // SAFETY: the features are present.
             return unsafe { wide(work) };
         }
     }
@@ -105,6 +108,28 @@ pub(crate) fn prefetch_line<T>(at: *const T) {
     }
     #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     let _ = at;
+}
+
+/// Bit `i` is set if `a[i] > b[i]`. The compiler makes much slower code of a plain loop.
+#[inline(always)]
+pub(crate) fn greater<const N: usize>(a: &[f32; N], b: &[f32; N]) -> u32 {
+    const { assert!(N <= 32 && N.is_multiple_of(4)) };
+    let mut mask = 0;
+    #[cfg(target_arch = "x86_64")]
+    for i in 0..N / 4 {
+        use std::arch::x86_64::{_mm_cmpgt_ps, _mm_loadu_ps, _mm_movemask_ps};
+        // SAFETY: every x86-64 processor has SSE, and both arrays have four elements from here.
+        let four = unsafe {
+            let (a, b) = (a.as_ptr().add(4 * i), b.as_ptr().add(4 * i));
+            _mm_movemask_ps(_mm_cmpgt_ps(_mm_loadu_ps(a), _mm_loadu_ps(b)))
+        };
+        mask |= four.cast_unsigned() << (4 * i);
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    for (i, (a, b)) in a.iter().zip(b).enumerate() {
+        mask |= u32::from(a > b) << i;
+    }
+    mask
 }
 
 /// The positions of the set bits.

@@ -22,6 +22,7 @@ pub struct Neighbor {
 }
 
 impl Ord for Neighbor {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         self.distance
             .total_cmp(&other.distance)
@@ -30,6 +31,7 @@ impl Ord for Neighbor {
 }
 
 impl PartialOrd for Neighbor {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -119,6 +121,9 @@ pub trait MemorySource: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// Why they do not fit.
     fn reserve(&self, bytes: u64, cancel: &Cancel) -> Result<Box<dyn Send>, String>;
+
+    /// Reserves bytes that only make later searches faster, if there are plenty. Does not block.
+    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>>;
 }
 
 impl Cancel {

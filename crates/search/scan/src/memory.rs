@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use holdfast_index::{Cancel, MemorySource};
-use holdfast_runtime::{CpuPool, MemoryBudget};
+use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
+
+/// Segments get spare memory while they take at most the budget divided by this.
+const SPARE_DIVISOR: u64 = 5;
 
 #[derive(Debug)]
 struct Budget(Arc<MemoryBudget>);
@@ -15,6 +18,16 @@ impl MemorySource for Budget {
             Err(over) => Err(over.to_string()),
         }
     }
+
+    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>> {
+        let wanted = self.0.used(MemoryKind::Sealed).saturating_add(bytes);
+        if wanted > self.0.total() / SPARE_DIVISOR {
+            return None;
+        }
+        Some(Box::new(
+            self.0.try_reserve(MemoryKind::Sealed, bytes).ok()?,
+        ))
+    }
 }
 
 /// The flag for a job of this pool.
@@ -22,5 +35,20 @@ pub(crate) fn within_budget(pool: &CpuPool, cancel: Cancel) -> Cancel {
     match pool.budget() {
         Some(budget) => cancel.with_memory(Arc::new(Budget(Arc::clone(budget)))),
         None => cancel,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spare_memory_is_counted_and_ends_at_a_fifth_of_the_budget() {
+        let budget = Budget(MemoryBudget::new(1_000));
+        let first = budget.reserve_spare(150);
+        assert_eq!(budget.0.used(MemoryKind::Sealed), 150);
+        assert!(budget.reserve_spare(51).is_none());
+        drop(first);
+        assert!(budget.reserve_spare(200).is_some());
     }
 }

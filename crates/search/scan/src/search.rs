@@ -18,6 +18,7 @@ use crate::{
     Readable,
     best_hits::BestHits,
     fan_out::run_on_each,
+    memory::within_budget,
     ranges,
     readable::{read_files, read_files_of},
 };
@@ -64,8 +65,8 @@ pub async fn search<S: Readable>(
     });
     if left.is_some() {
         let search = Search::new(Arc::clone(spec), segments.len(), rows);
+        let cancel = within_budget(pool, Cancel::new());
         let job = move || {
-            let cancel = Cancel::new();
             for segment in segments {
                 search.add(segment, &cancel)?;
             }

@@ -158,14 +158,12 @@ impl SealedSegment {
         self.core.deletes.read().len()
     }
 
-    /// Memory for the set of deleted rows, the answers to filters, 1-bit codes, and the heads of files
+    /// Memory for the set of deleted rows, the answers to filters, and the heads of files
     /// that are read by ranges, in bytes. The segment's other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let filters = FilterCache::bytes_max(self.len()) + self.core.fingerprint_bytes_max();
-        let graphs = self.indexes.iter().filter_map(|index| index.graph());
-        let signs: usize = graphs.map(|graph| graph.sign_bytes()).sum();
-        self.core.deletes.read().bytes() + filters + signs + self.head_bytes()
+        self.core.deletes.read().bytes() + filters + self.head_bytes()
     }
 
     /// The segment's indexes.

@@ -11,7 +11,7 @@ use super::{
     distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
     rescore::{MARGIN_SAMPLE, Rescore},
-    sign_codes,
+    sign_scan,
     tuning::Tuning,
     walk::{
         Candidate, FilteredWalkParams, NodeDistance, NodeFilter, RangeWalkParams, Side, nearest,
@@ -253,7 +253,7 @@ impl Search<'_> {
         let width = width_for(self.ef) + (self.ef as f64 * (1.0 - share) / 2.0) as usize;
         let detour = width.div_ceil(3);
         let expected = EXPANSIONS_MIN + width + (detour as f64 / share) as usize;
-        let scan = self.index.filtered_scan_cost(allowed, self.k) / ROWS_PER_EXPANSION;
+        let scan = self.index.scan_cost(allowed, self.k) / ROWS_PER_EXPANSION;
         if expected > scan {
             return Ok(None);
         }
@@ -273,17 +273,15 @@ impl Search<'_> {
 
     /// Compares the codes of all allowed rows, and the vectors of those that codes do not rule out.
     fn scan_codes(&self, distance: &CodeDistances<'_>, exact: &dyn Fn(usize) -> f32) -> Answer {
-        let nodes = match self.allow {
-            AllowedRows::All => (0..self.index.len() as u32).collect(),
-            AllowedRows::Bits(_) => {
-                let (mut allowed, nodes) = (self.allowed_rows(), self.index.nodes());
-                sign_codes::rule_out(&mut allowed, self, distance)?;
-                for row in &mut allowed {
-                    *row = nodes[*row as usize];
-                }
-                allowed
+        let possible = sign_scan::possible_hits(self, distance)?;
+        let mut nodes = possible.unwrap_or_else(|| self.allowed_rows());
+        // All rows are all nodes, which are read faster in their own order.
+        if nodes.len() < self.index.len() {
+            let node_of = self.index.nodes();
+            for row in &mut nodes {
+                *row = node_of[*row as usize];
             }
-        };
+        }
         let keep = self.k + self.spare();
         let nearest = nearest_of(&nodes, keep, distance, self.cancel)?;
         let mut rescore = Rescore::new(self, exact, distance)?;
@@ -294,7 +292,7 @@ impl Search<'_> {
     }
 
     /// The data rows that are allowed, ascending.
-    fn allowed_rows(&self) -> Vec<u32> {
+    pub(super) fn allowed_rows(&self) -> Vec<u32> {
         let rows = self.index.len();
         match self.allow {
             AllowedRows::All => (0..rows as u32).collect(),
@@ -331,7 +329,7 @@ impl Search<'_> {
         }
         let settled = self.settled(allowed) + extra;
         let share = allowed as f64 / index.len() as f64;
-        let scan = index.filtered_scan_cost(allowed, self.k);
+        let scan = index.scan_cost(allowed, self.k);
         if (scan as f64) < ROWS_PER_SETTLED * settled as f64 / share {
             return Ok(None);
         }

@@ -1,59 +1,40 @@
-//! 1-bit codes of the rows, which spare a filtered scan most of the 8-bit ones.
+//! 1-bit codes of the rows, which spare a scan most of the 8-bit ones.
 //!
-//! The estimate and its error are those of RaBitQ (Gao and Long, arXiv:2405.12497). A row is ruled out
-//! if its estimate is [`DEVIATIONS`] beyond the distance of rows that were compared.
+//! The estimate and its error are those of RaBitQ (Gao and Long, arXiv:2405.12497).
 //!
-//! Files do not hold these codes. Each filtered scan derives a few from the 8-bit codes, until all are
-//! there. So no search waits long, and an index that is never scanned takes no memory for them.
+//! Files do not hold these codes. Each scan derives a few from the 8-bit codes, until all are there. So
+//! no search waits long, and an index that is never scanned takes no memory for them.
 
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    slice::ChunksExact,
+    sync::{
+        Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use super::{
     distances::CodeDistances,
     index::{Codes, HnswIndex},
-    pool::Pool,
-    search::Search,
-    walk::{Candidate, NodeDistance, nearest_of},
 };
 use crate::{
     aligned::Aligned,
     kernel::{
-        codes, floats, prefetch,
-        signs::{SignQuery, with_popcount, word_of},
-        with_wide_vectors,
+        codes, floats,
+        gather::{CHUNK_BITS, Chunk, gather},
+        greater,
+        lookup::{Bounds, LookupQuery, ROWS},
+        prefetch, prefetch_line, with_wide_vectors,
     },
     rotation::{random_signs, rotate},
     rows::normalise,
     search::{Cancel, Cancelled},
 };
 
-/// A row at the distance of the last hit is lost once in 30,000 times, and nearer ones far less often.
-const DEVIATIONS: f32 = 4.0;
-/// The allowance for the error of 8-bit codes, in their standard deviations.
-const CODE_DEVIATIONS: f32 = 8.0;
-/// With fewer dimensions, estimates rule out too little.
-const DIM_MIN: usize = 256;
-/// Number of rows whose codes are derived together, in a third of a millisecond.
-const BLOCK_ROWS: usize = 256;
-/// A scan derives one block for this many of its rows.
-const SCANNED_PER_BLOCK: usize = 2048;
+/// A scan derives the codes of at least this many rows, in a quarter of a millisecond.
+const DERIVED_MIN: usize = 256;
 /// Number of rows that give the centre.
 const CENTRE_SAMPLE: usize = 256;
-/// This many rows are estimated in the time in which one is compared by its 8-bit codes.
-const ESTIMATES_PER_CODE: usize = 4;
-/// About how many rows are not ruled out, for each hit.
-const KEPT_PER_HIT: usize = 20;
-/// Preparing a query takes as long as comparing this many rows.
-const PREPARATION_ROWS: usize = 100;
-/// The rows with the best estimates are compared first: this many more than twice the hits.
-const FIRST_EXTRA: usize = 12;
-/// Number of rows that are prefetched ahead.
-const ROWS_AHEAD: usize = 24;
-/// Rows estimated between two checks of the cancel flag.
-const ROWS_PER_POLL: usize = 4096;
 /// The share of the squared length of scaled signs that is error, if elements are normally distributed.
 const ERROR_SHARE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 
@@ -64,10 +45,20 @@ pub(super) struct SignCodes {
     /// The direction of the mean of the rows themselves, with length one. Zero if there is none.
     axis: Vec<f32>,
     rotation: Vec<f32>,
-    /// For each row its [`Factors`], then its signs.
-    blocks: Vec<OnceLock<Aligned<u64>>>,
-    /// Number of blocks that some scan has begun to derive.
-    begun: AtomicUsize,
+    table: OnceLock<Table>,
+    /// Its rows until they are complete, and their number.
+    partial: Mutex<Option<(Reserved, usize)>>,
+    lacks_memory: AtomicBool,
+}
+
+/// The codes of all rows.
+pub(super) struct Table {
+    /// Chunks of a row.
+    stride: usize,
+    /// For each row its signs, then its [`Factors`]. One array, so that it gets huge pages.
+    rows: Reserved,
+    /// The same in blocks, from the first scan that wants most rows.
+    blocks: OnceLock<Option<Reserved>>,
 }
 
 /// What an estimate needs of a row besides its signs.
@@ -83,30 +74,17 @@ struct Factors {
 }
 
 impl Factors {
-    const WORDS: usize = 2;
-
-    fn to_words(&self) -> [u64; Self::WORDS] {
-        [(self.scale, self.error), (self.along_axis, self.addend)]
-            .map(|(low, high)| u64::from(low.to_bits()) | u64::from(high.to_bits()) << 32)
-    }
-
-    #[inline(always)]
-    fn from_words(words: &[u64]) -> Self {
-        let half = |i: usize| f32::from_bits((words[i / 2] >> (i % 2 * 32)) as u32);
-        Self {
-            scale: half(0),
-            error: half(1),
-            along_axis: half(2),
-            addend: half(3),
-        }
+    /// The first two are where a block has them for [`LookupQuery`].
+    fn to_chunk(&self) -> Chunk {
+        [self.addend, self.scale, self.along_axis, self.error].map(f32::to_bits)
     }
 }
 
 /// A query for estimates. Its part along the axis is handled exactly: the embeddings of many models
 /// all point almost the same way.
-struct Query {
+pub(super) struct Query {
     /// The part at right angles to the axis.
-    across: SignQuery,
+    across: LookupQuery,
     along_axis: f32,
     /// The distance of the centre.
     base: f32,
@@ -114,74 +92,30 @@ struct Query {
     margin: f32,
 }
 
-impl HnswIndex {
-    /// Bytes of memory for 1-bit codes, from the first filtered scan that derives some.
-    #[must_use]
-    pub fn sign_bytes(&self) -> usize {
-        self.signs.get().map_or(0, SignCodes::stride) * size_of::<u64>() * self.len()
-    }
-
-    /// The time of a scan for `k` hits among the rows that pass a filter, in comparisons of 8-bit codes.
-    #[must_use]
-    pub fn filtered_scan_cost(&self, passing: usize, k: usize) -> usize {
-        if !self.is_quantized() || self.dim() < DIM_MIN {
-            return passing;
-        }
-        let kept = k.min(passing) * KEPT_PER_HIT;
-        passing.min(PREPARATION_ROWS + passing / ESTIMATES_PER_CODE + kept)
-    }
+/// An array, and its part of the memory budget.
+struct Reserved {
+    words: Aligned<u32>,
+    _memory: Option<Box<dyn Send + Sync>>,
 }
 
-/// Removes data rows that are too far to be hits of a search, if that saves time.
-pub(super) fn rule_out(
-    rows: &mut Vec<u32>,
-    search: &Search<'_>,
-    distance: &CodeDistances<'_>,
-) -> Result<(), Cancelled> {
-    let (index, k, count) = (search.index, search.k, rows.len());
-    let saves_time = 3 * index.filtered_scan_cost(count, k) < 2 * count;
-    let Some(codes) = index.codes().filter(|_| saves_time) else {
-        return Ok(());
-    };
-    let signs = index.signs.get_or_init(|| SignCodes::new(index, codes));
-    signs.derive(
-        index,
-        codes,
-        count.div_ceil(SCANNED_PER_BLOCK),
-        search.cancel,
-    )?;
-    let Some(query) = with_wide_vectors(
-        #[inline(always)]
-        || signs.query(distance),
-    ) else {
-        return Ok(());
-    };
-    let mut best = Pool::new(2 * k + FIRST_EXTRA);
-    let mut least = with_popcount(
-        #[inline(always)]
-        || signs.least_distances(&query, rows, &mut best, search.cancel),
-    )?;
-    let mut first = Vec::with_capacity(2 * k + FIRST_EXTRA);
-    for at in best.nodes_from(0).map(|it| it.node as usize) {
-        least[at] = f32::NEG_INFINITY;
-        first.push(index.nodes()[rows[at] as usize]);
+impl Reserved {
+    /// `None` if there is no memory to spare.
+    fn zeros(words: usize, cancel: &Cancel) -> Option<Self> {
+        let memory = match cancel.memory() {
+            Some(source) => Some(source.reserve_spare((words * size_of::<u32>()) as u64)?),
+            None => None,
+        };
+        Some(Self {
+            words: Aligned::zeros(words),
+            _memory: memory,
+        })
     }
-    // Their codes may seem much nearer than they are.
-    first.retain(|node| !search.blind_spots.outliers().contains(node));
-    if let Some(last) = nearest_of(&first, k, distance, search.cancel)?.get(k - 1) {
-        let bound = last.distance + CODE_DEVIATIONS * distance.deviation(last.distance);
-        let mut is_too_far = least.iter().map(|least| *least > bound);
-        rows.retain(|_| is_too_far.next() == Some(false));
-    }
-    search
-        .distances
-        .update(|sum| sum + (count - rows.len()) as u64);
-    Ok(())
 }
 
 impl SignCodes {
-    fn new(index: &HnswIndex, codes: &Codes) -> Self {
-        let (mut centre, mut row) = (vec![0.0; codes.stride], vec![0.0; index.dim()]);
+    pub(super) fn new(index: &HnswIndex, codes: &Codes) -> Self {
+        let bits = index.dim().next_multiple_of(CHUNK_BITS);
+        let (mut centre, mut row) = (vec![0.0; bits], vec![0.0; index.dim()]);
         let sample = codes.codes.get().chunks_exact(codes.stride);
         let sample = sample.step_by(index.len().div_ceil(CENTRE_SAMPLE));
         let weight = 1.0 / sample.len() as f32;
@@ -196,56 +130,80 @@ impl SignCodes {
             *axis += mean / codes.scale;
         }
         normalise(&mut axis);
-        let blocks = 0..index.len().div_ceil(BLOCK_ROWS);
         Self {
             centre,
             axis,
-            rotation: random_signs(codes.stride),
-            blocks: blocks.map(|_| OnceLock::new()).collect(),
-            begun: AtomicUsize::new(0),
+            rotation: random_signs(bits),
+            table: OnceLock::new(),
+            partial: Mutex::default(),
+            lacks_memory: AtomicBool::new(false),
         }
     }
 
-    /// Words of a row.
-    #[inline(always)]
-    fn stride(&self) -> usize {
-        Factors::WORDS + self.centre.len() / 64
+    /// Whether the last scan got no memory for the codes. The next one asks again.
+    pub(super) fn lacks_memory(&self) -> bool {
+        self.lacks_memory.load(Relaxed)
     }
 
-    /// Derives up to this number of the missing blocks.
-    fn derive(
+    /// Chunks of a row.
+    #[inline(always)]
+    fn stride(&self) -> usize {
+        1 + self.centre.len() / CHUNK_BITS
+    }
+
+    /// Derives about this number of missing rows, unless another scan is at it. Returns all once they are there.
+    pub(super) fn derive(
         &self,
         index: &HnswIndex,
         codes: &Codes,
-        blocks: usize,
+        rows: usize,
         cancel: &Cancel,
-    ) -> Result<(), Cancelled> {
-        let next = |begun| (begun < self.blocks.len()).then_some(begun + 1);
-        for _ in 0..blocks {
-            cancel.check()?;
-            let Ok(at) = (self.begun).fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
-            else {
-                break;
+    ) -> Result<Option<&Table>, Cancelled> {
+        let is_partial = || self.table.get().is_none();
+        if is_partial()
+            && let Ok(mut partial) = self.partial.try_lock()
+            && is_partial()
+        {
+            if partial.is_none() {
+                *partial =
+                    Reserved::zeros(index.len() * self.stride() * 4, cancel).map(|it| (it, 0));
+                self.lacks_memory.store(partial.is_none(), Relaxed);
+            }
+            let Some((Reserved { words, .. }, done)) = &mut *partial else {
+                return Ok(None);
             };
-            let nodes = &index.nodes()[at * BLOCK_ROWS..index.len().min((at + 1) * BLOCK_ROWS)];
-            self.blocks[at].get_or_init(|| {
+            let missing = index.nodes()[*done..].chunks(DERIVED_MIN);
+            for nodes in missing.take(1 + rows / DERIVED_MIN) {
+                cancel.check()?;
+                let chunks = &mut words.as_chunks_mut().0[*done * self.stride()..];
                 with_wide_vectors(
                     #[inline(always)]
-                    || self.block(nodes, codes, index.dim()),
-                )
-            });
+                    || self.encode(nodes, codes, index.dim(), chunks),
+                );
+                *done += nodes.len();
+            }
+            if let Some((rows, _)) = partial.take_if(|(_, done)| *done == index.len()) {
+                self.table.get_or_init(|| Table {
+                    stride: self.stride(),
+                    rows,
+                    blocks: OnceLock::new(),
+                });
+            }
         }
-        Ok(())
+        Ok(self.table.get())
     }
 
     #[inline(always)]
-    fn block(&self, nodes: &[u32], codes: &Codes, dim: usize) -> Aligned<u64> {
-        let mut block = Aligned::zeros(nodes.len() * self.stride());
-        let mut row = vec![0.0; codes.stride];
-        for (&node, words) in nodes.iter().zip(block.chunks_exact_mut(self.stride())) {
-            let node = node as usize;
+    fn encode(&self, nodes: &[u32], codes: &Codes, dim: usize, out: &mut [Chunk]) {
+        let stored = |node: u32| &codes.codes.get()[node as usize * codes.stride..][..codes.stride];
+        let mut row = vec![0.0; self.centre.len()];
+        let rows = nodes.iter().zip(out.chunks_exact_mut(self.stride()));
+        for (at, (&node, chunks)) in rows.enumerate() {
+            if let Some(&next) = nodes.get(at + 1) {
+                prefetch(stored(next));
+            }
             row[dim..].fill(0.0);
-            codes::widen(&codes.codes.get()[node * codes.stride..], &mut row[..dim]);
+            codes::widen(stored(node), &mut row[..dim]);
             floats::centre(&mut row, &self.centre);
             let (square, along_axis) = (floats::dot(&row, &row), floats::dot(&row, &self.axis));
             rotate(&mut row, &self.rotation);
@@ -254,76 +212,113 @@ impl SignCodes {
                 scale,
                 error: (scale * scale - square / row.len() as f32).max(0.0).sqrt(),
                 along_axis,
-                addend: codes.addends.as_ref().map_or(0.0, |it| it.get()[node]),
+                addend: codes
+                    .addends
+                    .as_ref()
+                    .map_or(0.0, |it| it.get()[node as usize]),
             };
-            let (head, signs) = words.split_at_mut(Factors::WORDS);
-            head.copy_from_slice(&factors.to_words());
+            chunks[self.stride() - 1] = factors.to_chunk();
+            let signs = chunks.as_flattened_mut();
             for (word, elements) in signs.iter_mut().zip(row.as_chunks().0) {
-                *word = word_of(elements, |x| x > 0.0);
+                *word = greater(elements, &[0.0; 32]);
             }
         }
-        block
     }
 
-    #[inline(always)]
-    fn query(&self, distance: &CodeDistances<'_>) -> Option<Query> {
+    /// `None` if the query has no part across the axis, or is not finite.
+    pub(super) fn query(&self, distance: &CodeDistances<'_>, deviations: f32) -> Option<Query> {
         let (base, mut weights) = distance.query.as_linear();
+        weights.resize(self.centre.len(), 0.0);
         let at_centre = floats::dot(&weights, &self.centre);
         let along_axis = floats::dot(&weights, &self.axis);
         for (weight, axis) in weights.iter_mut().zip(&self.axis) {
             *weight -= along_axis * axis;
         }
         rotate(&mut weights, &self.rotation);
-        let across = SignQuery::new(&weights)?;
-        let variance = floats::dot(&weights, &weights) + across.error / ERROR_SHARE;
+        let square = Some(floats::dot(&weights, &weights)).filter(|it| it.is_normal())?;
+        let across = LookupQuery::new(&weights);
+        let variance = square + across.variance() / ERROR_SHARE;
         Some(Query {
             across,
             along_axis,
             base: base + at_centre,
-            margin: DEVIATIONS * variance.sqrt(),
+            margin: deviations * variance.sqrt(),
         })
-    }
-
-    /// The least distance that each row can have. `best` gets the places in `rows` with the best estimates.
-    #[inline(always)]
-    fn least_distances(
-        &self,
-        query: &Query,
-        rows: &[u32],
-        best: &mut Pool,
-        cancel: &Cancel,
-    ) -> Result<Vec<f32>, Cancelled> {
-        let stride = self.stride();
-        let blocks = self.blocks.iter().map(|it| it.get().map(|block| &**block));
-        let blocks: Vec<&[u64]> = blocks.map(Option::unwrap_or_default).collect();
-        let words_of = |row: u32| {
-            let at = row as usize % BLOCK_ROWS * stride;
-            blocks[row as usize / BLOCK_ROWS].get(at..at + stride)
-        };
-        let mut least = vec![f32::NEG_INFINITY; rows.len()];
-        let mut farthest = best.farthest();
-        for (at, (&row, least)) in rows.iter().zip(&mut least).enumerate() {
-            if at % ROWS_PER_POLL == 0 {
-                cancel.check()?;
-            }
-            if let Some(ahead) = rows.get(at + ROWS_AHEAD).and_then(|row| words_of(*row)) {
-                prefetch(ahead);
-            }
-            let Some(words) = words_of(row) else { continue };
-            let (head, signs) = words.split_at(Factors::WORDS);
-            let factors = Factors::from_words(head);
-            let known = query.base + factors.addend + query.along_axis * factors.along_axis;
-            let distance = known + factors.scale * query.across.dot(signs);
-            *least = distance - query.margin * factors.error;
-            if distance < farthest {
-                let node = at as u32;
-                best.insert(Candidate { distance, node });
-                farthest = best.farthest();
-            }
-        }
-        Ok(least)
     }
 }
 
-#[cfg(test)]
-mod tests;
+impl Table {
+    /// Words of a block.
+    #[inline(always)]
+    pub(super) fn block_words(&self) -> usize {
+        self.stride * CHUNK_BITS
+    }
+
+    /// All rows in blocks. `None` if there was no memory for them.
+    pub(super) fn blocks(&self, cancel: &Cancel) -> Option<ChunksExact<'_, u32>> {
+        let words = self.block_words();
+        let blocks = self.blocks.get_or_init(|| {
+            let rows = Vec::from_iter(0..(self.rows.words.len() / (4 * self.stride)) as u32);
+            let mut blocks = Reserved::zeros(rows.len().div_ceil(ROWS) * words, cancel)?;
+            for (rows, block) in rows.chunks(ROWS).zip(blocks.words.chunks_mut(words)) {
+                self.gather(rows, block);
+            }
+            Some(blocks)
+        });
+        Some(blocks.as_ref()?.words.chunks_exact(words))
+    }
+
+    /// Puts up to 32 rows into a block. Its other slots get the first row of the table.
+    #[inline(always)]
+    pub(super) fn gather(&self, rows: &[u32], block: &mut [u32]) {
+        let padded = || std::array::from_fn(|i| rows.get(i).copied().unwrap_or(0));
+        let rows = rows.first_chunk().copied().unwrap_or_else(padded);
+        gather(
+            self.rows.words.as_chunks().0,
+            &rows,
+            block.as_chunks_mut().0,
+        );
+    }
+
+    #[inline(always)]
+    pub(super) fn prefetch(&self, rows: &[u32]) {
+        // A row that does not fill its cache lines may reach into one more.
+        let (words, lines) = (
+            4 * self.stride,
+            self.stride.div_ceil(4) + self.stride % 4 / 3,
+        );
+        for line in 0..lines {
+            let first = self
+                .rows
+                .words
+                .as_ptr()
+                .wrapping_add((16 * line).min(words - 1));
+            for &row in rows {
+                prefetch_line(first.wrapping_add(row as usize * words));
+            }
+        }
+    }
+}
+
+impl Query {
+    /// Writes the estimated distances to the rows of a block, and the least that they can be.
+    #[inline(always)]
+    pub(super) fn estimate(
+        &self,
+        block: &[u32],
+        estimates: &mut [f32; ROWS],
+        least: &mut [f32; ROWS],
+    ) {
+        let bounds = Bounds {
+            base: self.base,
+            below: f32::INFINITY,
+        };
+        self.across
+            .estimate(&block[..block.len() - ROWS], bounds, estimates);
+        let factors = &block[block.len() - 2 * ROWS..][..2 * ROWS];
+        for i in 0..ROWS {
+            estimates[i] += self.along_axis * f32::from_bits(factors[i]);
+            least[i] = estimates[i] - self.margin * f32::from_bits(factors[ROWS + i]);
+        }
+    }
+}

@@ -17,6 +17,8 @@ use crate::{
 
 /// A scan compares the codes of this number of rows in the time that a slot of the beam costs.
 pub(super) const ROWS_PER_SLOT: usize = 36;
+/// For more hits, a walk over blocks is no faster than one over links, and misses more of the last ones.
+const BLOCKS_LIMIT_MAX: usize = 40;
 /// In a wider beam, making room for a node takes longer than finding it.
 const WIDTH_MAX: usize = 8_192;
 /// Minimum beam width in a range with a lower bound. That may be a page of an iterator, and no later page
@@ -45,7 +47,7 @@ impl HnswIndex {
             .rules()
             .rule(target.recall, self.depth(target.limit, allowed));
         let walk = rule.typical_width().saturating_mul(ROWS_PER_SLOT);
-        walk.min(self.filtered_scan_cost(allowed, target.limit))
+        walk.min(self.scan_cost(allowed, target.limit))
     }
 
     /// The beam width for a target in a range with a lower bound, where walks can't judge their hits.
@@ -82,16 +84,16 @@ impl Search<'_> {
         let (index, allowed, rules) = (self.index, self.allowed(), self.index.rules());
         let (wanted, limit) = (self.k + extra, target.limit.clamp(1, self.k));
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
-        let last = last_step(match is_filtered {
-            true => index.filtered_scan_cost(allowed, self.k),
-            false => allowed,
-        });
+        let has_blocks = index.neighbours().is_some() && self.tuning.blocks_serve;
+        let by_blocks = has_blocks && extra == 0 && limit <= BLOCKS_LIMIT_MAX;
+        // Blocks make a beam about one step cheaper.
+        let last = last_step(index.scan_cost(allowed, self.k)) + usize::from(by_blocks);
         let expected = rules.rule(target.recall, index.depth(limit, allowed));
         let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
-        if step.max(step_of(expected.typical_width())) >= last {
+        // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.
+        if step.max(step.midpoint(step_of(expected.typical_width()) + 1)) >= last {
             return Ok(None);
         }
-        let by_blocks = self.tuning.blocks_serve && extra == 0;
         let mut walk = Widening::new(index, query, distance, by_blocks);
         let (mut judge, mut hits) = (Judge::new(index, query), Vec::new());
         let found = loop {

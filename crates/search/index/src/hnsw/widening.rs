@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     kernel::{
+        greater,
         lookup::{Bounds, ROWS},
         ones, prefetch, prefetch_line,
     },
@@ -149,8 +150,7 @@ impl<D: NodeDistance> OverBlocks<'_, D> {
     ) -> Result<(), Cancelled> {
         pool.widen(width);
         for (nodes, estimates) in self.estimated.iter().rev() {
-            let below = pool.farthest();
-            let nearer = (0..ROWS).fold(0, |bits, i| bits | u32::from(estimates[i] < below) << i);
+            let nearer = greater(&[pool.farthest(); ROWS], estimates);
             self.offer(pool, nodes, estimates, nearer);
         }
         let (blocks, mut estimates) = (self.blocks, [0.0; ROWS]);

@@ -14,7 +14,7 @@
 //! 32 bytes of codes hold two groups, 16 bytes each. In byte `p`, the low half belongs to row
 //! [`row_of`]`(p)` and the high half to the row 16 after it.
 
-use super::{floats, with_wide_vectors};
+use super::{floats, greater, with_wide_vectors};
 use crate::aligned::Aligned;
 
 /// Rows of a block.
@@ -41,7 +41,7 @@ pub(crate) fn bits_for(dim: usize) -> Option<usize> {
 
 /// The row whose group is in the low half of byte `p` of 16. This order makes the sums come out in
 /// the order of the rows.
-const fn row_of(p: usize) -> usize {
+pub(super) const fn row_of(p: usize) -> usize {
     p / 2 + 8 * (p % 2)
 }
 
@@ -53,27 +53,8 @@ pub(crate) fn store(block: &mut [u32], row: usize, elements: &[f32]) {
     let shift = byte % 4 * 8 + row / 16 * 4;
     let words = block.iter_mut().skip(byte / 4).step_by(4);
     for (word, group) in words.zip(elements.as_chunks::<4>().0) {
-        *word |= positive(group) << shift;
+        *word |= greater(group, &[0.0; 4]) << shift;
     }
-}
-
-/// Bit `i` is set if element `i` is above 0.
-#[inline(always)]
-fn positive(x: &[f32; 4]) -> u32 {
-    #[cfg(target_arch = "x86_64")]
-    {
-        use std::arch::x86_64::{_mm_cmpgt_ps, _mm_loadu_ps, _mm_movemask_ps, _mm_setzero_ps};
-        // SAFETY: every x86-64 processor has SSE, and four elements are read.
-        unsafe {
-            let above = _mm_cmpgt_ps(_mm_loadu_ps(x.as_ptr()), _mm_setzero_ps());
-            _mm_movemask_ps(above).cast_unsigned()
-        }
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    x.iter()
-        .enumerate()
-        .map(|(i, &x)| u32::from(x > 0.0) << i)
-        .sum()
 }
 
 /// Instructions that the estimates use.

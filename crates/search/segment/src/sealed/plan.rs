@@ -72,7 +72,7 @@ impl SealedSegment {
                         ef.max(limit).saturating_mul(ROWS_PER_EF * rows / passing)
                     }
                 };
-                walked.min(graph.filtered_scan_cost(passing, limit)) / CODES_PER_VECTOR
+                walked.min(graph.scan_cost(passing, limit)) / CODES_PER_VECTOR
             }
             Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,
         };

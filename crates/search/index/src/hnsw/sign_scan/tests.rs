@@ -1,0 +1,171 @@
+//! Scans with 1-bit codes against the exact search.
+
+use std::{
+    cell::{Cell, RefCell},
+    sync::{Arc, Mutex},
+};
+
+use holdfast_types::Metric;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::*;
+use crate::{
+    BitSet, Cancel, DistanceRange, HnswParams, MemorySource, QueryVector, SearchMethod, VectorData,
+    build_hnsw, flat_search, kernel::with_distance, rows::float_query,
+};
+
+/// The last block is not full.
+const COUNT: usize = 3_003;
+const QUERIES: usize = 30;
+
+/// Vectors around 40 centres, which `shape` changes by row, dimension and value, and their index.
+struct Rows {
+    values: Vec<f32>,
+    index: HnswIndex,
+    cancel: Cancel,
+}
+
+impl Rows {
+    fn new(dim: usize, metric: Metric, shape: fn(usize, usize, f32) -> f32) -> Self {
+        let mut rng = StdRng::seed_from_u64(5);
+        let mut random = || rng.random_range(-1.0..1.0_f32);
+        let centres: Vec<f32> = (0..40 * dim).map(|_| random()).collect();
+        let value = |at| shape(at / dim, at % dim, centres[at % centres.len()] + random());
+        let values: Vec<f32> = (0..(COUNT + QUERIES) * dim).map(value).collect();
+        let data = &VectorData::F32 {
+            dim,
+            data: &values[..COUNT * dim],
+        };
+        let built = build_hnsw(
+            data,
+            None,
+            metric,
+            HnswParams::nearest(4, 8),
+            &Cancel::new(),
+        );
+        let index = HnswIndex::open(built.unwrap().into()).unwrap();
+        Self {
+            values,
+            index,
+            cancel: Cancel::new(),
+        }
+    }
+
+    /// The recall of scans, and the share of the allowed rows that 1-bit codes rule out in the last.
+    fn scan(&self, allow: AllowedRows<'_>, recall: Option<f32>) -> (f32, f32) {
+        let (index, dim, metric) = (&self.index, self.index.dim(), self.index.metric());
+        let (data, queries) = self.values.split_at(COUNT * dim);
+        let (data, cancel) = (&VectorData::F32 { dim, data }, &self.cancel);
+        let (mut found, mut kept, within) = (0, None, &DistanceRange::ALL);
+        // The first scans of an index have no codes yet.
+        for query in queries.chunks(dim) {
+            let query = &QueryVector::F32(query.to_vec());
+            let search = Search {
+                index,
+                blind_spots: index.blind_spots(data, &drop),
+                tuning: index.tuning(data, &drop),
+                data,
+                query,
+                k: 10,
+                ef: 400,
+                target: recall.map(|recall| RecallTarget { recall, limit: 10 }),
+                allow,
+                within,
+                only_estimates: false,
+                only_beam: false,
+                read_ahead: None,
+                cancel,
+                distances: Cell::new(0),
+                detours: RefCell::default(),
+            };
+            let distance =
+                CodeDistances::new(index, &float_query(query, metric), &search.distances);
+            kept = possible_hits(&search, &distance.unwrap()).unwrap();
+            assert!(kept.iter().flatten().all(|&row| allow.allows(row as usize)));
+            let (hits, stats) = with_distance(data, query, metric, search).unwrap();
+            assert_eq!(stats.method, SearchMethod::CodeScan);
+            let exact = flat_search(data, query, metric, allow, 10, within, cancel).unwrap();
+            found += exact.iter().filter(|hit| hits.exact.contains(hit)).count();
+        }
+        let kept = kept.map_or(1.0, |rows| rows.len() as f32 / allow.count(COUNT) as f32);
+        (found as f32 / (10 * QUERIES) as f32, 1.0 - kept)
+    }
+
+    /// Checks scans of all rows, of most, and of so few that they are gathered. Returns the least share
+    /// that is ruled out.
+    #[track_caller]
+    fn check(&self) -> f32 {
+        let rows = Vec::from_iter(0..COUNT);
+        let [most, few] = [5, 2].map(|part| BitSet::from_values(&rows, |row| row % 7 < part));
+        let mut least = 1.0_f32;
+        for allow in [
+            AllowedRows::All,
+            AllowedRows::Bits(&most),
+            AllowedRows::Bits(&few),
+        ] {
+            let (recall, ruled_out) = self.scan(allow, None);
+            assert_eq!(recall, 1.0);
+            least = least.min(ruled_out);
+            for target in [0.9, 0.99] {
+                let (recall, more) = self.scan(allow, Some(target));
+                assert!(recall >= target && more >= ruled_out, "{recall}, {more}");
+            }
+        }
+        least
+    }
+}
+
+#[test]
+fn most_rows_are_ruled_out_and_no_hit() {
+    for metric in [Metric::L2, Metric::Ip, Metric::Cosine] {
+        assert!(
+            Rows::new(256, metric, |_, _, x| x).check() > 0.9,
+            "{metric}"
+        );
+        assert!(
+            Rows::new(300, metric, |_, _, x| x + 2.0).check() > 0.8,
+            "{metric}"
+        );
+    }
+}
+
+#[test]
+fn uneven_rows_and_dimensions_lose_no_hit() {
+    for metric in [Metric::L2, Metric::Ip] {
+        Rows::new(448, metric, |_, at, x| x / (1.0 + at as f32 / 20.0)).check();
+        Rows::new(256, metric, |row, _, x| x * (1 + row % 3) as f32).check();
+    }
+}
+
+/// Spare bytes, which are never given back.
+#[derive(Debug, Default)]
+struct Spare(Mutex<u64>);
+
+impl MemorySource for Spare {
+    fn reserve(&self, _: u64, _: &Cancel) -> Result<Box<dyn Send>, String> {
+        Err("a scan must not wait for memory".to_owned())
+    }
+
+    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>> {
+        let mut left = self.0.lock().unwrap();
+        *left = left.checked_sub(bytes)?;
+        Some(Box::new(()))
+    }
+}
+
+#[test]
+fn scans_do_without_codes_until_there_is_memory_for_them() {
+    let (mut rows, spare) = (
+        Rows::new(256, Metric::L2, |_, _, x| x),
+        Arc::<Spare>::default(),
+    );
+    rows.cancel = Cancel::new().with_memory(spare.clone());
+    assert_eq!(rows.scan(AllowedRows::All, None), (1.0, 0.0));
+    assert_eq!(rows.index.scan_cost(COUNT, 10), COUNT);
+
+    // Enough for the codes, but not for their copy in blocks.
+    *spare.0.lock().unwrap() = (256 / 8 + 16) * COUNT as u64;
+    assert!(rows.check() > 0.9);
+    assert!(rows.index.scan_cost(COUNT, 10) < COUNT / 2);
+    assert_eq!(*spare.0.lock().unwrap(), 0);
+}
