@@ -21,8 +21,9 @@ mod plan;
 const REBUILD_PERIODS: u32 = 6;
 /// The memory of a query-node that has left counts for this many periods, because it may be restarting.
 const RESTART_PERIODS: u32 = 60;
-/// In a collection with fewer vectors the fast layout saves too little of a call.
-const FAST_VECTORS_MIN: u64 = 100_000;
+/// The fast layout halves the time of a walk that waits for memory. Smaller graphs mostly stay in the
+/// processor's cache.
+const FAST_VECTORS_MIN: u64 = 50_000;
 /// The graphs of `AUTOINDEX`.
 const GRAPH: HnswParams = HnswParams {
     m: 16,
@@ -216,8 +217,7 @@ impl CoordinatorService {
                 let has = index_jobs::built_kind(index, segment).and_then(|kind| Tier::of(&kind));
                 let build =
                     |layout| build_bytes(vectors, dim, GRAPH, layout, self.parts.graph_builder);
-                let is_large =
-                    all >= FAST_VECTORS_MIN && vectors >= (FAST_VECTORS_MIN / 2).min(all / 8);
+                let is_large = all >= FAST_VECTORS_MIN && vectors >= FAST_VECTORS_MIN.min(all / 8);
                 // Only segments that were sized for lists can be too large for a graph.
                 let had_lists =
                     matches!(index.first_kind(), IndexKind::Ivf { .. }) || has == Some(Tier::Lists);
