@@ -1,9 +1,9 @@
-"""Counts what a server does for one search: instructions, allocations, cache lines, system calls and wake-ups.
+"""Counts what a server does for one search: instructions, allocations, cache lines and wake-ups.
 
     python benches/search_path.py --bin target/release/holdfast [--save]
 
-Valgrind counts, so the speed of the machine matters little. What the server does in the same time without calls is
-subtracted. The floor is gRPC's health check, which tonic answers on the same port without any code of ours.
+Valgrind counts, so the speed of the machine matters little. It counts only in the tasks of connection and call, which
+leaves out background work. The floor is gRPC's health check, which tonic answers on the same port without our code.
 The exit code is 1 if a call takes a tenth more instructions than `search_path.json` has for this kind of processor.
 """
 
@@ -36,23 +36,24 @@ from server import Server, wait_until
 
 KEPT = Path(__file__).with_suffix(".json")
 GROWTH_MAX = 1.1
-#: Background work varies, so a count holds only if the one before differs by at most this share.
-SPREAD_MAX, TRIES = 0.05, 5
 NAME, ROWS, DIM, CALLS = "rows", 5_000, 384, 30
 #: Valgrind makes a search so slow that the server hands the next ones to other threads, for this many times as long.
 PAUSE_FACTOR = 20
 #: After a start, the server asks the kernel for the vectors of each search until this many have needed no disk.
 WARM_UP = 300
-ALLOCATION = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.MULTILINE)
+#: Each of these functions is one jump. Its instructions are counted only in `TASKS`, unlike its calls.
+ALLOCATION = re.compile(r"^fn=\S*__rust_(?:alloc|alloc_zeroed|realloc)\n\S+ (\d+)", re.MULTILINE)
 #: Cache lines are the misses of these first-level caches.
 CACHES = ("--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64")
-CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no", "--collect-systime=yes")
-COLUMNS = ("instructions", "allocations", "cache lines of code", "of data", "system calls", "wake-ups")
+CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no")
+TASKS = (
+    "--toggle-collect=tonic::transport::server::serve_connection::{{closure}}",
+    "--toggle-collect=<hyper::proto::h2::server::H2Stream<*> as core::future::future::Future>::poll",
+)
+COLUMNS = ("instructions", "allocations", "cache lines of code", "of data", "wake-ups")
 
 #: Each call has the next number, so that no filter is in a cache.
 NUMBERS = itertools.cycle(range(900))
-
-Counts = collections.Counter[str]
 
 
 @contextlib.contextmanager
@@ -108,63 +109,52 @@ def calls(server: Server, client: MilvusClient, queries: np.ndarray) -> dict[str
     return kinds
 
 
-def per_call(read: Callable[[], Counts], call: Callable[[int], object]) -> dict[str, float]:
-    """By how much a call raises the counts that `read` returns."""
+def wake_ups(pid: int, call: Callable[[int], object]) -> float:
+    """How often the threads of a process sleep for a call."""
 
-    def paced(count: int) -> None:
-        for number in itertools.islice(NUMBERS, count):
-            sent = time.monotonic()
-            call(number)
-            time.sleep(PAUSE_FACTOR * (time.monotonic() - sent))
+    def so_far() -> int:
+        count = 0
+        for status in Path(f"/proc/{pid}/task").glob("*/status"):
+            with contextlib.suppress(OSError):  # the thread has just ended
+                count += int(status.read_text().split("\nvoluntary_ctxt_switches:")[1].split()[0])
+        return count
 
-    paced(2)
-    first, began = read(), time.monotonic()
-    paced(CALLS)
-    took, second = time.monotonic() - began, read()
-    time.sleep(took)
-    third = read()
-    return {name: ((second[name] - first[name]) - (third[name] - second[name])) / CALLS for name in third}
-
-
-def wake_ups(pid: int) -> Counts:
-    """How often the threads of a process have slept."""
-    counts = Counts()
-    for status in Path(f"/proc/{pid}/task").glob("*/status"):
-        with contextlib.suppress(OSError):  # the thread has just ended
-            counts["wake-ups"] += int(status.read_text().split("\nvoluntary_ctxt_switches:")[1].split()[0])
-    return counts
+    counts = [so_far()]
+    for number in itertools.islice(NUMBERS, WARM_UP):
+        call(number)
+        counts.append(so_far())
+    return float(np.median(np.diff(counts)))
 
 
 class Callgrind:
     """The counters of a process that writes its profiles to `work`."""
 
     def __init__(self, pid: int, work: Path):
-        self._pid, self._work, self._dumps, self._counts = pid, work, 0, Counts()
+        self._pid, self._work, self._dumps = pid, work, 0
         self._tell("instrumentation", "on")
-
-    def read(self) -> Counts:
-        """All counts so far."""
-        self._tell("dump")
-        self._dumps += 1
-        profile = (self._work / f"callgrind.{self._dumps}").read_text()
-        names, totals = (profile.split(f"\n{line}:")[1].split("\n")[0].split() for line in ("events", "totals"))
-        events = Counts(dict(zip(names, map(int, totals), strict=False)))
-        allocations = sum(map(int, ALLOCATION.findall(profile)))
-        found = (events["Ir"], allocations, events["I1mr"], events["D1mr"] + events["D1mw"], events["sysCount"])
-        self._counts.update(dict(zip(COLUMNS, found, strict=False)))
-        return self._counts.copy()
 
     def count(self, name: str, call: Callable[[int], object]) -> dict[str, float]:
         """The counts of a call. Its profile gets its name."""
-        seen = [0.0]
-        for _ in range(TRIES):
-            counts = per_call(self.read, call)
-            seen.append(counts["instructions"])
-            if abs(seen[-1] - seen[-2]) < SPREAD_MAX * seen[-1]:
-                profile = self._work / f"callgrind.{self._dumps - 1}"
-                profile.rename(self._work / (re.sub(r"\W+", "-", name) + ".profile"))
-                return counts
-        raise SystemExit(f"{name}: the counts {seen[1:]} do not agree; use a release build, on a quieter machine")
+        self._profile(call, 2)
+        path = self._profile(call, CALLS).rename(self._work / (re.sub(r"\W+", "-", name) + ".profile"))
+        profile = path.read_text()
+        if not all(task in profile for task in ("serve_connection", "H2Stream")):
+            raise SystemExit("the binary lacks a function of TASKS: build it with symbols, or correct the names")
+        names, totals = (profile.split(f"\n{line}:")[1].split("\n")[0].split() for line in ("events", "totals"))
+        events = collections.Counter(dict(zip(names, map(int, totals), strict=False)))
+        allocations = sum(map(int, ALLOCATION.findall(profile)))
+        found = (events["Ir"], allocations, events["I1mr"], events["D1mr"] + events["D1mw"])
+        return {column: count / CALLS for column, count in zip(COLUMNS, found, strict=False)}
+
+    def _profile(self, call: Callable[[int], object], count: int) -> Path:
+        """Makes calls, and returns the file with their counts."""
+        for number in itertools.islice(NUMBERS, count):
+            sent = time.monotonic()
+            call(number)
+            time.sleep(PAUSE_FACTOR * (time.monotonic() - sent))
+        self._tell("dump")
+        self._dumps += 1
+        return self._work / f"callgrind.{self._dumps}"
 
     def _tell(self, *command: str) -> None:
         subprocess.run(["vgdb", f"--pid={self._pid}", *command], check=True, capture_output=True)
@@ -176,8 +166,9 @@ def measure(binary: Path, work: Path) -> dict[str, dict[str, float]]:
     with serving(binary, work) as (server, client):
         fill(client, vectors)
         kinds = calls(server, client, queries)
-        counts = {name: per_call(lambda: wake_ups(server.process.pid), call) for name, call in kinds.items()}
-    with serving(binary, work, *CALLGRIND, *CACHES, f"--callgrind-out-file={work}/callgrind") as (server, client):
+        counts = {name: {"wake-ups": wake_ups(server.process.pid, call)} for name, call in kinds.items()}
+    valgrind = (*CALLGRIND, *CACHES, *TASKS, f"--callgrind-out-file={work}/callgrind")
+    with serving(binary, work, *valgrind) as (server, client):
         kinds = calls(server, client, queries)
         counters = Callgrind(server.process.pid, work)
         for name, call in kinds.items():
@@ -202,7 +193,7 @@ def main() -> int:
                 shutil.copy(profile, options.profiles)
     print(f"| per call | {' | '.join(COLUMNS)} |\n|---|" + "---:|" * len(COLUMNS))
     for name, row in counts.items():
-        print(f"| {name} | {' | '.join(f'{row[column]:,.{int(row[column] < 10)}f}' for column in COLUMNS)} |")
+        print(f"| {name} | {' | '.join(f'{row[column]:,.0f}' for column in COLUMNS)} |")
     kept, kind = json.loads(KEPT.read_text()), platform.machine()
     if options.save:
         kept[kind] = {name: round(row["instructions"]) for name, row in counts.items()}
