@@ -38,6 +38,8 @@ FLAT = "bench_flat"
 PATIENCE = 4 * 3_600
 #: In place of an `ef`: compare all rows that pass the filter.
 EXACT = 0
+#: The mode in which the server chooses the effort for a recall.
+TARGET = "recall target"
 
 
 class Client(abc.ABC):
@@ -50,6 +52,8 @@ class Client(abc.ABC):
     mode = ""
     #: Whether `use` accepts `EXACT` for a search with a filter.
     has_exact = False
+    #: What the mode `TARGET` asks for.
+    recall = 1.0
     #: Whether `ef` is a number of lists, which may be below the limit.
     has_lists = False
     #: Whether a filter may leave it with too few hits, which then only lowers its recall.
@@ -160,11 +164,14 @@ class Milvus(Client):
             filter=search.filter(query),
             limit=search.limit,
             output_fields=["v"] if search.with_vectors else ["tag", "text"] if search.with_fields else [],
-            search_params={"metric_type": "IP", "params": {} if search.is_exact else {"ef": self._ef}},
+            search_params={"metric_type": "IP", "params": {} if search.is_exact else self._effort()},
             anns_field="v",
             consistency_level="Strong" if search.is_strong else "Bounded",
         )
         return [list(hits.ids) for hits in found]
+
+    def _effort(self) -> dict[str, float]:
+        return {"recall": self.recall} if self.mode == TARGET else {"ef": self._ef}
 
     def ping(self) -> None:
         self._client.get_server_version()
@@ -172,7 +179,7 @@ class Milvus(Client):
     def encode(self, vector: np.ndarray) -> bytes:
         group = common_pb2.PlaceholderGroup()
         group.placeholders.add(tag="$0", type=common_pb2.FloatVector, values=[vector.astype("<f4").tobytes()])
-        params = {"anns_field": "v", "topk": "10", "metric_type": "IP", "params": json.dumps({"ef": self._ef})}
+        params = {"anns_field": "v", "topk": "10", "metric_type": "IP", "params": json.dumps(self._effort())}
         request = milvus_pb2.SearchRequest(
             collection_name=NAME,
             placeholder_group=group.SerializeToString(),

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
-from clients import EXACT, Remote
+from clients import EXACT, TARGET, Remote
 from engines import Engine
 from workload import Search, Workload
 
@@ -79,6 +79,9 @@ def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> E
         return engine.cpu_seconds() - before
 
     tried = [smallest(mode) for mode in client.modes]
+    if not engine.is_peer:
+        client.recall = wanted
+        tried.append(attempt(TARGET, EXACT))
     # PostgreSQL's planner walks the graph even where the B-tree is several times as fast.
     if client.has_exact and search.percent < 100:
         tried.append(attempt("", EXACT))

@@ -68,7 +68,7 @@ def tables(run: dict[str, Any]) -> str:
         if case not in LIKE_SINGLE:
             line(
                 CASES[case].title,
-                {name: f"{r['recall']:.3f} ({r['ef'] or 'exact'}) {r['mode']}" for name, r in results.items()},
+                {name: f"{r['recall']:.3f} {_effort(r['ef'], r['mode'])}" for name, r in results.items()},
             )
     if targets := list(_targets(servers, cases)):
         out += ["", f"| CPU time over that of {first} | measured | target | |", "|---|---:|---:|---|", *targets]
@@ -136,3 +136,7 @@ def plot(run: dict[str, Any], *paths: Path) -> None:
     figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", ncols=4, frameon=False)
     for path in paths:
         figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
+
+
+def _effort(ef: int, mode: str) -> str:
+    return f"({ef}) {mode}" if ef else f"({mode or 'exact'})"
