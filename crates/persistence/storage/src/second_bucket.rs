@@ -14,6 +14,7 @@
 //! | `records`     | the lane of a channel's archive                                  |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the lane of manifests and what they name; flush marks and bases  |
+//! | `owed`        | the first manifests of restored collections                      |
 //! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
 //! | `garbage`     | deletes what is older than its retention                         |
@@ -29,6 +30,7 @@ mod files;
 mod first_rows;
 mod garbage;
 mod keyrings;
+mod owed;
 mod progress;
 mod records;
 mod rewind;

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     BACKOFF, Lane, Session, claim,
+    owed::Owed,
     state::{self, Shards},
 };
 use crate::{
@@ -49,6 +50,7 @@ pub(super) struct Files {
     pub(super) covers: BTreeMap<ShardId, Lsn>,
     /// The collections with a proof that they were dropped.
     pub(super) dropped: BTreeSet<CollectionId>,
+    pub(super) owed: Owed,
     /// The last flush marks and the last base that this session has written.
     marks: BTreeMap<ChannelId, FlushMark>,
     base: Option<Shards>,
@@ -116,7 +118,7 @@ impl Files {
             let began = Instant::now();
             // The next flush mark may close a new gap, and a bootstrap fails until then.
             let gaps = session.lanes().values().filter(|it| it.has_gap()).count();
-            if gaps > std::mem::replace(&mut known_gaps, gaps) {
+            if gaps > std::mem::replace(&mut known_gaps, gaps) || self.owed.needs_base() {
                 base_due = began;
             }
             let mut state = session.state.lock().await;
@@ -127,7 +129,7 @@ impl Files {
             }
             let (version, shards) = (state.version, state.shards());
             let base = (began >= base_due).then(|| state.date_base(session.parts.now()));
-            let owed = std::mem::take(&mut state.owed);
+            self.owed.add(state.owed.drain(..));
             drop(state);
 
             progress.behind(Lane::Files);
@@ -138,7 +140,7 @@ impl Files {
             }
             let is_reachable = is_ours.is_ok();
             let copied = match is_ours {
-                Ok(_) => self.copy(session, shards, owed, base).await,
+                Ok(_) => self.copy(session, shards, base).await,
                 // Another cluster has claimed it since it was wiped, so no lane may go on.
                 Err(failure) if failure.code == Code::InvalidArgument => return Err(failure),
                 Err(failure) => Err(failure),
@@ -170,13 +172,12 @@ impl Files {
         }
     }
 
-    /// Copies the manifests of these shards and those that are `owed`. With a timestamp, it also
+    /// Copies the manifests of these shards and those that are owed. With a timestamp, it also
     /// writes flush marks and a base. A shard that fails does not hold up the others.
     async fn copy(
         &mut self,
         session: &Session<'_>,
         shards: Shards,
-        owed: Vec<ObjectInfo>,
         base: Option<Timestamp>,
     ) -> Result<(), Failure> {
         let (mut failure, mut lacking) = (None, BTreeMap::new());
@@ -211,16 +212,7 @@ impl Files {
             }
         }
         self.report_absent(session).await;
-        for manifest in owed {
-            // Usually it was copied above. Without it, a few moments are refused by name.
-            match session.copy_manifest(&manifest, None).await {
-                // If its collection is dropped already, it needs the proof.
-                Ok(_) => self.note(&manifest.path),
-                Err(error) => {
-                    tracing::warn!(%error, "the first state of a restored collection can't be copied to the second bucket");
-                }
-            }
-        }
+        let owed = Box::pin(self.copy_owed(session, &shards)).await;
         self.prove_drops(session).await?;
         if let Some(ts) = base {
             self.mark(session, &shards, &lacking).await?;
@@ -243,7 +235,8 @@ impl Files {
                 self.base = Some(shards);
             }
         }
-        failure.map_or(Ok(()), Err)
+        failure.map_or(owed, Err)?;
+        Box::pin(self.owed.give_up_lost(session)).await
     }
 
     fn has(&self, shard: ShardId, manifest: &ObjectInfo) -> bool {

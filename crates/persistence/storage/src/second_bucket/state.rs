@@ -124,7 +124,7 @@ impl State {
         let keys = self.with_prefix(keys::MANIFESTS);
         let pointers = keys.iter().filter_map(|key| pointer(key)?.ok());
         self.noted.extend(pointers.map(|(shard, _)| shard));
-        // The pointers have these manifests too.
+        // The lane of the files begins with a search for what the stored bases lack.
         self.owed.clear();
         if self.is_site() {
             let recorded = events.iter().filter_map(recorded);

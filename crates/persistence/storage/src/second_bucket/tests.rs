@@ -16,6 +16,7 @@ use tokio::{
 use super::*;
 use crate::{
     CommitError, FileEntry, NextManifest, ObjectPath, SegmentEntry,
+    history::Kind,
     manifest::sample,
     mirror::bootstrap::Completeness,
     paths,
@@ -423,8 +424,8 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
     assert!(!world.has(&file).await);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_restored_collection_that_is_dropped_before_its_turn_gets_the_proof() {
+/// Returns a shard that has appeared and gone before the lane of the files could look, and its file.
+async fn restore_and_drop() -> (World, ShardId, ObjectPath) {
     let mut world = World::new("ours", bucket()).await;
     let brief = world.create("brief").await;
     world.write(false).await;
@@ -441,7 +442,44 @@ async fn a_restored_collection_that_is_dropped_before_its_turn_gets_the_proof() 
     for txn in [Txn::new().put(key.clone(), definition), hide()] {
         meta.txn(txn).await.map(drop).unwrap();
     }
+    (world, brief, file)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_collection_that_is_dropped_before_its_turn_gets_the_proof() {
+    let (world, brief, file) = restore_and_drop().await;
     sleep(A_WHILE).await;
     assert!(world.has(&file).await);
     assert!(world.has(&paths::dropped(brief.collection)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_state_of_a_restored_collection_outlasts_an_outage_and_a_restart() {
+    for restarts in [false, true] {
+        let (mut world, brief, file) = restore_and_drop().await;
+        world.first.set_unavailable(true);
+        sleep(Duration::from_secs(5)).await;
+        assert!(!world.has(&file).await);
+        world.first.set_unavailable(false);
+        match restarts {
+            true => world.restart().await,
+            false => sleep(A_WHILE).await,
+        }
+        assert!(world.has(&file).await, "{restarts}");
+        assert!(world.has(&paths::dropped(brief.collection)).await);
+        assert_eq!(world.status(), Status::default());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_past_begins_later_if_the_first_state_is_deleted_before_its_turn() {
+    let (world, brief, _) = restore_and_drop().await;
+    wipe(&world.first, "data").await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(world.status(), Status::default());
+    let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
+    let listing = History::new(Arc::new(manifests)).list().await.unwrap();
+    let bases = listing.bases_of(brief.collection, Timestamp::MAX);
+    assert_eq!(bases[0].kind, Kind::Base(None));
+    assert_eq!(listing.purged(brief.collection), bases[0].ts);
 }

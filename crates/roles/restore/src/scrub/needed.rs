@@ -158,7 +158,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// A second bucket keeps all that its bases name.
+    /// A second bucket keeps all that its bases name, unless it has recorded that it never got it.
     async fn add_retained(
         &self,
         target: &Target,
@@ -170,7 +170,10 @@ impl Pass<'_> {
             let Some(base) = unless_damaged(target.history.base(entry).await)? else {
                 continue;
             };
-            for manifest in base.manifests().values() {
+            for (shard, manifest) in base.manifests() {
+                if entry.ts < listing.purged(shard.collection) {
+                    continue;
+                }
                 self.add_manifest(target, manifest, self.past_of(manifest), None, needs)
                     .await?;
             }

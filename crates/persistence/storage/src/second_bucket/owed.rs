@@ -1,0 +1,141 @@
+//! Copies the manifests that the bases of single collections name.
+//!
+//! Such a base is put with its definition, which must not wait for files. By the time of their turn,
+//! no pointer may name these manifests, so only the base says that they are owed. The first store
+//! keeps nothing for the second, so a trim or a long outage may take them for good.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::{Code, Coded, Failure, Timestamp};
+
+use super::{
+    Session,
+    files::Files,
+    state::{self, Shards},
+};
+use crate::{
+    ObjectInfo, ObjectPath,
+    history::{Kind, Listing},
+    paths::ObjectName,
+};
+
+/// The manifests that have not arrived.
+#[derive(Debug, Default)]
+pub(super) struct Owed {
+    manifests: BTreeMap<ObjectPath, ObjectInfo>,
+    /// Whether those include what the stored bases lack, which an earlier session may have left.
+    has_searched: bool,
+    /// Those of them that the first store did not have intact at the last attempt, and why.
+    lost: BTreeMap<ObjectPath, Failure>,
+}
+
+impl Owed {
+    pub(super) fn add(&mut self, manifests: impl IntoIterator<Item = ObjectInfo>) {
+        let by_path = manifests.into_iter().map(|it| (it.path.clone(), it));
+        self.manifests.extend(by_path);
+    }
+
+    /// Whether a collection's past has to begin at a new base of all collections.
+    pub(super) fn needs_base(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// Lets the past of each collection whose first state is lost begin at the next base. Otherwise
+    /// the scrub would report damage that nothing can repair. Fails while there is no such base.
+    pub(super) async fn give_up_lost(&mut self, session: &Session<'_>) -> Result<(), Failure> {
+        if self.lost.is_empty() {
+            return Ok(());
+        }
+        let listing = session.history.list().await?;
+        for (ts, manifest) in first_manifests(session, &listing).await? {
+            let Some(error) = self.lost.get(&manifest.path) else {
+                continue;
+            };
+            let next = listing
+                .bases()
+                .find(|it| it.kind == Kind::Base(None) && it.ts > ts);
+            let until = next.ok_or_else(|| error.clone())?.ts;
+            let collection = manifest.path.name().collection();
+            session.history.write_purge(until, collection).await?;
+            tracing::warn!(%collection, until = until.to_utc(), %error, "the first state of a restored collection can't be copied to the second bucket, so its first moments can't be restored from there");
+        }
+        let lost = std::mem::take(&mut self.lost);
+        self.manifests.retain(|path, _| !lost.contains_key(path));
+        Ok(())
+    }
+
+    async fn search(&mut self, session: &Session<'_>, shards: &Shards) -> Result<(), Failure> {
+        let listing = session.history.list().await?;
+        for (_, manifest) in first_manifests(session, &listing).await? {
+            let path = &manifest.path;
+            if session.second.size(path).await?.is_none() && !is_ahead(path, shards) {
+                self.add([manifest]);
+            }
+        }
+        self.has_searched = true;
+        Ok(())
+    }
+}
+
+/// The manifests in the bases of single collections that were not given up, each with its base's timestamp.
+async fn first_manifests(
+    session: &Session<'_>,
+    listing: &Listing,
+) -> Result<Vec<(Timestamp, ObjectInfo)>, Failure> {
+    let mut found = Vec::new();
+    for entry in Vec::from_iter(listing.bases()) {
+        if matches!(entry.kind, Kind::Base(Some(id)) if entry.ts >= listing.purged(id)) {
+            match session.history.base(entry).await {
+                Err(error) if error.code() == Code::Corrupt => {}
+                base => found.extend(base?.manifests().values().map(|it| (entry.ts, it.clone()))),
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Whether a bootstrap could prefer this manifest to the present one. A lost failover may leave a base
+/// that names such a one.
+fn is_ahead(path: &ObjectPath, shards: &Shards) -> bool {
+    let version_of = |path: &ObjectPath| match path.name() {
+        ObjectName::Manifest { shard, version, .. } => Some((shard, version)),
+        _ => None,
+    };
+    let Some((shard, version)) = version_of(path) else {
+        return false;
+    };
+    let mut pointers = shards.keys.iter().filter_map(|it| state::pointer(it)?.ok());
+    match pointers.find(|(of, _)| *of == shard) {
+        Some((_, now)) => now.path != *path && version_of(&now.path) <= Some((shard, version)),
+        None => shards.channels.contains_key(&shard.collection),
+    }
+}
+
+impl Files {
+    /// What an outage keeps from being copied stays owed.
+    pub(super) async fn copy_owed(
+        &mut self,
+        session: &Session<'_>,
+        shards: &Shards,
+    ) -> Result<(), Failure> {
+        if !self.owed.has_searched {
+            self.owed.search(session, shards).await?;
+        }
+        let mut outcome = Ok(());
+        self.owed.lost.clear();
+        for (path, manifest) in self.owed.manifests.clone() {
+            match session.copy_manifest(&manifest, None).await {
+                Ok(_) => {
+                    // If its collection is dropped already, it needs the proof.
+                    self.note(&path);
+                    self.owed.manifests.remove(&path);
+                }
+                Err(failure) if failure.code == Code::Corrupt => {
+                    self.owed.lost.insert(path, failure);
+                }
+                Err(failure) => outcome = Err(failure),
+            }
+        }
+        outcome
+    }
+}
