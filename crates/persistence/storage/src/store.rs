@@ -326,21 +326,23 @@ impl Store {
     /// # Errors
     /// The object is missing, damaged or unreachable, or the cache is full.
     pub async fn map(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
-        Ok(self.map_for(info, Readers::Trusting, None).await?.0)
+        self.map_for(info, Readers::Trusting).await
     }
 
-    /// Like [`Self::map`], for readers that check every number they follow, each time, and call
-    /// [`crate::is_damaged`] before they return anything. If the disk loses the bytes while they
-    /// are in use, they become zeros.
+    /// Like [`Self::map`]. For [`Readers::Checking`], bytes that the disk loses become zeros.
     ///
     /// # Errors
     /// As [`Self::map`].
-    pub async fn map_checked(&self, info: &ObjectInfo) -> Result<Bytes, StorageError> {
-        Ok(self.map_for(info, Readers::Checking, None).await?.0)
+    pub async fn map_for(
+        &self,
+        info: &ObjectInfo,
+        readers: Readers,
+    ) -> Result<Bytes, StorageError> {
+        Ok(self.map_with(info, readers, None).await?.0)
     }
 
-    /// Like [`Self::map`] or [`Self::map_checked`], and tells whether the bytes have the object's
-    /// hash. If so, the caller need not read them for any checksum.
+    /// Like [`Self::map_for`], and tells whether the bytes have the object's hash. If so, the caller
+    /// need not read them for any checksum.
     ///
     /// # Errors
     /// As [`Self::map`].
@@ -349,7 +351,7 @@ impl Store {
         info: &ObjectInfo,
         readers: Readers,
     ) -> Result<(Bytes, bool), StorageError> {
-        self.map_for(info, readers, Some(info.blake3)).await
+        self.map_with(info, readers, Some(info.blake3)).await
     }
 
     /// The object, for reads by ranges through the cache. `None` if it is a local file, which can
@@ -363,7 +365,7 @@ impl Store {
     }
 
     /// The bytes, and whether they are known to have the object's hash.
-    async fn map_for(
+    async fn map_with(
         &self,
         info: &ObjectInfo,
         readers: Readers,
@@ -455,7 +457,7 @@ impl Store {
                     encryption: None,
                     ..info.clone()
                 };
-                let bytes = self.map_checked(&stored).await?;
+                let bytes = self.map_for(&stored, Readers::Checking).await?;
                 check_hash(info, hash(&info.path, &bytes).await?)
             }
             Backing::Remote { .. } => {
@@ -648,7 +650,8 @@ pub(crate) async fn hash(path: &impl ToString, bytes: &Bytes) -> Result<Digest, 
 /// How the readers of mapped bytes treat them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
-    /// They check every number that they follow, each time.
+    /// They check every number that they follow, each time, and call [`crate::is_damaged`] before
+    /// they return anything.
     Checking,
     /// They rely on what they found when they opened the file.
     Trusting,

@@ -130,18 +130,11 @@ pub async fn map_any_size(
     object: &ObjectInfo,
     readers: Readers,
 ) -> Result<Bytes, Failure> {
-    let uncached = match map_for(store, object, readers).await {
+    let uncached = match store.map_for(object, readers).await {
         Ok(bytes) => return Ok(bytes),
-        Err(failure) => uncached_after(store, failure)?,
+        Err(error) => uncached_after(store, error.into())?,
     };
-    map_for(&uncached, object, readers).await
-}
-
-async fn map_for(store: &Store, object: &ObjectInfo, readers: Readers) -> Result<Bytes, Failure> {
-    Ok(match readers {
-        Readers::Trusting => store.map(object).await?,
-        Readers::Checking => store.map_checked(object).await?,
-    })
+    Ok(uncached.map_for(object, readers).await?)
 }
 
 /// The store from which to open segments again, if they failed to open for lack of space in the cache.

@@ -125,7 +125,10 @@ async fn a_copy_that_gets_lost_in_use_is_fetched_again() {
         store,
     } = &world;
     let info = put(store, 1).await;
-    let in_use = store.map_checked(&info).await.unwrap();
+    let in_use = store
+        .map_for(&info, crate::Readers::Checking)
+        .await
+        .unwrap();
     let copy = std::fs::read_dir(folder.path()).unwrap().next().unwrap();
     let copy = std::fs::File::options()
         .write(true)
@@ -134,7 +137,10 @@ async fn a_copy_that_gets_lost_in_use_is_fetched_again() {
     assert_eq!((in_use[0], crate::is_damaged(&in_use)), (0, true));
     // Only once, although the damaged copy is still mapped.
     for _ in 0..2 {
-        let anew = store.map_checked(&info).await.unwrap();
+        let anew = store
+            .map_for(&info, crate::Readers::Checking)
+            .await
+            .unwrap();
         assert_eq!(
             (&anew[..], crate::is_damaged(&anew)),
             (&[1; 100][..], false)
