@@ -9,7 +9,7 @@ use super::PATIENCE;
 use crate::{
     Context, Done, Layout, Scenario,
     Shape::{Bucket, Folder},
-    model::{Spec, View},
+    model::View,
     now,
     rows::keys_of,
 };
@@ -55,6 +55,15 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             ..Layout::of(&[Folder, Folder])
         }
     }),
+    scenario!(
+        a_branch_that_is_purged_before_it_is_copied_is_no_damage,
+        || {
+            Layout {
+                second_bucket: true,
+                ..Layout::of(&[Folder])
+            }
+        }
+    ),
 ];
 
 async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> Done {
@@ -127,12 +136,7 @@ async fn a_first_flush_that_a_failover_loses_drops_no_collection(cx: Context) ->
 
 async fn a_branch_without_a_window_has_no_later_partition(cx: Context) -> Done {
     let client = cx.client()?;
-    let spec = Spec {
-        shards: 1,
-        auto_id: false,
-        partition_key: false,
-    };
-    let table = client.create_table_with("default", spec).await?;
+    let table = client.create_plain_table().await?;
     client.create_partition(&table).await?;
     client.write(&table).await?;
     cx.sleep(5000..5100).await;
@@ -154,12 +158,7 @@ async fn a_branch_without_a_window_has_no_later_partition(cx: Context) -> Done {
 
 async fn rows_are_restored_from_files_beyond_the_cache(cx: Context) -> Done {
     let client = cx.client()?;
-    let spec = Spec {
-        shards: 1,
-        auto_id: false,
-        partition_key: false,
-    };
-    let table = client.create_table_with("default", spec).await?;
+    let table = client.create_plain_table().await?;
     table.is_retired.set(true);
     for keys in Vec::from_iter(0..80).chunks(10) {
         client.write_large_rows(&table, keys).await?;
@@ -256,4 +255,17 @@ async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Do
     east.add_field(&table).await?;
     cx.site(1).start();
     cx.wait_for_sites().await
+}
+
+/// The last checks scrub the second bucket, and bootstrap it.
+async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -> Done {
+    let (site, name) = (cx.site(0), cx.table()?.name());
+    cx.sleep(1000..1100).await;
+    let unseen = async {
+        cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
+        cx.drop_copy("default", "brief").await?;
+        cx.admin(0, &["store", "purge", "brief"]).await?.success()
+    };
+    let second = cx.pick(&site.second_bucket)?.machine;
+    cx.cut(&[site.nodes[0].machine], &[second], unseen).await
 }

@@ -149,6 +149,16 @@ impl Client {
         self.create_table_with(database, spec).await
     }
 
+    /// Creates and loads a collection with one shard, and with keys and partitions of the client.
+    pub async fn create_plain_table(&self) -> anyhow::Result<Table> {
+        let spec = Spec {
+            shards: 1,
+            auto_id: false,
+            partition_key: false,
+        };
+        self.create_table_with("default", spec).await
+    }
+
     /// Creates and loads a collection.
     pub async fn create_table_with(&self, database: &str, spec: Spec) -> anyhow::Result<Table> {
         let name = format!("books_{}", self.cx.model.serial());

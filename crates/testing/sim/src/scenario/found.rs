@@ -4,11 +4,7 @@ use std::{fs, rc::Rc, time::Duration};
 
 use holdfast_sim_os::Disk;
 
-use crate::{
-    Client, Context, Done, Layout, Node, Scenario, Shape,
-    model::{Spec, Table},
-    rows,
-};
+use crate::{Client, Context, Done, Layout, Node, Scenario, Shape, model::Table, rows};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_server_knows_its_bucket_after_a_power_loss, || Layout::of(
@@ -31,7 +27,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 ];
 
 async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, plain_table(&cx).await?);
+    let (client, table) = (cx.client()?, cx.client()?.create_plain_table().await?);
     client.write_keys(&table, &[1, 2]).await?;
     client.node.machine.set_disk(Disk::Full);
     // The log has room for its record, but the manifest can't be written.
@@ -48,7 +44,7 @@ fn one_channel() -> Layout {
 }
 
 async fn a_truncate_is_not_repeated_at_the_next_owner(cx: Context) -> Done {
-    let table = plain_table(&cx).await?;
+    let table = cx.client()?.create_plain_table().await?;
     cx.client()?.write_keys(&table, &[1]).await?;
     lose_owner_during_truncate(&cx, &table).await
 }
@@ -97,7 +93,7 @@ async fn a_server_knows_its_bucket_after_a_power_loss(cx: Context) -> Done {
 }
 
 async fn a_proxy_without_etcd_omits_no_new_partition(cx: Context) -> Done {
-    let (site, table) = (cx.site(0), plain_table(&cx).await?);
+    let (site, table) = (cx.site(0), cx.client()?.create_plain_table().await?);
     let [current, cut_off] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     // From here on the definition lists the loaded partitions.
     current
@@ -133,7 +129,7 @@ async fn a_lagging_proxy_keeps_a_new_field(cx: Context) -> Done {
 }
 
 async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
-    let table = plain_table(&cx).await?;
+    let table = cx.client()?.create_plain_table().await?;
     let (owner, other) = owner_and_bystander(&cx)?;
     let (near, far) = (Client::new(&cx, &owner), Client::new(&cx, &other));
     // One of the truncates comes between the read and the write.
@@ -154,15 +150,6 @@ async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
         near.check_table(&table).await?;
     }
     Ok(())
-}
-
-async fn plain_table(cx: &Context) -> anyhow::Result<Table> {
-    let spec = Spec {
-        shards: 1,
-        auto_id: false,
-        partition_key: false,
-    };
-    cx.client()?.create_table_with("default", spec).await
 }
 
 /// The owner of a channel, and a node that is neither that nor the active coordinator.
