@@ -3,6 +3,7 @@
 
 pub use holdfast_proto::internal::node::{
     Done, Pair, change_groups_request::Change as GroupChange, merge_plan::State as MergeState,
+    repeat_drop_request::Target as DropTarget,
 };
 use holdfast_types::{CollectionSchema, FieldSchema, FunctionSchema, StructSchema};
 

@@ -13,7 +13,7 @@ use holdfast_types::{
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
-use crate::{CoordinatorService, functions, properties};
+use crate::{CoordinatorService, drops::Droppable, functions, properties};
 
 /// Number of partitions of a collection with a partition key, if the client gives none.
 const KEY_PARTITIONS_DEFAULT: u32 = 16;
@@ -308,10 +308,19 @@ impl CoordinatorService {
     }
 
     pub(crate) async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
+        self.drop_collection_if(name, Droppable::Any).await
+    }
+
+    pub(crate) async fn drop_collection_if(
+        &self,
+        name: &CollectionName,
+        droppable: Droppable<'_>,
+    ) -> Result<(), Failure> {
+        let check = |id| droppable.check(id, None);
         let now = self.hlc.next();
         let catalog = &self.parts.catalog;
         let begun = catalog
-            .begin_drop_collection(&name.database, &name.collection, now)
+            .begin_drop_collection_if(&name.database, &name.collection, now, &check)
             .await?;
         if let Some(meta) = begun {
             tracing::info!(collection = %meta.id, name = meta.name, "collection dropped");

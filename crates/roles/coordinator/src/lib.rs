@@ -11,6 +11,7 @@
 //! | [`service`]    | the coordinator's components and its loops                        |
 //! | `sites`        | what it does only while its site is the primary                   |
 //! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
+//! | `drops`        | what a drop may remove when it is repeated                        |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
 //! | `structs`      | DDL of arrays of structs                                          |
@@ -48,6 +49,7 @@ mod collections;
 mod compactions;
 mod dead_rows;
 mod delete_logs;
+mod drops;
 mod encryption;
 mod erasure;
 mod failures;

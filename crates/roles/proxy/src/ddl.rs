@@ -5,6 +5,7 @@
 //! | `change`     | properties to set and to remove                       |
 //! | `channel`    | names of channels as clients see them                 |
 //! | `collection` | create, describe, list, rename, alter, truncate, drop |
+//! | `drops`      | repeats a drop whose answer was lost                  |
 //! | `field`      | add, alter, drop                                      |
 //! | `analyzer_versions` | which version the analyzers of new fields get  |
 //! | `file_resource` | files of words that analyzers can name             |
@@ -23,6 +24,7 @@ mod change;
 pub(crate) mod channel;
 pub(crate) mod collection;
 pub(crate) mod database;
+mod drops;
 pub(crate) mod field;
 pub(crate) mod file_resource;
 pub(crate) mod function;

@@ -13,6 +13,7 @@ macro_rules! scenario {
 }
 
 mod drills;
+mod drops;
 mod found;
 mod timers;
 
@@ -37,6 +38,7 @@ impl Scenario {
             drills::SCENARIOS,
             timers::SCENARIOS,
             found::SCENARIOS,
+            drops::SCENARIOS,
             disasters::SCENARIOS,
             disasters::KEY_SCENARIOS,
         ]

@@ -329,6 +329,6 @@ async fn the_clock_of_another_process_is_read() {
 fn a_call_has_the_idempotency_that_it_declares() {
     use Idempotency::{Idempotent, NoSideEffects, NotIdempotent};
     assert_eq!(coordinator::LoadState::IDEMPOTENCY, NoSideEffects);
-    assert_eq!(coordinator::DropCollection::IDEMPOTENCY, Idempotent);
+    assert_eq!(coordinator::RepeatDrop::IDEMPOTENCY, Idempotent);
     assert_eq!(coordinator::RenameCollection::IDEMPOTENCY, NotIdempotent);
 }

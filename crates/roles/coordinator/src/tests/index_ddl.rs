@@ -1,7 +1,7 @@
 //! DDL of indexes.
 
 use holdfast_meta::{CollectionMeta, IndexKind};
-use holdfast_node_api::coordinator::{AlterParams, Pair};
+use holdfast_node_api::coordinator::{AlterParams, DropTarget, IndexName, Pair, RepeatDropRequest};
 use holdfast_types::{Code, DataType, FieldId, FieldSchema, Metric};
 
 use super::{
@@ -242,4 +242,27 @@ async fn only_parameters_that_change_no_file_can_be_altered() {
         (missing.code, &*missing.message),
         (Code::IndexNotFound, "index not found[indexName=x]")
     );
+}
+
+#[tokio::test]
+async fn a_repeated_drop_spares_a_new_index_of_the_same_name() {
+    let w = World::new().await;
+    w.collection().await;
+    w.index("vec", &HNSW).await.unwrap();
+    let request = RepeatDropRequest {
+        name: on("c"),
+        collection: w.c().id.0,
+        parts: vec![w.c().indexes[0].id.0],
+        target: Some(DropTarget::Index(IndexName {
+            field: String::new(),
+            index: "vec".to_owned(),
+        })),
+    };
+    for _ in 0..2 {
+        w.service.repeat_drop(&request).await.unwrap();
+        assert!(w.c().indexes.is_empty());
+    }
+    w.index("vec", &HNSW).await.unwrap();
+    w.service.repeat_drop(&request).await.unwrap_err();
+    assert_eq!(w.c().indexes.len(), 1);
 }

@@ -9,7 +9,9 @@ use holdfast_meta::{
     property::WINDOW,
     property::{DYNAMIC, TIMEZONE},
 };
-use holdfast_node_api::coordinator::{CollectionName, CreateCollection, LoadState};
+use holdfast_node_api::coordinator::{
+    CollectionName, CreateCollection, Done, DropTarget, LoadState,
+};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{
@@ -25,7 +27,7 @@ use holdfast_types::{
 };
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 
-use super::{analyzer_versions, change::change, channel};
+use super::{analyzer_versions, change::change, channel, drops};
 use crate::{
     Proxy, past, resolve,
     session::Caller,
@@ -204,7 +206,7 @@ pub(crate) async fn drop(
     request: milvus::DropCollectionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    proxy.coordinator.drop_collection(&name).await?;
+    drops::send(proxy, &name, DropTarget::Whole(Done {})).await?;
     Ok(status::ok())
 }
 

@@ -2,7 +2,9 @@
 
 use holdfast_expr::name_of_path;
 use holdfast_meta::{CollectionMeta, IndexMeta, NameOf, check_name};
-use holdfast_node_api::coordinator::{CreateIndexRequest, IndexProgress, Pair};
+use holdfast_node_api::coordinator::{
+    CreateIndexRequest, DropTarget, IndexName, IndexProgress, Pair,
+};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{
@@ -13,7 +15,7 @@ use holdfast_proto::{
 };
 use holdfast_types::{Code, Failure, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD};
 
-use super::change::change;
+use super::{change::change, drops};
 use crate::{Proxy, resolve, session::Caller};
 
 const INDEX_TYPE: &str = "index_type";
@@ -87,10 +89,11 @@ pub(crate) async fn drop(
             "index_name, field_name: one of them must not be empty",
         ));
     }
-    proxy
-        .coordinator
-        .drop_index(&name, &request.field_name, &request.index_name)
-        .await?;
+    let index = IndexName {
+        field: request.field_name,
+        index: request.index_name,
+    };
+    drops::send(proxy, &name, DropTarget::Index(index)).await?;
     Ok(status::ok())
 }
 

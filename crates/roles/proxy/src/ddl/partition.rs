@@ -1,14 +1,14 @@
 //! Partitions: create, list, drop.
 
 use holdfast_meta::{NameOf, PartitionMeta, check_name};
-use holdfast_node_api::coordinator::{CollectionName, LoadState};
+use holdfast_node_api::coordinator::{CollectionName, DropTarget, LoadState};
 use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
 };
 use holdfast_types::Failure;
 
-use super::collection::only_loaded;
+use super::{collection::only_loaded, drops};
 use crate::{Proxy, resolve, session::Caller};
 
 /// The failure to report: where a partition key determines the partitions, a refusal is due to
@@ -41,8 +41,8 @@ pub(crate) async fn drop(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_name(NameOf::Partition, &request.partition_name)?;
-    let partition = &request.partition_name;
-    let dropped = proxy.coordinator.drop_partition(&name, partition).await;
+    let partition = DropTarget::Partition(request.partition_name);
+    let dropped = drops::send(proxy, &name, partition).await;
     dropped.map_err(|failure| with_partition_key(proxy, &name, failure))?;
     Ok(status::ok())
 }

@@ -1,0 +1,90 @@
+//! Drops whose answers are lost on the way from the coordinator.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use holdfast_proto::milvus::milvus::BoolResponse;
+use prost::Message;
+
+use crate::{Client, Context, Done, Layout, Scenario, Shape, rows};
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    scenario!(a_repeated_drop_spares_a_new_collection, separate),
+    scenario!(a_repeated_drop_spares_a_new_partition, separate),
+];
+
+fn separate() -> Layout {
+    Layout::of(&[Shape::Separate])
+}
+
+async fn a_repeated_drop_spares_a_new_collection(cx: Context) -> Done {
+    let name = || "reused".to_owned();
+    let schema = rows::schema(&name(), cx.table()?.spec)
+        .encode_to_vec()
+        .into();
+    let create = request!(CreateCollectionRequest {
+        collection_name: name(),
+        schema
+    });
+    let drop = request!(DropCollectionRequest {
+        collection_name: name()
+    });
+    let has = request!(HasCollectionRequest {
+        collection_name: name()
+    });
+    lose_answers(&cx, "Collection", create, drop, has).await
+}
+
+async fn a_repeated_drop_spares_a_new_partition(cx: Context) -> Done {
+    let (client, name) = (cx.client()?, || "reused".to_owned());
+    let table = client.create_plain_table().await?;
+    let release = request!(ReleaseCollectionRequest for table {});
+    client.change("ReleaseCollection", release).await?;
+    let create = request!(CreatePartitionRequest for table { partition_name: name() });
+    let drop = request!(DropPartitionRequest for table { partition_name: name() });
+    let has = request!(HasPartitionRequest for table { partition_name: name() });
+    lose_answers(&cx, "Partition", create, drop, has).await?;
+    client.drop_table(&table).await
+}
+
+/// Loses the answers of two drops. During the first, another client uses the name again.
+async fn lose_answers(
+    cx: &Context,
+    kind: &str,
+    create: impl Message + Clone,
+    drop: impl Message + Clone,
+    has: impl Message + Clone,
+) -> Done {
+    let site = cx.site(0);
+    let [dropper, other] = [0, 1].map(|at| Client::new(cx, &site.nodes[at]));
+    let coordinators = site
+        .nodes
+        .iter()
+        .filter(|it| it.name.contains("coordinator"));
+    let from = Vec::from_iter(coordinators.map(|it| it.machine));
+    let to = [dropper.node.machine];
+    let [creates, drops, asks] = ["Create", "Drop", "Has"].map(|verb| format!("{verb}{kind}"));
+    let exists = async || {
+        let answer: BoolResponse = other.call(&asks, has.clone()).await?;
+        anyhow::Ok(answer.value)
+    };
+    dropper.change(&creates, create.clone()).await?;
+    for is_reused in [true, false] {
+        let meanwhile = async {
+            cx.sleep(500..600).await;
+            ensure!(!exists().await?, "the first attempt has not arrived");
+            if is_reused {
+                other.change(&creates, create.clone()).await?;
+            }
+            cx.sleep(4000..4100).await;
+            Ok(())
+        };
+        let outage = Box::pin(cx.delay(&from, &to, Duration::MAX, meanwhile));
+        let (scripted, dropped) = tokio::join!(outage, dropper.change(&drops, drop.clone()));
+        scripted?;
+        cx.sleep(500..600).await;
+        ensure!(exists().await? == is_reused, "the new one was dropped too");
+        ensure!(dropped.is_err() == is_reused, "{dropped:?}");
+    }
+    Ok(())
+}
