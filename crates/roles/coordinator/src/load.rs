@@ -30,7 +30,10 @@ impl CoordinatorService {
         let change = || {
             self.parts.catalog.update_collection(meta.id, None, |old| {
                 let spec = new_spec(old, &with_default_replicas(old, database, load))?;
-                if old.load.as_ref() != Some(&spec) {
+                // Replicas that exist go on with fewer nodes, so they can take more partitions too.
+                let is_same =
+                    |it: &LoadSpec| it.replicas == spec.replicas && it.groups == spec.groups;
+                if !old.load.as_ref().is_some_and(is_same) {
                     self.check_group_sizes(&spec)?;
                 }
                 check_indexes(old, &spec.fields, &name.collection)?;

@@ -24,7 +24,30 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_truncate_on_a_full_disk_is_not_called_refused, || {
         Layout::of(&[Shape::Folder])
     }),
+    scenario!(a_partition_is_loaded_while_a_replica_lacks_its_node, || {
+        Layout::of(&[Shape::Combined])
+    }),
 ];
+
+async fn a_partition_is_loaded_while_a_replica_lacks_its_node(cx: Context) -> Done {
+    let (owner, other) = owner_and_bystander(&cx)?;
+    let client = Client::new(&cx, &owner);
+    let table = client.create_plain_table().await?;
+    let request = request!(LoadCollectionRequest for table { replica_number: 3 });
+    client.change("LoadCollection", request).await?;
+    let partition = client.create_partition(&table).await?;
+    client
+        .write_keys(&table, &[rows::keys_of(partition).start])
+        .await?;
+    client.release_partition(&table, partition).await?;
+    other.kill();
+    cx.sleep(12_000..12_100).await;
+    client.load(&table.database, &table.name()).await?;
+    table.released.borrow_mut().clear();
+    let checked = client.check_table(&table).await;
+    other.start();
+    checked
+}
 
 async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.client()?.create_plain_table().await?);
