@@ -105,7 +105,8 @@ def calls(server: Server, client: MilvusClient, queries: np.ndarray) -> dict[str
     }
     client.load_collection(NAME)
     for number in range(WARM_UP):
-        search(number)
+        # The first scans derive 1-bit codes.
+        search(number, filter="tag < 100" if number < 50 else "")
     return kinds
 
 
