@@ -133,7 +133,10 @@ impl Flusher {
         };
         let started = self.clock().monotonic();
         let oldest_read = self.oldest_read(shard.id, &cut, dead_before).await;
-        let rows = SealedRows::Readable { oldest_read };
+        let rows = SealedRows::Readable {
+            oldest_read,
+            up_to: cut.ts,
+        };
         // First, because a damaged file of an earlier segment fails it.
         let mut key_files = self.recent.take_key_files(shard.id);
         let log = self

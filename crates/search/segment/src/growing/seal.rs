@@ -24,6 +24,9 @@ pub enum SealedRows {
     Readable {
         /// No read is older than this, so rows that were deleted by then are left out.
         oldest_read: Timestamp,
+        /// Where the flush ends; not before `oldest_read`. Later deletes are left to the log: the
+        /// files would otherwise have the delete of an upsert without its new row.
+        up_to: Timestamp,
     },
     /// For a backup: the rows that are visible at this timestamp, as if they had never been deleted.
     /// No row with this or an earlier timestamp may be added any more.
@@ -112,9 +115,9 @@ impl SealPlan {
             source,
             row,
             deleted: match rows {
-                SealedRows::Readable { .. } => {
-                    locate(&snapshots[source as usize], row).and_then(|(c, i)| c.deleted(i))
-                }
+                SealedRows::Readable { up_to, .. } => locate(&snapshots[source as usize], row)
+                    .and_then(|(c, i)| c.deleted(i))
+                    .filter(|deleted| *deleted <= up_to),
                 SealedRows::VisibleAt(_) => None,
             },
         };
@@ -139,7 +142,7 @@ impl SealPlan {
                     (SealedRows::VisibleAt(at), deleted) => visible(inserted, deleted, at),
                     // It was replaced within its own batch, and never visible.
                     (_, Some(deleted)) if deleted <= inserted => false,
-                    (SealedRows::Readable { oldest_read }, Some(deleted))
+                    (SealedRows::Readable { oldest_read, .. }, Some(deleted))
                         if deleted <= oldest_read =>
                     {
                         self.complete_from = self.complete_from.max(deleted);
@@ -203,8 +206,11 @@ impl GrowingSegment {
     /// # Errors
     /// As [`SealPlan::write`].
     pub fn seal(&self, cancel: &Cancel) -> Result<SegmentFiles, SegmentError> {
-        let oldest_read = Timestamp::ZERO;
-        SealPlan::select(&[self], SealedRows::Readable { oldest_read }, cancel)?.write(0, cancel)
+        let rows = SealedRows::Readable {
+            oldest_read: Timestamp::ZERO,
+            up_to: Timestamp::MAX,
+        };
+        SealPlan::select(&[self], rows, cancel)?.write(0, cancel)
     }
 }
 

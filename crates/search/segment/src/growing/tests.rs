@@ -254,6 +254,7 @@ fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
     ] {
         let rows = SealedRows::Readable {
             oldest_read: Timestamp(oldest_read),
+            up_to: Timestamp(100),
         };
         let size = SegmentSize {
             rows: rows_max,
@@ -278,6 +279,30 @@ fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
             assert_eq!(found.collect::<Vec<_>>(), keys, "at {at}");
         }
     }
+}
+
+#[test]
+fn a_flush_stores_no_delete_from_after_its_end() {
+    let (segment, cancel) = (growing(&plain(), 1), Cancel::new());
+    put(&segment, &[1, 2, 3], 10);
+    remove(&segment, &[1], 20);
+    // An upsert during the flush, whose new row is in the next segment.
+    remove(&segment, &[2], 21);
+    let rows = SealedRows::Readable {
+        oldest_read: Timestamp::ZERO,
+        up_to: Timestamp(20),
+    };
+    let size = SegmentSize {
+        rows: 100,
+        bytes: u64::MAX,
+    };
+    let plan = SealPlan::new(&[&segment], rows, size, &cancel).unwrap();
+    let sealed = crate::fixture::open(&plain(), 2, plan.write(0, &cancel).unwrap());
+    let spec = QuerySpec {
+        at: Timestamp(100),
+        ..query_spec()
+    };
+    assert_eq!(ints_of(&sealed.query(&spec, &cancel).unwrap()), [2, 3]);
 }
 
 #[test]
