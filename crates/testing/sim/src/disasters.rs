@@ -146,6 +146,8 @@ pub(crate) async fn settle(cx: &Context) -> Done {
 
 /// Runs after the last check of the rows.
 pub(crate) async fn check(cx: &Context) -> Done {
+    // A provoked operation can outlast its step, and the faults that it has met still excuse it.
+    drop(cx.clients.write().await);
     cx.disasters.is_settled.set(true);
     let restore = cx.pick(["restore_rows", "restore_beside", "restore_database"])?;
     for name in [
