@@ -362,6 +362,19 @@ impl Model {
             .collect()
     }
 
+    /// Whether a row of the past lacks a field that it was written with, and that the collection may
+    /// have now: one that was dropped before that moment, and has come back with a restore in place.
+    pub fn lacks_restored_field(&self, table: &Table, row: &Row) -> bool {
+        let view = View::between((self.clock)(), (self.clock)());
+        let may_exist = |field: i64| {
+            let possible = self.possible(Some(table), &Item::Field(field), &view);
+            possible.iter().any(Option::is_some)
+        };
+        let fields = self.fields.borrow();
+        let mut written = fields.get(&row.serial).into_iter().flatten();
+        written.any(|field| !row.added.contains_key(field) && may_exist(*field))
+    }
+
     fn check_fields(&self, row: &Row) -> Result<(), String> {
         let fields = self.fields.borrow();
         let written = fields

@@ -327,10 +327,13 @@ async fn restore_rows(cx: Context) -> Done {
         !cx.model.has_loss(moment.view.from, moment.view.to),
         "the moment may still change"
     );
-    let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
 
     // A row that still exists keeps its values of later fields, and the model knows no such mixture.
     let _alone = timeout(Duration::from_secs(2), cx.clients.write()).await?;
+    // Nor does it know a row that comes back with null where its write had a value.
+    rows.retain(|row| !cx.model.lacks_restored_field(&table, row));
+    ensure!(!rows.is_empty(), "all rows lack a field that is back");
+    let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
     let target = Target::new(&table);
     if cx
         .model

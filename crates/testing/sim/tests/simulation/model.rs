@@ -4,7 +4,7 @@ use std::{cell::Cell, time::Duration};
 
 use holdfast_sim::{
     model::{
-        Contents, Model,
+        Contents, Item, Model,
         Outcome::{Acknowledged, Rejected},
         Spec, Table, View, WriteId,
     },
@@ -24,6 +24,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials![
         acknowledged_rows_are_there_once,
         every_field_counts,
+        a_dropped_field_is_missed_only_when_it_is_back,
         rejected_writes_never_appear,
         unknown_writes_take_effect_at_most_once,
         concurrent_writes_keep_the_order_that_was_seen,
@@ -47,6 +48,16 @@ fn acknowledged_rows_are_there_once(books: &Books) {
             .is_ok()
     });
     assert_eq!(counts, [false, true, false]);
+}
+
+fn a_dropped_field_is_missed_only_when_it_is_back(books: &Books) {
+    let (model, table) = (&books.model, &books.table);
+    books.acknowledge(model.begin_rows(table, &[1], Some(10), &[5]));
+    let lacks = |fields: &[i64]| model.lacks_restored_field(table, &Row::new(1, 10, fields));
+    assert!(!lacks(&[]));
+    books.acknowledge(model.begin(Some(table), [(Item::Field(5), Some(1))]));
+    assert!(lacks(&[]));
+    assert!(!lacks(&[5]));
 }
 
 fn every_field_counts(books: &Books) {
