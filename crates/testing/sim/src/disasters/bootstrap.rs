@@ -296,7 +296,12 @@ async fn lose_metadata(cx: Context) -> Done {
     ];
     let done = cx
         .retry(PATIENCE, async || {
-            cx.command_on(cx.operator, &args).await.success()
+            let done = cx.command_on(cx.operator, &args).await;
+            // A revoked key fails the command after its work, and a second run would be refused.
+            match done.stderr.contains("The bootstrap is done") {
+                true => Ok(()),
+                false => done.success(),
+            }
         })
         .await;
     cx.require(Invariant::Bootstrap, done)
