@@ -134,6 +134,7 @@ impl Logs<'_> {
         contents.retain(|number, _| view.segments.contains_key(number));
         for read in contents.into_values() {
             left.last_ts = left.last_ts.max(read.last_ts);
+            left.imported.extend(read.imported);
             for (collection, ts) in read.undefined {
                 left.undefined.entry(collection).or_insert(ts);
             }

@@ -61,6 +61,8 @@ pub struct Recovered {
     pub dropped: Vec<String>,
     /// Whether the store was the second bucket of a server, and so may be behind its logs.
     was_second: bool,
+    /// Whether the hashes of files are compared, and not only their sizes.
+    verifies: bool,
     /// The timeline that begins with these metadata.
     timeline: u64,
     origin: Origin,
@@ -274,6 +276,7 @@ impl Mirror {
             undefined,
             dropped,
             was_second,
+            verifies: self.verifies,
             timeline,
             found,
             meta,

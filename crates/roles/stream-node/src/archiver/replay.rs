@@ -14,7 +14,9 @@ use futures::{
 use holdfast_history::Change;
 use holdfast_meta::CatalogSnapshot;
 use holdfast_storage::{
+    ObjectInfo,
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
+    imported,
     mirror::bootstrap::{LogRemains, Recovered},
 };
 use holdfast_types::{
@@ -100,6 +102,7 @@ impl Replay {
                 undefined: run.contents.undefined,
                 connected: connected.map(|(shard, _)| shard).collect(),
                 gaps,
+                imported: run.contents.imported,
             },
             is_connected,
             archive: archive.clone(),
@@ -234,6 +237,8 @@ pub struct LogContents {
     /// The first write of each collection that is in no manifest, and that the definitions have no
     /// partition or no field for.
     pub undefined: BTreeMap<CollectionId, Timestamp>,
+    /// The files of the imports that are in no manifest.
+    pub imported: Vec<ObjectInfo>,
 }
 
 impl LogContents {
@@ -245,6 +250,14 @@ impl LogContents {
         catalog: &CatalogSnapshot,
         recovered: &Recovered,
     ) {
+        // The next owner of the log reports a record that can't be decoded.
+        for file in imported::objects(&payload).unwrap_or_default() {
+            if let Some(shard) = file.path.name().shard()
+                && lsn > recovered.flushed(shard)
+            {
+                self.imported.push(file);
+            }
+        }
         if let Ok(Some(record)) = EncryptedRecord::parse(&payload) {
             return self.note_encrypted(lsn, &record, catalog, recovered);
         }

@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use super::{BootstrapError, Recovered, database_of};
 use crate::{
-    Digest, Manifest, ObjectInfo, Previous,
+    Digest, Manifest, ObjectInfo, Previous, StorageError,
     codec::{self, Pointer},
     manifests::found::FoundShard,
     paths,
@@ -40,6 +40,8 @@ pub struct LogRemains {
     pub connected: BTreeSet<ShardId>,
     /// What is missing or damaged in the archive that the records come from.
     pub gaps: Vec<String>,
+    /// The files of imports that are in no manifest, as far as their records were read.
+    pub imported: Vec<ObjectInfo>,
 }
 
 /// What a collection has.
@@ -162,6 +164,7 @@ impl Recovered {
             gaps: logs.values().flat_map(|log| log.gaps.clone()).collect(),
             ..Outcome::default()
         };
+        let mut damaged_imports = Box::pin(self.damaged_imports(&logs)).await?;
         for collection in catalog.collections() {
             let mut all = Completeness::Complete;
             for (shard, channel) in collection.shard_ids().zip(&collection.shards) {
@@ -185,6 +188,13 @@ impl Recovered {
             if all != Completeness::Complete {
                 outcome.keys.extend(self.skip_field_ids(collection).await?);
             }
+            // Only the report changes: once the file is back, the replay goes on from these keys.
+            if let Some(problem) = damaged_imports.remove(&collection.id) {
+                all = all.and(Completeness::Damaged {
+                    problem,
+                    has_earlier: false,
+                });
+            }
             let name = format!("{}.{}", database_of(&catalog, collection), collection.name);
             outcome.collections.insert(name, all);
         }
@@ -192,6 +202,29 @@ impl Recovered {
         checked.map_err(holdfast_types::Failure::from)?;
         self.continue_history(&logs).await?;
         Ok(outcome)
+    }
+
+    /// The collections whose replay needs an imported file that is missing or damaged, and which.
+    async fn damaged_imports(
+        &self,
+        logs: &BTreeMap<ChannelId, LogRemains>,
+    ) -> Result<BTreeMap<CollectionId, String>, StorageError> {
+        let mut damaged = BTreeMap::new();
+        for log in logs.values() {
+            for file in &log.imported {
+                let size = self.store.size(&file.path).await?;
+                if size == Some(file.size) && !self.verifies {
+                    continue;
+                }
+                match self.store.verify(file).await {
+                    Err(error @ (StorageError::Damaged { .. } | StorageError::NotFound { .. })) => {
+                        damaged.insert(file.path.name().collection(), error.to_string());
+                    }
+                    verified => verified?,
+                }
+            }
+        }
+        Ok(damaged)
     }
 
     /// Whether a shard has files from a backup, and no manifest.

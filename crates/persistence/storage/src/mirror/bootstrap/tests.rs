@@ -1,7 +1,7 @@
 //! What is said about a collection follows from its objects and from what is left of its log.
 
 use holdfast_meta::{MemoryStore, testing::new_collection};
-use holdfast_types::ManifestVersion;
+use holdfast_types::{FileRole, ManifestVersion, SegmentId};
 
 use super::*;
 use crate::{
@@ -136,4 +136,40 @@ async fn a_collection_that_was_dropped_after_its_definition_was_copied_stays_dro
     let recovered = world.mirror.bootstrap().await.unwrap().unwrap();
     assert_eq!(recovered.dropped, ["default.things"]);
     assert!(recovered.catalog().collection(collection).is_none());
+}
+
+#[tokio::test]
+async fn a_damaged_file_that_only_the_log_names_is_reported() {
+    for (stored, verifies, is_reported) in [
+        (Some("rows"), true, false),
+        (Some("ruin"), true, true),
+        (Some("ruin"), false, false),
+        (Some("row"), false, true),
+        (None, false, true),
+    ] {
+        let world = World::new().await;
+        let (store, epoch) = (world.manifests.store(), crate::imported::epoch(Lsn(5)));
+        let path = paths::segment_file(world.shard, SegmentId(7), epoch, 0, FileRole::Keys);
+        if let Some(bytes) = stored {
+            store.put(&path, bytes.into()).await.unwrap();
+        }
+        let log = LogRemains {
+            before: Lsn(5),
+            last: Lsn(6),
+            imported: vec![crate::ObjectInfo {
+                path,
+                size: 4,
+                blake3: crate::Digest::of(b"rows"),
+                encryption: None,
+            }],
+            ..LogRemains::default()
+        };
+        let mirror = world.mirror.clone().verifying(verifies);
+        let recovered = mirror.bootstrap().await.unwrap().unwrap();
+        let logs = BTreeMap::from([(world.channel, log)]);
+        let outcome = recovered.open_shards(&logs, true).await.unwrap();
+        let said = &outcome.collections["default.things"];
+        let is_damaged = matches!(said, Completeness::Damaged { .. });
+        assert_eq!(is_damaged, is_reported, "{stored:?}: {said:?}");
+    }
 }
