@@ -51,6 +51,18 @@ struct Positions {
     waiting: VecDeque<(Lsn, Instant)>,
     /// Whether the owner has answered the last question.
     is_known: bool,
+    /// New gaps of the first store, for [`Records::fill_gaps`] to take.
+    passed: Vec<Passed>,
+}
+
+/// Records that the first store did not have when their turn came.
+#[derive(Debug)]
+struct Passed {
+    next: Lsn,
+    last: Lsn,
+    since: Instant,
+    /// When to look for them again.
+    due: Instant,
 }
 
 impl Records {
@@ -105,6 +117,7 @@ impl Records {
         tokio::select! {
             never = self.ask_owner(session) => never,
             never = self.keep_up(session) => never,
+            never = Box::pin(self.fill_gaps(session)) => never,
         }
     }
 
@@ -219,7 +232,10 @@ impl Records {
                         Err(failure) => self.pass_damage(failure)?,
                     }
                 }
-                Err(gap @ ArchiveError::Gap { last, .. }) => (last, gap.into()),
+                Err(gap @ ArchiveError::Gap { last, .. }) => {
+                    self.positions.lock().pass(last);
+                    (last, gap.into())
+                }
                 Err(error) => self.pass_damage(error.into())?,
             };
             count_gap();
@@ -231,6 +247,46 @@ impl Records {
             self.advance(session, last);
             return Ok(true);
         }
+    }
+
+    /// Copies records that reach the first store after later ones: a standby site gets those from before
+    /// its log in the background. After a restart, only a scrub copies them.
+    async fn fill_gaps(&self, session: &Session<'_>) -> Infallible {
+        let mut gaps: Vec<Passed> = Vec::new();
+        loop {
+            sleep(POLL_MAX).await;
+            gaps.append(&mut self.positions.lock().passed);
+            gaps.retain(|it| it.next <= it.last && it.since.elapsed() < session.parts.retention);
+            for gap in &mut gaps {
+                if gap.due > Instant::now() {
+                    continue;
+                }
+                if let Err(error) = self.fill(session, gap).await {
+                    tracing::debug!(%error, "a gap in the second bucket can't be filled yet");
+                }
+                // Trimmed records never come, so the pauses grow.
+                gap.due = Instant::now() + gap.since.elapsed() / 4;
+            }
+        }
+    }
+
+    async fn fill(&self, session: &Session<'_>, gap: &mut Passed) -> Result<(), Failure> {
+        let mut batches = self.first.read(gap.next);
+        while gap.next <= gap.last {
+            let mut records = batches.try_next().await?.unwrap_or_default();
+            records.retain(|record| record.lsn <= gap.last);
+            let Some(last) = records.last().map(|record| record.lsn) else {
+                break;
+            };
+            let bytes: usize = records.iter().map(|record| record.payload.len()).sum();
+            let budget = &session.parts.budget;
+            let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
+            session.wait_for_keyrings(&records).await?;
+            copy_imported(session, &records).await?;
+            self.second.backfill(records).await?;
+            gap.next = last.next();
+        }
+        Ok(())
     }
 
     /// A damaged or missing file is passed once the manifests have its rows. Returns up to where.
@@ -279,6 +335,17 @@ impl Positions {
         let merged = self.waiting.pop_back_if(|_| is_full);
         let since = merged.map_or(since, |(_, earlier)| earlier);
         self.waiting.push_back((last, since));
+    }
+
+    /// Notes that the first store lacks the next records, up to `last`.
+    fn pass(&mut self, last: Lsn) {
+        let now = Instant::now();
+        self.passed.push(Passed {
+            next: self.copied.next(),
+            last,
+            since: now,
+            due: now,
+        });
     }
 
     fn oldest(&self) -> Option<Instant> {

@@ -337,6 +337,27 @@ async fn a_gap_is_reported_until_files_have_its_rows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn records_that_reach_the_first_store_late_fill_their_gap() {
+    let mut world = World::new("ours", bucket()).await;
+    world.create("books").await;
+    world.restart().await;
+    for is_lost in [false, true, false] {
+        world.write(is_lost).await;
+    }
+    sleep(A_WHILE).await;
+    assert_eq!(world.records(3).await, [3]);
+    let record = ArchivedRecord {
+        lsn: Lsn(2),
+        epoch: Epoch(0),
+        payload: Bytes::from("late"),
+    };
+    let archive = Archive::new(Arc::clone(world.parts.manifests.store()), 0, CHANNEL);
+    archive.backfill(vec![record]).await.unwrap();
+    sleep(A_WHILE).await;
+    assert_eq!(world.records(1).await, [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_collection_that_has_not_arrived_is_refused_and_holds_up_no_other() {
     let mut world = World::new("ours", bucket()).await;
     let (books, torn) = (world.create("books").await, world.create("torn").await);
