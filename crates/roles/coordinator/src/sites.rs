@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_jobs::Executor;
-use holdfast_meta::topology::{DEFAULT_GROUP, Topology};
+use holdfast_meta::topology::{DEFAULT_GROUP, Phase, Topology};
 use holdfast_runtime::Shutdown;
 
 use crate::CoordinatorService;
@@ -70,6 +70,10 @@ impl CoordinatorService {
                 work.add_all();
                 work.wake();
             }
+            // Its put could land after the seeding, and bring a base of the lost history back.
+            if snapshot.topology().is_some_and(|it| awaits_seeding(it)) {
+                continue;
+            }
             // Collections that the last primary has restored have no base of their own here.
             if let Err(error) = self.restore.write_base().await {
                 tracing::warn!(%error, "a base of the recovery window could not be written; it is tried again");
@@ -94,4 +98,35 @@ fn maintained(topology: Option<&Topology>) -> Vec<String> {
 fn terms(topology: Option<&Topology>) -> u64 {
     let groups = topology.iter().flat_map(|topology| &topology.groups);
     groups.map(|group| group.term).sum()
+}
+
+/// Whether this site is about to replace the history of a group, and is the primary of no other.
+fn awaits_seeding(topology: &Topology) -> bool {
+    let groups = || topology.groups.iter();
+    groups().any(|it| matches!(it.phase, Phase::Fenced | Phase::Seeding))
+        && !groups().any(|it| topology.is_home(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_meta::topology::Group;
+
+    use super::*;
+
+    #[test]
+    fn a_fenced_site_awaits_seeding_unless_it_is_a_primary_too() {
+        let awaits = |phases: &[Phase]| {
+            let group = |phase: &Phase| Group {
+                phase: *phase,
+                ..Group::default()
+            };
+            awaits_seeding(&Topology {
+                groups: phases.iter().map(group).collect(),
+                ..Topology::default()
+            })
+        };
+        assert!(awaits(&[Phase::Fenced]));
+        assert!(!awaits(&[Phase::Active]));
+        assert!(!awaits(&[Phase::Fenced, Phase::Active]));
+    }
 }
