@@ -52,10 +52,10 @@ def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> E
         found = client.search(search, 0, workload.queries)
         return Effort("", EXACT, statistics.mean(workload.recall(search, *one) for one in enumerate(found)))
 
-    def answers(mode: str, ef: int, count: int | None = None) -> list[list[int]]:
+    def answers(mode: str, ef: int) -> list[list[int]]:
         client.mode = mode
         client.use(ef)
-        return [client.search(single, query, vector[None])[0] for query, vector in enumerate(workload.queries[:count])]
+        return [client.search(single, query, vector[None])[0] for query, vector in enumerate(workload.queries)]
 
     def attempt(mode: str, ef: int) -> Effort:
         return Effort(mode, ef, statistics.mean(workload.recall(single, *one) for one in enumerate(answers(mode, ef))))
@@ -75,7 +75,10 @@ def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> E
 
     def cost(effort: Effort) -> float:
         before = engine.cpu_seconds()
-        answers(effort.mode, effort.ef, 100)
+        client.mode = effort.mode
+        client.use(effort.ef)
+        for first in range(0, 100, search.batch):
+            client.search(search, first, workload.queries[first : first + search.batch])
         return engine.cpu_seconds() - before
 
     tried = [smallest(mode) for mode in client.modes]
@@ -245,14 +248,14 @@ CASES = {
 def run(engines: list[Engine], workload: Workload, options: argparse.Namespace) -> dict[str, dict[str, Any]]:
     """For each case and server: its `ef`, the figures of every round, and their medians."""
     results: dict[str, dict[str, Any]] = {}
-    tuned: dict[tuple[str, int, int, bool], Effort | None] = {}
+    tuned: dict[tuple[str, int, int, int, bool], Effort | None] = {}
     for name, case in CASES.items():
         if name not in options.cases:
             continue
         began, search = time.monotonic(), case.search
         taking_part, results[name] = [], {}
         for engine in (engine for engine in engines if engine.client.takes_part(name)):
-            key = (engine.name, search.limit, search.percent, search.is_exact)
+            key = (engine.name, search.limit, search.percent, search.batch, search.is_exact)
             if key not in tuned:
                 tuned[key] = tune(engine, workload, search, options.recall)
             if effort := tuned[key]:
