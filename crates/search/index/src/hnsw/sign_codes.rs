@@ -145,6 +145,11 @@ impl SignCodes {
         self.lacks_memory.load(Relaxed)
     }
 
+    /// `None` until all rows are derived.
+    pub(super) fn table(&self) -> Option<&Table> {
+        self.table.get()
+    }
+
     /// Chunks of a row.
     #[inline(always)]
     fn stride(&self) -> usize {
@@ -252,6 +257,10 @@ impl Table {
     #[inline(always)]
     pub(super) fn block_words(&self) -> usize {
         self.stride * CHUNK_BITS
+    }
+
+    pub(super) fn has_blocks(&self) -> bool {
+        self.blocks.get().is_some_and(Option::is_some)
     }
 
     /// All rows in blocks. `None` if there was no memory for them.

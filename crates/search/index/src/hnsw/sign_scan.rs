@@ -45,9 +45,20 @@ const PREPARATION_ROWS: usize = 100;
 const FIRST_EXTRA: usize = 12;
 
 impl HnswIndex {
-    /// The time of a scan for `k` hits among this many rows, in comparisons of 8-bit codes.
+    /// The time of a search for `k` hits among this many rows, if a walk would take the time `walk`.
+    /// Both are in comparisons of 8-bit codes.
     #[must_use]
-    pub fn scan_cost(&self, passing: usize, k: usize) -> usize {
+    pub fn search_cost(&self, walk: usize, passing: usize, k: usize) -> usize {
+        let scan = self.scan_cost(passing, k);
+        match self.signs.get().and_then(SignCodes::table) {
+            _ if walk < scan => walk,
+            Some(table) if table.has_blocks() || passing <= self.gathered_max() => scan,
+            _ => passing,
+        }
+    }
+
+    /// The time of a scan once its 1-bit codes are there. Searches choose by it, because only scans derive them.
+    pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
         match self.signs.get().is_some_and(SignCodes::lacks_memory) {
             true => passing,
             false => self.sign_scan_cost(passing, k),
@@ -98,7 +109,8 @@ pub(super) fn possible_hits(
     };
     let signs = index.signs.get_or_init(|| SignCodes::new(index, codes));
     let table = signs.derive(index, codes, count / SCANNED_PER_DERIVED, search.cancel)?;
-    let Some((table, query)) = table.zip(signs.query(distance, deviations(search.target))) else {
+    let query = table.and_then(|_| signs.query(distance, deviations(search.target)));
+    let Some((table, query)) = table.zip(query) else {
         return Ok(None);
     };
     let scan = Scan {

@@ -40,14 +40,13 @@ pub(super) fn last_step(scanned: usize) -> usize {
 }
 
 impl HnswIndex {
-    /// About how many rows a scan of codes compares in the time of a search, if `allowed` rows pass its filter.
+    /// About how many rows a scan of codes compares in the time of a walk, if `allowed` rows pass its filter.
     #[must_use]
     pub fn cost_of_target(&self, target: RecallTarget, allowed: usize) -> usize {
         let rule = self
             .rules()
             .rule(target.recall, self.depth(target.limit, allowed));
-        let walk = rule.typical_width().saturating_mul(ROWS_PER_SLOT);
-        walk.min(self.scan_cost(allowed, target.limit))
+        rule.typical_width().saturating_mul(ROWS_PER_SLOT)
     }
 
     /// The beam width for a target in a range with a lower bound, where walks can't judge their hits.

@@ -72,7 +72,7 @@ impl SealedSegment {
                         ef.max(limit).saturating_mul(ROWS_PER_EF * rows / passing)
                     }
                 };
-                walked.min(graph.scan_cost(passing, limit)) / CODES_PER_VECTOR
+                graph.search_cost(walked, passing, limit) / CODES_PER_VECTOR
             }
             Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,
         };

@@ -167,5 +167,15 @@ fn scans_do_without_codes_until_there_is_memory_for_them() {
     *spare.0.lock().unwrap() = (256 / 8 + 16) * COUNT as u64;
     assert!(rows.check() > 0.9);
     assert!(rows.index.scan_cost(COUNT, 10) < COUNT / 2);
+    assert_eq!(rows.index.search_cost(COUNT, COUNT, 10), COUNT);
     assert_eq!(*spare.0.lock().unwrap(), 0);
+}
+
+#[test]
+fn a_scan_counts_as_cheap_only_once_its_codes_are_derived() {
+    let rows = Rows::new(256, Metric::L2, |_, _, x| x);
+    assert_eq!(rows.index.search_cost(COUNT / 2, COUNT, 10), COUNT);
+    assert_eq!(rows.index.search_cost(50, COUNT, 10), 50);
+    rows.check();
+    assert!(rows.index.search_cost(COUNT / 2, COUNT, 10) < COUNT / 2);
 }
