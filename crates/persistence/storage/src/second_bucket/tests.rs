@@ -346,6 +346,26 @@ async fn records_that_reach_the_first_store_late_fill_their_gap() {
     }
     sleep(A_WHILE).await;
     assert_eq!(world.records(3).await, [3]);
+    check_gap_is_filled(&world).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_before_the_checkpoint_is_filled_after_a_restart() {
+    let mut world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    world.restart().await;
+    for is_lost in [false, true, false] {
+        world.write(is_lost).await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(world.records(3).await, [3]);
+    world.flush(books).await;
+    world.restart().await;
+    check_gap_is_filled(&world).await;
+}
+
+/// Gives the first store the second of three records.
+async fn check_gap_is_filled(world: &World) {
     let record = ArchivedRecord {
         lsn: Lsn(2),
         epoch: Epoch(0),
@@ -503,4 +523,59 @@ async fn the_past_begins_later_if_the_first_state_is_deleted_before_its_turn() {
     let bases = listing.bases_of(brief.collection, Timestamp::MAX);
     assert_eq!(bases[0].kind, Kind::Base(None));
     assert_eq!(listing.purged(brief.collection), bases[0].ts);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_awaits_no_first_rows_that_were_purged_or_trimmed() {
+    for is_purged in [true, false] {
+        let mut world = World::new("ours", bucket()).await;
+        world.restart().await;
+        world.stop().await;
+        let branch = world.create("branch").await;
+        let (id, ts) = (branch.collection, world.parts.now());
+        world.write(false).await;
+        world.flush(branch).await;
+        let first = History::new(Arc::clone(&world.parts.manifests));
+        let base = first.present_base(Some(id)).await.unwrap();
+        first.write_base(Timestamp(1), None, &base).await.unwrap();
+        first.write_base(ts, Some(id), &base).await.unwrap();
+        wipe(&world.first, "data").await;
+        world.write(false).await;
+        world.flush(branch).await;
+        sleep(Duration::from_secs(1)).await;
+        world.restart().await;
+        world.stop().await;
+
+        let mirror = Mirror::new(world.second());
+        let mut state = State::new(mirror.read().await.unwrap().map(|it| it.keys));
+        state.awaited.insert(id, ts);
+        let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
+        let session = Session {
+            parts: &world.parts,
+            second: world.second(),
+            mirror,
+            history: History::new(Arc::new(manifests)),
+            cluster: "ours".to_owned(),
+            timeline: 0,
+            state: Mutex::new(state),
+            records: parking_lot::Mutex::default(),
+            copied_keys: parking_lot::Mutex::default(),
+        };
+        let mut files = Files::default();
+        // The files may still be on their way from the primary.
+        Box::pin(session.copy_first_rows(&mut files))
+            .await
+            .unwrap_err();
+        match is_purged {
+            true => first.write_purge(world.parts.now(), id).await.unwrap(),
+            false => wipe(&world.first, "history").await,
+        }
+        Box::pin(session.copy_first_rows(&mut files)).await.unwrap();
+        let listing = session.history.list().await.unwrap();
+        assert!(listing.purged(id) > ts);
+        assert_eq!(
+            listing.bases_of(id, ts)[0].kind == Kind::Base(Some(id)),
+            is_purged
+        );
+    }
 }
