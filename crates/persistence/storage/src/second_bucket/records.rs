@@ -4,7 +4,9 @@
 //! acknowledged. Records are read from the log, but only once the first store has them: a server that
 //! is bootstrapped from that store gives the later positions to other records.
 
-use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque, convert::Infallible, ops::RangeInclusive, sync::Arc, time::Duration,
+};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{Versioned, keys};
@@ -51,7 +53,7 @@ struct Positions {
     waiting: VecDeque<(Lsn, Instant)>,
     /// Whether the owner has answered the last question.
     is_known: bool,
-    /// New gaps of the first store, for [`Records::fill_gaps`] to take.
+    /// Gaps that are new or from an earlier session, for [`Records::fill_gaps`] to take.
     passed: Vec<Passed>,
 }
 
@@ -63,6 +65,18 @@ struct Passed {
     since: Instant,
     /// When to look for them again.
     due: Instant,
+}
+
+impl Passed {
+    fn new(positions: RangeInclusive<Lsn>) -> Self {
+        let ((next, last), now) = (positions.into_inner(), Instant::now());
+        Self {
+            next,
+            last,
+            since: now,
+            due: now,
+        }
+    }
 }
 
 impl Records {
@@ -94,12 +108,14 @@ impl Records {
         if copied == Lsn(0) || missing > checkpoint.max(listing.marked()) {
             (copied, missing) = (checkpoint, checkpoint);
         }
+        let gaps = listing.missing(Lsn(0), copied);
         let lane = Self {
             channel,
             first,
             second,
             positions: Mutex::new(Positions {
                 copied,
+                passed: gaps.into_iter().map(Passed::new).collect(),
                 ..Positions::default()
             }),
         };
@@ -250,7 +266,7 @@ impl Records {
     }
 
     /// Copies records that reach the first store after later ones: a standby site gets those from before
-    /// its log in the background. After a restart, only a scrub copies them.
+    /// its log in the background.
     async fn fill_gaps(&self, session: &Session<'_>) -> Infallible {
         let mut gaps: Vec<Passed> = Vec::new();
         loop {
@@ -271,6 +287,11 @@ impl Records {
     }
 
     async fn fill(&self, session: &Session<'_>, gap: &mut Passed) -> Result<(), Failure> {
+        // What precedes the oldest base was deleted, or was never to be copied.
+        let Some(after) = session.history.archive_needed_after(self.channel).await? else {
+            return Ok(());
+        };
+        gap.next = gap.next.max(after.next());
         let mut batches = self.first.read(gap.next);
         while gap.next <= gap.last {
             let mut records = batches.try_next().await?.unwrap_or_default();
@@ -339,13 +360,7 @@ impl Positions {
 
     /// Notes that the first store lacks the next records, up to `last`.
     fn pass(&mut self, last: Lsn) {
-        let now = Instant::now();
-        self.passed.push(Passed {
-            next: self.copied.next(),
-            last,
-            since: now,
-            due: now,
-        });
+        self.passed.push(Passed::new(self.copied.next()..=last));
     }
 
     fn oldest(&self) -> Option<Instant> {
