@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::ensure;
 use holdfast_sim_os::Disk;
 
-use super::PATIENCE;
+use super::{PATIENCE, objects::Objects};
 use crate::{
     Context, Done, Layout, Scenario,
-    Shape::{Bucket, Folder},
+    Shape::{Bucket, Combined, Folder},
     model::View,
     now,
     rows::keys_of,
@@ -64,6 +64,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             }
         }
     ),
+    scenario!(a_bootstrap_with_intact_logs_reports_a_lost_import, || {
+        let mut layout = Layout::of(&[Combined]);
+        layout.settings.set("import.direct_bytes_min", 1);
+        layout
+    }),
 ];
 
 async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> Done {
@@ -268,4 +273,41 @@ async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -
     };
     let second = cx.pick(&site.second_bucket)?.machine;
     cx.cut(&[site.nodes[0].machine], &[second], unseen).await
+}
+
+async fn a_bootstrap_with_intact_logs_reports_a_lost_import(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let (table, objects) = (client.create_plain_table().await?, Objects::first(&site));
+    let before = objects.list();
+    client.import(&table).await?;
+    cx.sleep(1000..1100).await;
+    site.kill();
+    // Without the manifests of its flush, only records name the files.
+    let mut hidden = Vec::new();
+    for name in &objects.list() - &before {
+        if name.starts_with("man/") || name.starts_with("data/") {
+            let bytes = objects.get(&name);
+            objects.set(&name, None)?;
+            hidden.push((name, bytes));
+        }
+    }
+    cx.pick(&site.etcd)?.mock.wipe();
+    site.start();
+    let from = format!("s3://{}", holdfast_mock_s3::BUCKET);
+    let args = [
+        "bootstrap",
+        "--from",
+        &from,
+        "--config",
+        &site.nodes[0].config(),
+    ];
+    let done = cx.command_on(cx.operator, &args).await;
+    for (name, bytes) in hidden {
+        objects.set(&name, bytes)?;
+    }
+    ensure!(
+        done.stderr.contains("can't be opened") && done.stdout.contains("data/"),
+        "{done:?}"
+    );
+    Ok(())
 }
