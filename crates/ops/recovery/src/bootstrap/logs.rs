@@ -140,12 +140,14 @@ impl Logs<'_> {
             }
         }
         let mut shared = archived.min(left.last);
-        if !left.has_end {
-            let used = next.covered.max(left.last);
-            let replay = Replay::plan(recovered, id, &archive, used).await?;
-            if let Some(replay) = replay.filter(|replay| replay.has_more_than(&left)) {
+        let used = next.covered.max(left.last);
+        if let Some(replay) = Replay::plan(recovered, id, &archive, used).await? {
+            if !left.has_end && replay.has_more_than(&left) {
                 view = archived::make_log(self.objects, id, &replay, &mut next).await?;
                 (shared, left) = (replay.shared, replay.remains);
+            } else if replay.shared <= shared {
+                // Disks report only positions. The archive has their records, except for the newest.
+                left.imported.extend(replay.remains.imported);
             }
         }
         recovered.continue_archive(&archive, shared).await?;
