@@ -72,6 +72,8 @@ pub(super) struct Past {
     pub(super) purged: Periods,
     /// When collections were restored in place.
     pub(super) replaced: Periods,
+    /// When rows were restored into collections that have or had added fields.
+    pub(super) refilled: Periods,
     /// When the name led to a collection that has lost it again, so that `name@time` means another.
     pub(super) undone: Periods,
 }

@@ -121,6 +121,11 @@ impl Context {
             !self.disasters.past.replaced.overlap(table, now(), now()),
             "it is being restored"
         );
+        let refilled = &self.disasters.past.refilled;
+        ensure!(
+            !refilled.overlap(table, Duration::MAX, Duration::MAX),
+            "its rows are being restored"
+        );
         Ok(target)
     }
 
@@ -334,14 +339,26 @@ async fn restore_rows(cx: Context) -> Done {
     rows.retain(|row| !cx.model.lacks_restored_field(&table, row));
     ensure!(!rows.is_empty(), "all rows lack a field that is back");
     let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
-    let target = Target::new(&table);
+    let (target, past) = (Target::new(&table), &cx.disasters.past);
+    let View { from, to, .. } = moment.view;
+    let may_be_undone = cx.is_being_replaced(&table) && past.replaced.overlap(&table, from, to);
+    ensure!(
+        cx.is_defined(&table, &moment) && !may_be_undone,
+        "an undo may give the moment other rows"
+    );
+    let mut refill = None;
     if cx
         .model
         .items(Some(&table))
         .iter()
         .any(|item| matches!(item, Item::Field(_)))
     {
-        client.delete_keys(&table, &keys).await?;
+        // A restore in place would bring such rows and fields back.
+        ensure!(!cx.is_being_replaced(&table), "it is being restored");
+        let period = past.refilled.open(&table, now());
+        let deleted = client.delete_keys(&table, &keys).await;
+        deleted.inspect_err(|_| past.refilled.close(period))?;
+        refill = Some(period);
     }
     let values = |row: &Row| {
         [
@@ -369,6 +386,10 @@ async fn restore_rows(cx: Context) -> Done {
         Invariant::Copies,
         cx.model.end(write, Outcome::Acknowledged),
     );
+    // The job of a command that has failed may still run.
+    if let Some(period) = refill {
+        past.refilled.close(period);
+    }
     client.check_table(&table).await.map(drop)
 }
 
