@@ -19,6 +19,7 @@ use prost_types::{
     source_code_info::Location,
 };
 
+#[expect(clippy::disallowed_methods, reason = "Cargo sets these variables")]
 fn main() -> Result<(), Box<dyn Error>> {
     let manifest_dir =
         PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").ok_or("no CARGO_MANIFEST_DIR")?);

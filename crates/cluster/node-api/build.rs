@@ -8,6 +8,7 @@ use std::{error::Error, fs, path::PathBuf};
 use heck::ToSnakeCase;
 use model::{Method, Service};
 
+#[expect(clippy::disallowed_methods, reason = "Cargo sets these variables")]
 fn main() -> Result<(), Box<dyn Error>> {
     let folder = |name| std::env::var_os(name).map(PathBuf::from).ok_or(name);
     let protos = folder("CARGO_MANIFEST_DIR")?.join("../../../proto/internal");
