@@ -19,6 +19,7 @@ fn main() {
     println!("cargo::rustc-env=BUILD_VERSION={version}{commit}");
 }
 
+#[expect(clippy::disallowed_methods, reason = "settings of the build")]
 fn variable(name: &str) -> Option<String> {
     env::var_os(name)?.into_string().ok()
 }

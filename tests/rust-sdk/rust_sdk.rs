@@ -24,6 +24,7 @@ struct Server {
 }
 
 impl Server {
+    #[expect(clippy::disallowed_methods, reason = "settings of tests")]
     fn start() -> Self {
         let data = tempfile::tempdir().expect("a temporary directory");
         let binary = std::env::var_os("HOLDFAST_BIN").expect("HOLDFAST_BIN names the server");

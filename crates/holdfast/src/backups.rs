@@ -20,9 +20,12 @@ use holdfast_types::backup::{
     RestoreRows, UndoDelete,
 };
 
-use crate::cli::{
-    BackupCommand, BranchFlags, HistoryFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
-    split_collection,
+use crate::{
+    Host,
+    cli::{
+        BackupCommand, BranchFlags, HistoryFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
+        split_collection,
+    },
 };
 
 /// Interval between progress updates of a task that runs in this process.
@@ -30,6 +33,7 @@ const SHOW_EVERY: Duration = Duration::from_millis(500);
 
 /// Runs `holdfast backup`. Returns its output, and an error if damage was found.
 pub(crate) async fn backup(
+    host: &dyn Host,
     flags: &RemoteFlags,
     command: BackupCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
@@ -63,11 +67,12 @@ pub(crate) async fn backup(
         },
         BackupCommand::Delete { backup } => BackupTask::Delete(backup.resolve()?),
     };
-    run(flags, local.as_ref(), task).await
+    run(host, flags, local.as_ref(), task).await
 }
 
 /// Runs `holdfast restore`. Returns its output.
 pub(crate) async fn restore(
+    host: &dyn Host,
     flags: &RemoteFlags,
     command: RestoreCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
@@ -168,11 +173,12 @@ pub(crate) async fn restore(
             }
         }
     };
-    run(flags, None, task).await
+    run(host, flags, None, task).await
 }
 
 /// Runs `holdfast history`. Returns its output.
 pub(crate) async fn history(
+    host: &dyn Host,
     flags: &RemoteFlags,
     history: HistoryFlags,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
@@ -182,11 +188,12 @@ pub(crate) async fn history(
         collection,
         deletes_since: history.deletes_since,
     };
-    run(flags, None, task).await
+    run(host, flags, None, task).await
 }
 
 /// Runs `holdfast branch`. Returns its output.
 pub(crate) async fn branch(
+    host: &dyn Host,
     flags: &RemoteFlags,
     branch: BranchFlags,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
@@ -200,7 +207,7 @@ pub(crate) async fn branch(
         at: branch.at,
         drops_ttl: branch.ttl.drop_ttl,
     });
-    run(flags, None, task).await
+    run(host, flags, None, task).await
 }
 
 /// A restore without users.
@@ -251,13 +258,14 @@ fn one_collection(scope: BackupScope) -> anyhow::Result<(String, String)> {
 
 /// `local` is given for tasks that can run without a server.
 async fn run(
+    host: &dyn Host,
     flags: &RemoteFlags,
     local: Option<&LocalFlags>,
     task: BackupTask,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let (mut report, progress) = match local {
         Some(local) if local.no_server => run_here(local, &task).await?,
-        _ => match (remote::run(flags, task.clone()).await, local) {
+        _ => match (remote::run(host, flags, task.clone()).await, local) {
             (Err(silent), Some(local)) if silent.is::<holdfast_client::NoServer>() => {
                 let server = &flags.server;
                 let instead = format!(

@@ -10,6 +10,7 @@ use holdfast_types::Timestamp;
 use tonic::Status;
 
 use crate::{
+    Host,
     backups::{remote, shown::rows_progress},
     cli::{RemoteFlags, parse_time, split_collection},
 };
@@ -41,6 +42,7 @@ pub(crate) struct ExportFlags {
 
 /// Runs `holdfast export`. Returns its output, and an error if the file lacks rows.
 pub(crate) async fn run(
+    host: &dyn Host,
     server: &RemoteFlags,
     flags: ExportFlags,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
@@ -61,7 +63,7 @@ pub(crate) async fn run(
     let show = |p: Progress| line.show_text(&rows_progress(p.rows, p.rows_done, began.elapsed()));
     let done = tokio::select! {
         biased;
-        _ = tokio::signal::ctrl_c() => Err(anyhow!("the export is cancelled")),
+        _ = host.ctrl_c() => Err(anyhow!("the export is cancelled")),
         done = export::run(client.service(), &export, show) => done,
     };
     line.clear();

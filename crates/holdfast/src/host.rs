@@ -47,6 +47,9 @@ pub trait Host {
     /// The signal handlers can't be installed.
     fn stop_signal(&self) -> anyhow::Result<BoxFuture<'static, &'static str>>;
 
+    /// Resolves when the user cancels a command.
+    fn ctrl_c(&self) -> BoxFuture<'static, io::Result<()>>;
+
     /// Replaces this process with a fresh start of the program, whose exit code is then its own.
     ///
     /// # Errors
@@ -94,6 +97,10 @@ impl Host for System {
 
     fn stop_signal(&self) -> anyhow::Result<BoxFuture<'static, &'static str>> {
         Ok(Box::pin(supervision::stop_signal()?))
+    }
+
+    fn ctrl_c(&self) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(tokio::signal::ctrl_c())
     }
 
     fn restart(&self, arguments: &[OsString]) -> io::Result<u8> {

@@ -67,10 +67,12 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Store {
             command: cli::StoreCommand::Purge(flags),
         } => print(&runtime(None)?.block_on(trim::purge(&flags))?),
-        cli::Command::Backup { server, command } => answer(backups::backup(&server, command)),
-        cli::Command::Restore { server, command } => answer(backups::restore(&server, command)),
-        cli::Command::Branch { server, branch } => answer(backups::branch(&server, branch)),
-        cli::Command::Export { server, export } => answer(export::run(&server, export)),
+        cli::Command::Backup { server, command } => answer(backups::backup(host, &server, command)),
+        cli::Command::Restore { server, command } => {
+            answer(backups::restore(host, &server, command))
+        }
+        cli::Command::Branch { server, branch } => answer(backups::branch(host, &server, branch)),
+        cli::Command::Export { server, export } => answer(export::run(host, &server, export)),
         cli::Command::Import { server, import } => {
             print(&runtime(None)?.block_on(import::run(&server, *import))?)
         }
@@ -85,7 +87,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Changes { server, changes } => {
             runtime(None)?.block_on(changes::run(&server, changes))
         }
-        cli::Command::History { server, history } => answer(backups::history(&server, history)),
+        cli::Command::History { server, history } => {
+            answer(backups::history(host, &server, history))
+        }
         cli::Command::Jobs { server, command } => {
             print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
         }

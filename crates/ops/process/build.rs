@@ -10,6 +10,7 @@ const TYPES: [(&str, &str); 4] = [
     (".svg", "image/svg+xml"),
 ];
 
+#[expect(clippy::disallowed_methods, reason = "settings of the build")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=console");
     let mut names = Vec::new();

@@ -16,7 +16,7 @@ use holdfast_types::backup::{BackupJob, BackupOutcome, BackupProgress, BackupRep
 use tonic::{Code, Status};
 
 use super::shown;
-use crate::cli::RemoteFlags;
+use crate::{Host, cli::RemoteFlags};
 
 /// Polling interval for a task: short at first, because many tasks finish quickly. It grows by a
 /// sixty-fourth, which is the most that waiting adds to a longer task.
@@ -27,6 +27,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs a task on a server. Ctrl-C cancels it there.
 pub(super) async fn run(
+    host: &dyn Host,
     flags: &RemoteFlags,
     task: BackupTask,
 ) -> anyhow::Result<(BackupReport, BackupProgress)> {
@@ -35,7 +36,7 @@ pub(super) async fn run(
     let mut job = backup::job_from_wire(start().await?);
     let mut pause = ASK_FIRST;
     let mut line = ProgressLine::default();
-    let mut cancelled = std::pin::pin!(tokio::signal::ctrl_c());
+    let mut cancelled = host.ctrl_c();
     let mut is_cancelled = false;
     loop {
         let BackupJob {

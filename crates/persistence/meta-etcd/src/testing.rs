@@ -29,6 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The etcd program: the one that `HOLDFAST_ETCD` names, or the first `etcd` on the path.
 #[must_use]
+#[expect(clippy::disallowed_methods, reason = "settings of tests")]
 pub fn program() -> Option<PathBuf> {
     if let Some(named) = env::var_os("HOLDFAST_ETCD") {
         let named = PathBuf::from(named);
@@ -44,6 +45,7 @@ pub fn program() -> Option<PathBuf> {
 
 /// Finds a program on the path.
 #[must_use]
+#[expect(clippy::disallowed_methods, reason = "settings of tests")]
 pub fn on_path(name: &str) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH")?)
         .map(|dir| dir.join(name))

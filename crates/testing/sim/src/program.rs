@@ -75,6 +75,10 @@ impl Host for SimulatedHost {
         Ok(Process::current().terminated().map(|()| "SIGTERM").boxed())
     }
 
+    fn ctrl_c(&self) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(std::future::pending())
+    }
+
     fn restart(&self, arguments: &[OsString]) -> io::Result<u8> {
         Process::exec();
         Ok(holdfast::main(self, arguments))

@@ -205,6 +205,7 @@ async fn commit(world: &World, shard: ShardId, more: Vec<SegmentEntry>) -> Arc<M
 }
 
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "settings of tests")]
 async fn work_grows_no_faster_than_the_segments() {
     let setting = |name| std::env::var_os(name).map(|value| value.into_string().unwrap());
     if let Some(step) = setting("HOLDFAST_SCALE_STEP") {

@@ -26,6 +26,7 @@ pub fn disable_address_randomization() {
 }
 
 /// Removes the environment variables, and allows open files for many processes.
+#[expect(clippy::disallowed_methods, reason = "it sets up the real process")]
 pub(crate) fn isolate() {
     for (key, _) in env::vars_os().filter(|(key, _)| key != "RUST_BACKTRACE") {
         // SAFETY: a simulation begins in a process without other threads.

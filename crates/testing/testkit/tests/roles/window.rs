@@ -542,6 +542,7 @@ fn files_in(path: &Path) -> Vec<PathBuf> {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "settings of tests")]
 async fn histories(mut settings: Settings) {
     let setting = |name, default: u64| {
         std::env::var_os(name).map_or(default, |count| count.to_str().unwrap().parse().unwrap())
