@@ -1,9 +1,12 @@
-//! Drops whose answers are lost on the way from the coordinator.
+//! Drops and other changes whose answers are lost on the way from the coordinator.
 
 use std::time::Duration;
 
 use anyhow::ensure;
-use holdfast_proto::milvus::milvus::BoolResponse;
+use holdfast_proto::{
+    kv,
+    milvus::milvus::{BoolResponse, DescribeCollectionResponse},
+};
 use prost::Message;
 
 use crate::{Client, Context, Done, Layout, Scenario, Shape, rows};
@@ -11,6 +14,7 @@ use crate::{Client, Context, Done, Layout, Scenario, Shape, rows};
 pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_repeated_drop_spares_a_new_collection, separate),
     scenario!(a_repeated_drop_spares_a_new_partition, separate),
+    scenario!(a_repeated_change_spares_a_new_collection, separate),
 ];
 
 fn separate() -> Layout {
@@ -45,6 +49,61 @@ async fn a_repeated_drop_spares_a_new_partition(cx: Context) -> Done {
     let has = request!(HasPartitionRequest for table { partition_name: name() });
     lose_answers(&cx, "Partition", create, drop, has).await?;
     client.drop_table(&table).await
+}
+
+async fn a_repeated_change_spares_a_new_collection(cx: Context) -> Done {
+    let (site, name) = (cx.site(0), || "reused".to_owned());
+    let [changer, other] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
+    let coordinators = site
+        .nodes
+        .iter()
+        .filter(|it| it.name.contains("coordinator"));
+    let from = Vec::from_iter(coordinators.map(|it| it.machine));
+    let to = [changer.node.machine];
+    let schema = rows::schema(&name(), cx.table()?.spec)
+        .encode_to_vec()
+        .into();
+    let create = request!(CreateCollectionRequest {
+        collection_name: name(),
+        schema
+    });
+    let drop = request!(DropCollectionRequest {
+        collection_name: name()
+    });
+    changer.change("CreateCollection", create.clone()).await?;
+    for is_reused in [true, false] {
+        let key = "collection.ttl.seconds";
+        let alter = request!(AlterCollectionRequest {
+            collection_name: name(),
+            properties: vec![kv::pair(key, "60")]
+        });
+        let has_ttl = async || {
+            let describe = request!(DescribeCollectionRequest {
+                collection_name: name()
+            });
+            let answer: DescribeCollectionResponse =
+                other.call("DescribeCollection", describe).await?;
+            anyhow::Ok(kv::get(&answer.properties, key).is_some())
+        };
+        let meanwhile = async {
+            cx.sleep(500..600).await;
+            ensure!(has_ttl().await?, "the first attempt has not arrived");
+            if is_reused {
+                other.change("DropCollection", drop.clone()).await?;
+                other.change("CreateCollection", create.clone()).await?;
+            }
+            cx.sleep(4000..4100).await;
+            Ok(())
+        };
+        let outage = Box::pin(cx.delay(&from, &to, Duration::MAX, meanwhile));
+        let (scripted, altered) = tokio::join!(outage, changer.change("AlterCollection", alter));
+        scripted?;
+        cx.sleep(500..600).await;
+        ensure!(has_ttl().await? != is_reused, "the wrong one was altered");
+        ensure!(altered.is_err() == is_reused, "{altered:?}");
+    }
+    other.change("DropCollection", drop).await?;
+    Ok(())
 }
 
 /// Loses the answers of two drops. During the first, another client uses the name again.
