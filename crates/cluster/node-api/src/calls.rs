@@ -11,6 +11,10 @@ use holdfast_types::{Code, Failure};
 
 use crate::signatures::*;
 
+/// Part of the failure of a call that a process does not know, if it gives no reason itself.
+pub const UNKNOWN_CALL: &str =
+    "it does not know this call: if it runs an older release, upgrade it";
+
 /// A call that proto/internal declares.
 pub trait Call: 'static {
     /// Its name within its service.

@@ -2,8 +2,8 @@
 //! those that contain a schema in its stored format, or a state that must be checked.
 
 pub use holdfast_proto::internal::node::{
-    Done, Pair, change_groups_request::Change as GroupChange, merge_plan::State as MergeState,
-    repeat_drop_request::Target as DropTarget,
+    Done, Pair, change_groups_request::Change as GroupChange, change_known_request::Change,
+    merge_plan::State as MergeState, repeat_drop_request::Target as DropTarget,
 };
 use holdfast_types::{CollectionSchema, FieldSchema, FunctionSchema, StructSchema};
 

@@ -13,11 +13,13 @@
 //! | [`query_node`]  | the server of flushed segments                              |
 //! | [`worker`]      | index builds, compaction and imports                        |
 //! | [`coordinator`] | DDL, load and release, flush, compaction, progress          |
+//! | [`changes`]     | DDL that must not reach the next owner of a name            |
 //! | [`calls`]       | calls as types, for clients, servers and routers            |
 //! | `fake`          | fakes of the roles (feature `testing`)                      |
 //! | [`clients`]     | clients for the roles of other processes                    |
 
 pub mod calls;
+pub mod changes;
 pub mod clients;
 pub mod coordinator;
 #[cfg(feature = "testing")]

@@ -288,7 +288,7 @@ impl Peer {
                 // A process without this service or this call. Another node may have it.
                 None if status.code() == tonic::Code::Unimplemented => {
                     let why = match status.message() {
-                        "" => "it does not know this call: if it runs an older release, upgrade it",
+                        "" => holdfast_node_api::calls::UNKNOWN_CALL,
                         why => why,
                     };
                     self.failure(Code::Unavailable, format_args!("{why}"))

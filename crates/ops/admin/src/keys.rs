@@ -6,7 +6,10 @@ use holdfast_meta::{
     CatalogSnapshot, DatabaseMeta, Work,
     keyring::{CIPHER_ENABLED, CIPHER_KEY, Keyring},
 };
-use holdfast_node_api::coordinator::{AlterParams, Pair};
+use holdfast_node_api::{
+    changes,
+    coordinator::{AlterDatabaseRequest, AlterParams, Change, Pair},
+};
 use holdfast_proto::admin as pb;
 use holdfast_types::{DatabaseId, Failure};
 
@@ -170,10 +173,16 @@ impl AdminService {
             set: Pair::list(set),
             remove: Vec::new(),
         };
-        self.region
-            .coordinator
-            .alter_database(&database.name, &change)
-            .await
+        let wanted = AlterDatabaseRequest {
+            name: database.name.clone(),
+            change,
+        };
+        changes::by_id(
+            &*self.region.coordinator,
+            database.id.0,
+            Change::AlterDatabase(wanted),
+        )
+        .await
     }
 
     async fn start_encryption(

@@ -13,7 +13,7 @@ use holdfast_types::{
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
-use crate::{CoordinatorService, drops::Droppable, functions, properties};
+use crate::{CoordinatorService, drops::Droppable, functions, known_id, properties};
 
 /// Number of partitions of a collection with a partition key, if the client gives none.
 const KEY_PARTITIONS_DEFAULT: u32 = 16;
@@ -50,7 +50,8 @@ impl CoordinatorService {
             .snapshot()
             .database(name)
             .is_ok_and(|it| it.is_encrypted());
-        let changed = catalog.alter_database(name, |old| {
+        let changed = catalog.alter_database_with(name, |id, old| {
+            known_id::check(id.0, Code::DatabaseNotFound)?;
             let mut new = old.to_vec();
             alter(&mut new, change);
             Ok(new)
@@ -299,7 +300,9 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         let catalog = &self.parts.catalog;
         catalog
-            .alter_alias(&name.database, alias, &name.collection)
+            .alter_alias_if(&name.database, alias, &name.collection, |id| {
+                known_id::check(id.0, Code::CollectionNotFound)
+            })
             .await
     }
 

@@ -12,6 +12,7 @@
 //! | `sites`        | what it does only while its site is the primary                   |
 //! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
 //! | `drops`        | what a drop may remove when it is repeated                        |
+//! | `known_id`     | what another change may reach when it is repeated                 |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
 //! | `structs`      | DDL of arrays of structs                                          |
@@ -63,6 +64,7 @@ mod index_jobs;
 mod index_params;
 mod indexes;
 mod jobs;
+mod known_id;
 mod load;
 mod load_steps;
 mod merge_plans;

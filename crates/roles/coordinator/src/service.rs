@@ -15,13 +15,13 @@ use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionNa
 use holdfast_restore::{RecoveryOptions, RestoreService};
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store};
-use holdfast_types::{CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
 use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
-    auto_index::AutoIndex, compactions::Compactions, failures::Failures, options::Options,
-    restores, worklist::Worklist,
+    auto_index::AutoIndex, compactions::Compactions, failures::Failures, known_id,
+    options::Options, restores, worklist::Worklist,
 };
 
 /// How long the reading of a manifest waits for an object store that is down.
@@ -173,7 +173,9 @@ impl CoordinatorService {
     /// The active collection of this name or alias.
     pub(crate) fn resolve(&self, name: &CollectionName) -> Result<Arc<CollectionMeta>, Failure> {
         let snapshot = self.parts.catalog.snapshot();
-        snapshot.resolve(&name.database, &name.collection).cloned()
+        let meta = snapshot.resolve(&name.database, &name.collection)?;
+        known_id::check(meta.id.0, Code::CollectionNotFound)?;
+        Ok(Arc::clone(meta))
     }
 
     /// The newest manifest of every shard that has one.

@@ -6,6 +6,7 @@
 //! | `channel`    | names of channels as clients see them                 |
 //! | `collection` | create, describe, list, rename, alter, truncate, drop |
 //! | `drops`      | repeats a drop whose answer was lost                  |
+//! | `repeat`     | the same for other changes                            |
 //! | `field`      | add, alter, drop                                      |
 //! | `analyzer_versions` | which version the analyzers of new fields get  |
 //! | `file_resource` | files of words that analyzers can name             |
@@ -33,3 +34,4 @@ pub(crate) mod index;
 pub(crate) mod load;
 pub(crate) mod partition;
 pub(crate) mod prewarm;
+mod repeat;

@@ -4,8 +4,12 @@
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_meta::{CollectionMeta, database_from_bytes, property::DYNAMIC};
-use holdfast_node_api::coordinator::{
-    AddStruct, AlterParams, CollectionName, CreateCollection, CreateIndexRequest, Pair,
+use holdfast_node_api::{
+    changes,
+    coordinator::{
+        AddStruct, AlterCollectionRequest, AlterParams, AlterPartRequest, Change, CollectionName,
+        CreateCollection, CreateIndexRequest, Pair, PartOfCollection,
+    },
 };
 use holdfast_proto::{
     admin::AppliedCollection,
@@ -243,11 +247,19 @@ impl<'r> Fitting<'r> {
         Ok(fields)
     }
 
+    async fn change(&self, change: Change) -> Result<(), Failure> {
+        changes::by_id(&*self.region.coordinator, self.meta.id.0, change).await
+    }
+
     async fn add_field(&self, field: &FieldSchema) -> Result<(), Failure> {
         let (coordinator, schema) = (&self.region.coordinator, &self.old.schema);
         if field.is_dynamic {
             let on = setting(vec![(DYNAMIC.to_owned(), "true".to_owned())]);
-            return coordinator.alter_collection(&self.name, &on).await;
+            let wanted = AlterCollectionRequest {
+                name: self.name.clone(),
+                change: on,
+            };
+            return self.change(Change::AlterCollection(wanted)).await;
         }
         let Some(parent) = field.parent.and_then(|id| schema.struct_by_id(id)) else {
             return coordinator.add_field(&self.name, field.clone()).await;
@@ -280,10 +292,12 @@ impl<'r> Fitting<'r> {
         for (key, field, wanted, known) in limits {
             if let Some(limit) = wanted.filter(|_| wanted > known) {
                 let change = setting(vec![(key.to_owned(), limit.to_string())]);
-                self.region
-                    .coordinator
-                    .alter_field(&self.name, field, &change)
-                    .await?;
+                let wanted = AlterPartRequest {
+                    name: self.name.clone(),
+                    part: String::from(field),
+                    change,
+                };
+                self.change(Change::AlterField(wanted)).await?;
                 self.report
                     .notes
                     .push(format!("{key} of field {field} is raised to {limit}"));
@@ -312,10 +326,11 @@ impl<'r> Fitting<'r> {
                 .as_ref()
                 .is_none_or(|it| it.partition_by_id(id).is_none());
             if is_new && self.meta.partition(name).is_none() {
-                self.region
-                    .coordinator
-                    .create_partition(&self.name, name)
-                    .await?;
+                let wanted = PartOfCollection {
+                    name: self.name.clone(),
+                    part: String::from(name),
+                };
+                self.change(Change::CreatePartition(wanted)).await?;
                 self.report
                     .notes
                     .push(format!("partition {name} is created"));
@@ -340,10 +355,11 @@ impl<'r> Fitting<'r> {
         if set.is_empty() {
             return Ok(());
         }
-        self.region
-            .coordinator
-            .alter_collection(&self.name, &setting(set))
-            .await?;
+        let wanted = AlterCollectionRequest {
+            name: self.name.clone(),
+            change: setting(set),
+        };
+        self.change(Change::AlterCollection(wanted)).await?;
         self.reload().await
     }
 
@@ -368,7 +384,7 @@ impl<'r> Fitting<'r> {
                 index: index.name.clone(),
                 params: Pair::list(index.asked.clone()),
             };
-            if let Err(error) = coordinator.create_index(&request).await {
+            if let Err(error) = self.change(Change::CreateIndex(request)).await {
                 add_problem(
                     self.report,
                     format_args!("index {} is missing: {error}", index.name),

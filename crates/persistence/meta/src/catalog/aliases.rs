@@ -78,11 +78,27 @@ impl Catalog {
         alias: &str,
         collection: &str,
     ) -> Result<(), Failure> {
+        self.alter_alias_if(database, alias, collection, |_| Ok(()))
+            .await
+    }
+
+    /// Like [`Self::alter_alias`], if `check` accepts the collection.
+    ///
+    /// # Errors
+    /// Also that of `check`.
+    pub async fn alter_alias_if(
+        &self,
+        database: &str,
+        alias: &str,
+        collection: &str,
+        check: impl Fn(CollectionId) -> Result<(), Failure> + Send + Sync,
+    ) -> Result<(), Failure> {
         check_name(NameOf::Alias, alias)?;
         let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let (db, _) = self.read_database(database).await?;
             let (target, name) = self.alias_target(&db, collection).await?;
+            check(target)?;
             let (entry, alias_version) = match self.read_name(&db, alias).await? {
                 None => return Err(alias_not_found(database, alias)),
                 Some((entry, _)) if !entry.is_alias => {

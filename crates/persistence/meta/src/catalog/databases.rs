@@ -76,12 +76,26 @@ impl Catalog {
         name: &str,
         f: impl Fn(&[(String, String)]) -> Result<Vec<(String, String)>, Failure> + Send + Sync,
     ) -> Result<Arc<DatabaseMeta>, Failure> {
+        self.alter_database_with(name, |_, old| f(old)).await
+    }
+
+    /// Like [`Self::alter_database`], and `f` also gets the id of the database.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn alter_database_with(
+        &self,
+        name: &str,
+        f: impl Fn(DatabaseId, &[(String, String)]) -> Result<Vec<(String, String)>, Failure>
+        + Send
+        + Sync,
+    ) -> Result<Arc<DatabaseMeta>, Failure> {
         let _ddl = self.take_turn(&self.ddl).await?;
         let key = keys::database(name);
         for _ in 0..ATTEMPTS_MAX {
             let (mut database, version) = self.read_database(name).await?;
             let before = std::mem::take(&mut database.properties);
-            database.properties = f(&before)?;
+            database.properties = f(database.id, &before)?;
             let Some(txn) = Box::pin(self.keyring_of_altered(&before, &mut database)).await? else {
                 continue;
             };

@@ -1,7 +1,7 @@
 //! Aliases: create, describe, list, move, drop.
 
 use holdfast_meta::{NameOf, check_name};
-use holdfast_node_api::coordinator::CollectionName;
+use holdfast_node_api::coordinator::{Change, CollectionName, PartOfCollection};
 use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
@@ -53,7 +53,11 @@ pub(crate) async fn alter(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_name(NameOf::Alias, &request.alias)?;
-    proxy.coordinator.alter_alias(&name, &request.alias).await?;
+    let wanted = PartOfCollection {
+        name,
+        part: request.alias,
+    };
+    super::repeat::send(proxy, Change::AlterAlias(wanted)).await?;
     Ok(status::ok())
 }
 

@@ -10,7 +10,7 @@ use holdfast_meta::{
     property::{DYNAMIC, TIMEZONE},
 };
 use holdfast_node_api::coordinator::{
-    CollectionName, CreateCollection, Done, DropTarget, LoadState,
+    AlterCollectionRequest, Change, CollectionName, CreateCollection, Done, DropTarget, LoadState,
 };
 use holdfast_proto::{
     kv::{self, Params},
@@ -417,7 +417,8 @@ pub(crate) async fn alter(
     for window in change.set.iter().filter(|pair| pair.key == WINDOW) {
         check_window(proxy, caller, &name, &window.value)?;
     }
-    proxy.coordinator.alter_collection(&name, &change).await?;
+    let wanted = AlterCollectionRequest { name, change };
+    super::repeat::send(proxy, Change::AlterCollection(wanted)).await?;
     Ok(status::ok())
 }
 

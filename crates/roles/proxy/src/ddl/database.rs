@@ -5,7 +5,7 @@ use holdfast_meta::{
     keyring::{CIPHER_ENABLED, CIPHER_KEY},
     property::is_on,
 };
-use holdfast_node_api::coordinator::Pair;
+use holdfast_node_api::coordinator::{AlterDatabaseRequest, Change, Pair};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{common::Status, milvus},
@@ -88,10 +88,11 @@ pub(crate) async fn alter(
     check_name(NameOf::Database, &request.db_name)?;
     let change = change("properties", &request.properties, request.delete_keys)?;
     check_choice_of_key(proxy, caller, &change.set)?;
-    proxy
-        .coordinator
-        .alter_database(&request.db_name, &change)
-        .await?;
+    let wanted = AlterDatabaseRequest {
+        name: request.db_name,
+        change,
+    };
+    super::repeat::send(proxy, Change::AlterDatabase(wanted)).await?;
     Ok(status::ok())
 }
 

@@ -1,7 +1,7 @@
 //! Fields of an existing collection: add, alter, drop.
 
 use holdfast_meta::{FormatLevel, check_field_name};
-use holdfast_node_api::coordinator::{AddStruct, CollectionName};
+use holdfast_node_api::coordinator::{AddStruct, AlterPartRequest, Change, CollectionName};
 use holdfast_proto::{
     milvus::{
         common::Status,
@@ -123,10 +123,12 @@ pub(crate) async fn alter(
     let change = change("properties", &request.properties, request.delete_keys)?;
     let change =
         analyzer_versions::stored_change(proxy, &name, &request.field_name, change).await?;
-    proxy
-        .coordinator
-        .alter_field(&name, &request.field_name, &change)
-        .await?;
+    let wanted = AlterPartRequest {
+        name,
+        part: request.field_name,
+        change,
+    };
+    super::repeat::send(proxy, Change::AlterField(wanted)).await?;
     Ok(status::ok())
 }
 

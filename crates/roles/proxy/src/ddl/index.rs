@@ -3,7 +3,7 @@
 use holdfast_expr::name_of_path;
 use holdfast_meta::{CollectionMeta, IndexMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{
-    CreateIndexRequest, DropTarget, IndexName, IndexProgress, Pair,
+    AlterPartRequest, Change, CreateIndexRequest, DropTarget, IndexName, IndexProgress, Pair,
 };
 use holdfast_proto::{
     kv::{self, Params},
@@ -42,7 +42,7 @@ pub(crate) async fn create(
         params: Pair::list(kv::to_domain(&request.extra_params)),
     };
     let is_path = kv::get(&request.extra_params, JSON_CAST_TYPE).is_some();
-    let created = proxy.coordinator.create_index(&create).await;
+    let created = super::repeat::send(proxy, Change::CreateIndex(create.clone())).await;
     created.map_err(|failure| {
         resolve::as_schema_failure(proxy, &create.name, failure, |schema| {
             schema.field(&create.field).is_none() && !is_path
@@ -70,10 +70,12 @@ pub(crate) async fn alter(
         return Err(Failure::invalid("index_name: index name is empty"));
     }
     let change = change("extra_params", &request.extra_params, request.delete_keys)?;
-    proxy
-        .coordinator
-        .alter_index(&name, &request.index_name, &change)
-        .await?;
+    let wanted = AlterPartRequest {
+        name,
+        part: request.index_name,
+        change,
+    };
+    super::repeat::send(proxy, Change::AlterIndex(wanted)).await?;
     Ok(status::ok())
 }
 

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 
 use holdfast_meta::{NameOf, check_sought_name, collection_not_loaded};
 use holdfast_node_api::{
-    coordinator::{CollectionName, LoadRequest, LoadState, RelocateRequest},
+    coordinator::{
+        Change, CollectionName, LoadRequest, LoadState, PartitionsOfCollection, RelocateRequest,
+    },
     query_node::node_names,
 };
 use holdfast_proto::{
@@ -50,7 +52,7 @@ pub(crate) async fn collection(
     if request.refresh {
         keep_selection(proxy, &mut load)?;
     }
-    proxy.coordinator.load(&load).await?;
+    super::repeat::send(proxy, Change::Load(load)).await?;
     Ok(status::ok())
 }
 
@@ -74,7 +76,7 @@ pub(crate) async fn partitions(
     if request.refresh {
         keep_selection(proxy, &mut load)?;
     }
-    proxy.coordinator.load(&load).await?;
+    super::repeat::send(proxy, Change::Load(load)).await?;
     Ok(status::ok())
 }
 
@@ -260,7 +262,7 @@ pub(crate) async fn release_collection(
     request: milvus::ReleaseCollectionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    proxy.coordinator.release(&name).await?;
+    super::repeat::send(proxy, Change::Release(name)).await?;
     Ok(status::ok())
 }
 
@@ -273,10 +275,11 @@ pub(crate) async fn release_partitions(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_named(&request.partition_names)?;
     check_partitions(&request.partition_names)?;
-    proxy
-        .coordinator
-        .release_partitions(&name, &request.partition_names)
-        .await?;
+    let wanted = PartitionsOfCollection {
+        name,
+        partitions: request.partition_names,
+    };
+    super::repeat::send(proxy, Change::ReleasePartitions(wanted)).await?;
     Ok(status::ok())
 }
 

@@ -1,7 +1,9 @@
 //! Partitions: create, list, drop.
 
 use holdfast_meta::{NameOf, PartitionMeta, check_name};
-use holdfast_node_api::coordinator::{CollectionName, DropTarget, LoadState};
+use holdfast_node_api::coordinator::{
+    Change, CollectionName, DropTarget, LoadState, PartOfCollection,
+};
 use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
@@ -28,7 +30,11 @@ pub(crate) async fn create(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_name(NameOf::Partition, &request.partition_name)?;
     let partition = &request.partition_name;
-    let created = proxy.coordinator.create_partition(&name, partition).await;
+    let wanted = PartOfCollection {
+        name: name.clone(),
+        part: partition.clone(),
+    };
+    let created = super::repeat::send(proxy, Change::CreatePartition(wanted)).await;
     created.map_err(|failure| with_partition_key(proxy, &name, failure))?;
     Ok(status::ok())
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use holdfast_access::Privilege;
 use holdfast_admission::Target;
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::query_node::LoadProgress;
+use holdfast_node_api::{coordinator::Change, query_node::LoadProgress};
 use holdfast_proto::{
     milvus::milvus::{self, PrewarmTaskState},
     status,
@@ -97,7 +97,7 @@ pub(crate) async fn start(
     fields.sort_unstable();
     fields.dedup();
     if meta.load.is_none() {
-        proxy.coordinator.load(&load).await?;
+        super::repeat::send(proxy, Change::Load(load)).await?;
     }
     let task = Task {
         collection: meta.id,

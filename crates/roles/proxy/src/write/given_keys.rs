@@ -7,7 +7,10 @@ use holdfast_meta::{
     CollectionMeta, FormatLevel, collection_not_found, floor_above_keys, high_keys_among,
     property::KEY_FLOOR,
 };
-use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
+use holdfast_node_api::{
+    changes,
+    coordinator::{AlterCollectionRequest, AlterParams, Change, CollectionName, Pair},
+};
 use holdfast_types::{Failure, PkList};
 
 use crate::Proxy;
@@ -45,6 +48,12 @@ pub(super) async fn reserve(
         set: Pair::list(set),
         remove: Vec::new(),
     };
-    let raised = proxy.coordinator.alter_collection(&name, &change).await;
+    let wanted = AlterCollectionRequest { name, change };
+    let raised = changes::by_id(
+        &*proxy.coordinator,
+        meta.id.0,
+        Change::AlterCollection(wanted),
+    )
+    .await;
     raised.map_err(|failure| failure.within(KEY_FLOOR))
 }
