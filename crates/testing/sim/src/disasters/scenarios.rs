@@ -302,6 +302,7 @@ async fn a_bootstrap_with_intact_logs_reports_a_lost_import(cx: Context) -> Done
         &site.nodes[0].config(),
     ];
     let done = cx.command_on(cx.operator, &args).await;
+    hidden.retain(|(name, _)| name.starts_with("data/"));
     for (name, bytes) in hidden {
         objects.set(&name, bytes)?;
     }
