@@ -1,8 +1,9 @@
 //! Scripts for the faults of recovery and regions that seeds have found.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
+use holdfast_proto::milvus::milvus::ListSnapshotsResponse;
 use holdfast_sim_os::Disk;
 
 use super::{PATIENCE, objects::Objects};
@@ -48,6 +49,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     )),
     scenario!(a_strong_read_at_a_standby_sees_a_restore_in_place, || {
         Layout::of(&[Folder, Folder])
+    }),
+    scenario!(snapshots_during_a_restore_stay_with_the_name, || {
+        Layout::of(&[Folder])
     }),
     scenario!(a_standbys_second_bucket_has_the_history_of_branches, || {
         Layout {
@@ -245,6 +249,49 @@ async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done
         .await;
     west.node.machine.set_disk(Disk::Healthy);
     read
+}
+
+async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
+    let (table, client) = (cx.table()?, cx.client()?);
+    cx.admin(0, &["backup", "create", "first"])
+        .await?
+        .success()?;
+    let target = cx.replaceable(&table)?;
+    // The model can't say what the name meant between a restore and its undoing.
+    let undone = cx.disasters.past.undone.open(&table, now());
+    let restore: &[&str] = &["restore", "collection", &target.name, "--from", "first"];
+    let undo: &[&str] = &["restore", "undo", &target.name];
+    for args in [restore, undo, restore, undo, restore] {
+        let is_replaced = Cell::new(false);
+        let replace = async {
+            cx.sleep(10..50).await;
+            let contents = cx.model.contents(&table, &View::between(now(), now()));
+            let previous = cx.replace(&target, contents, args).await;
+            is_replaced.set(true);
+            previous
+        };
+        let create = async || {
+            let mut acknowledged = Vec::new();
+            while !is_replaced.get() {
+                let name = cx.new_name("snapshot");
+                let request = request!(CreateSnapshotRequest for table { name: name.clone() });
+                if client.change("CreateSnapshot", request).await.is_ok() {
+                    acknowledged.push(name);
+                }
+                cx.sleep(1..5).await;
+            }
+            acknowledged
+        };
+        let (previous, first, second) = tokio::join!(replace, create(), create());
+        previous?;
+        let request = request!(ListSnapshotsRequest for table {});
+        let listed: ListSnapshotsResponse = client.call("ListSnapshots", request).await?;
+        for name in first.iter().chain(&second) {
+            ensure!(listed.snapshots.contains(name), "{name} was left behind");
+        }
+    }
+    cx.disasters.past.undone.close(undone);
+    Ok(())
 }
 
 /// The last checks bootstrap that bucket.
