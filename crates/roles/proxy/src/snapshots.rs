@@ -7,7 +7,8 @@ use holdfast_access::Place;
 use holdfast_access::Privilege;
 use holdfast_admission::Target;
 use holdfast_meta::{
-    CollectionSnapshot, Job, JobState, NameOf, SnapshotPin, Work, check_name, snapshot_not_found,
+    CollectionMeta, CollectionSnapshot, Job, JobState, NameOf, SnapshotPin, Work, check_name,
+    snapshot_not_found,
 };
 use holdfast_proto::{
     milvus::{common, milvus},
@@ -36,7 +37,7 @@ pub(crate) async fn create(
     caller: &Caller,
     request: milvus::CreateSnapshotRequest,
 ) -> Result<common::Status, Failure> {
-    let collection = owner(
+    let meta = owner(
         proxy,
         caller,
         &request.db_name,
@@ -59,10 +60,11 @@ pub(crate) async fn create(
             "compaction_protection_seconds must not exceed {PROTECTION_SECONDS_MAX}"
         )));
     }
+    let snapshot = proxy.catalog.allocate_ids(1).await?;
     let task = BackupTask::CreateSnapshot(NewSnapshot {
-        id: proxy.catalog.allocate_ids(1).await?,
-        collection,
-        name: request.name,
+        id: snapshot,
+        collection: meta.id,
+        name: request.name.clone(),
         description: request.description,
     });
     let (id, mut pause) = (start(proxy, task).await?, POLL_MIN);
@@ -71,7 +73,7 @@ pub(crate) async fn create(
         pause = POLL_MAX.min(pause * 3 / 2);
         match proxy.catalog.job(id).await?.map(|job| job.state) {
             Some(JobState::Pending | JobState::Running) => {}
-            Some(JobState::Completed) => return Ok(status::ok()),
+            Some(JobState::Completed) => break,
             Some(JobState::Failed { code, reason }) => {
                 let mut known = [
                     Code::InvalidArgument,
@@ -92,6 +94,31 @@ pub(crate) async fn create(
             }
         }
     }
+    let confirmed = proxy
+        .catalog
+        .confirm_snapshot(&meta, &request.name, snapshot);
+    match confirmed.await {
+        Ok(true) => Ok(status::ok()),
+        Ok(false) => Err(Failure::new(
+            Code::Unavailable,
+            format!(
+                "collection {} was restored, renamed or dropped meanwhile: try again",
+                meta.name
+            ),
+        )),
+        Err(_) => Err(unconfirmed(&meta)),
+    }
+}
+
+/// The failure for a change of a snapshot that may have reached only a replaced collection.
+fn unconfirmed(meta: &CollectionMeta) -> Failure {
+    Failure::new(
+        Code::OutcomeUnknown,
+        format!(
+            "can't confirm that collection {} has kept its name: look whether the snapshot exists",
+            meta.name
+        ),
+    )
 }
 
 /// Drops a snapshot, if it exists.
@@ -100,7 +127,7 @@ pub(crate) async fn drop(
     caller: &Caller,
     request: milvus::DropSnapshotRequest,
 ) -> Result<common::Status, Failure> {
-    let collection = owner(
+    let meta = owner(
         proxy,
         caller,
         &request.db_name,
@@ -110,9 +137,12 @@ pub(crate) async fn drop(
     let now_ms = proxy.clock.unix_ms();
     proxy
         .catalog
-        .drop_snapshot(collection, &request.name, now_ms)
+        .drop_snapshot(meta.id, &request.name, now_ms)
         .await?;
-    Ok(status::ok())
+    match proxy.catalog.keeps_name(&meta).await {
+        Ok(true) => Ok(status::ok()),
+        Ok(false) | Err(_) => Err(unconfirmed(&meta)),
+    }
 }
 
 /// The names of the snapshots of a collection, or of all collections of a database.
@@ -157,7 +187,8 @@ pub(crate) async fn describe(
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?;
+    )?
+    .id;
     let found = find(proxy, collection, &request.name).await?;
     let meta = Arc::clone(proxy.snapshot().require_collection(collection)?);
     Ok(milvus::DescribeSnapshotResponse {
@@ -183,7 +214,8 @@ pub(crate) async fn restore(
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?;
+    )?
+    .id;
     if request.target_collection_name.is_empty() {
         return Err(Failure::invalid(
             "target_collection_name is required for restore snapshot",
@@ -288,7 +320,8 @@ pub(crate) async fn pin(
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?;
+    )?
+    .id;
     let seconds = match u64::try_from(request.ttl_seconds) {
         Ok(0) => PIN_SECONDS_MAX,
         Ok(seconds @ 1..=PIN_SECONDS_MAX) => seconds,
@@ -336,14 +369,14 @@ fn owner(
     database: &str,
     collection: &str,
     snapshot: &str,
-) -> Result<CollectionId, Failure> {
+) -> Result<Arc<CollectionMeta>, Failure> {
     check_name(NameOf::Snapshot, snapshot)?;
     if collection.is_empty() {
         return Err(Failure::invalid(
             "collection_name is required, because a snapshot belongs to a collection",
         ));
     }
-    Ok(resolve::collection(proxy, caller, database, collection)?.id)
+    resolve::collection(proxy, caller, database, collection)
 }
 
 async fn find(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
-use crate::{MetaError, Txn, TxnOutcome, codec, keys};
+use crate::{CollectionMeta, MetaError, Txn, TxnOutcome, codec, keys};
 
 /// Maximum number of pins of one snapshot.
 const PINS_MAX: usize = 100;
@@ -116,6 +116,40 @@ impl Catalog {
 })
     }
 
+    /// Whether a collection still has this name in the store. If so, a restore or an undo that takes
+    /// the name will move its snapshots with all changes so far.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn keeps_name(&self, meta: &CollectionMeta) -> Result<bool, Failure> {
+        let found = self.read_collection(meta.id).await?;
+        Ok(found.is_some_and(|(stored, _)| stored.name == meta.name))
+    }
+
+    /// Whether a new snapshot stays with the name that its collection had when it was asked for. One
+    /// that a restore or an undo may have left behind is dropped.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn confirm_snapshot(
+        &self,
+        of: &CollectionMeta,
+        name: &str,
+        id: i64,
+    ) -> Result<bool, Failure> {
+        if self.keeps_name(of).await? {
+            return Ok(true);
+        }
+        let withdrawn = self.change_snapshot(of.id, name, |found| {
+            Ok(found
+                .filter(|it| it.id != id || !it.pins.is_empty())
+                .cloned())
+        });
+        withdrawn.await?;
+        let all = self.collection_snapshots(None).await?;
+        Ok(all.iter().any(|found| found.id == id))
+    }
+
     /// Drops a snapshot, if it exists.
     ///
     /// # Errors
@@ -203,17 +237,21 @@ impl Catalog {
     /// # Errors
     /// Any error of the store.
     pub async fn unpin_snapshot(&self, id: i64) -> Result<(), Failure> {
-        let mut all = self.collection_snapshots(None).await?.into_iter();
-        let Some(pinned) = all.find(|found| found.pins.iter().any(|pin| pin.id == id)) else {
-            return Ok(());
-        };
-        let unpinned = self.change_snapshot(pinned.collection, &pinned.name, |found| {
-            Ok(found.cloned().map(|mut found| {
-                found.pins.retain(|pin| pin.id != id);
-                found
-            }))
-        });
-        unpinned.await
+        // Only the next listing shows that the snapshot has not moved away with its pin.
+        for _ in 0..ATTEMPTS_MAX {
+            let mut all = self.collection_snapshots(None).await?.into_iter();
+            let Some(pinned) = all.find(|found| found.pins.iter().any(|pin| pin.id == id)) else {
+                return Ok(());
+            };
+            let unpinned = self.change_snapshot(pinned.collection, &pinned.name, |found| {
+                Ok(found.cloned().map(|mut found| {
+                    found.pins.retain(|pin| pin.id != id);
+                    found
+                }))
+            });
+            unpinned.await?;
+        }
+        Err(changed_too_often(&format!("the snapshot with pin {id}")))
     }
 
     /// Replaces a snapshot, or its absence, by the result of `f`.

@@ -1,7 +1,7 @@
 //! Collections from backups: publishing, replacing, undoing.
 
 use super::*;
-use crate::RestoredCollection;
+use crate::{CollectionSnapshot, RestoredCollection};
 
 /// A collection as a restore would publish it.
 pub(super) async fn restored(catalog: &Catalog, aliases: &[&str]) -> RestoredCollection {
@@ -178,4 +178,33 @@ async fn no_process_generates_a_key_that_a_restored_collection_may_have() {
     for process in [&other, &catalog, &open(&store).await] {
         assert!(process.allocate_ids(1).await.unwrap() >= next_id);
     }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_a_restore_leaves_behind_is_withdrawn() {
+    let catalog = fresh().await;
+    let old = catalog.create_collection(DB, &new("books"), at(2)).await;
+    let old = old.unwrap();
+    let snapshot = |id, name: &str| CollectionSnapshot {
+        id,
+        collection: old.id,
+        name: name.to_owned(),
+        description: String::new(),
+        ts: at(3),
+        partitions: Vec::new(),
+        pins: Vec::new(),
+    };
+    catalog.add_snapshot(&snapshot(1, "early")).await.unwrap();
+    assert_eq!(catalog.confirm_snapshot(&old, "early", 1).await, Ok(true));
+    let in_place = RestoredCollection {
+        previous_name: Some("before".to_owned()),
+        ..restored(&catalog, &[]).await
+    };
+    catalog.publish_restored(&in_place, at(5)).await.unwrap();
+    let moved = catalog.move_snapshot(old.id, "early", in_place.meta.id);
+    moved.await.unwrap();
+    catalog.add_snapshot(&snapshot(2, "late")).await.unwrap();
+    assert_eq!(catalog.confirm_snapshot(&old, "early", 1).await, Ok(true));
+    assert_eq!(catalog.confirm_snapshot(&old, "late", 2).await, Ok(false));
+    assert_eq!(catalog.collection_snapshot(old.id, "late").await, Ok(None));
 }
