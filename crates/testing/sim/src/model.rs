@@ -315,7 +315,12 @@ impl Model {
                 && !registers.may_be_lost(write)
             {
                 let view = &mut shards[shard];
-                view.from = view.from.max(registers.began(write));
+                if !view.may_have_gap {
+                    view.from = view.from.max(registers.began(write));
+                } else if row.is_some_and(|row| row.note != row.serial) {
+                    // A partial upsert logs the whole row, whose write may be in the gap.
+                    continue;
+                }
                 view.including.extend(self.atomic.borrow().get(&write));
             }
         }

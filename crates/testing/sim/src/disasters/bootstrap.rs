@@ -234,9 +234,11 @@ async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) 
                 cx.check_moment(table, moment, rows);
             }
         }
-        trial
-            .check(table, name, &View::between(from, copied))
-            .await?;
+        let view = View {
+            may_have_gap: may_be_partial && rest.contains("it may have some of the later writes"),
+            ..View::between(from, copied)
+        };
+        trial.check(table, name, &view).await?;
     }
     if is_second {
         cx.count("a second bucket is bootstrapped");

@@ -64,6 +64,8 @@ pub struct View {
     pub including: BTreeSet<WriteId>,
     /// Whether later Strong reads must see what it saw.
     pub is_binding: bool,
+    /// Whether it may see a write without earlier ones that took effect after `from`.
+    pub may_have_gap: bool,
 }
 
 impl View {
@@ -74,6 +76,7 @@ impl View {
             to,
             including: BTreeSet::new(),
             is_binding: false,
+            may_have_gap: false,
         }
     }
 

@@ -29,6 +29,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         unknown_writes_take_effect_at_most_once,
         concurrent_writes_keep_the_order_that_was_seen,
         stale_reads_see_whole_writes_without_gaps,
+        a_gap_takes_only_whole_writes_after_its_start,
+        a_partial_upsert_carries_its_row_over_a_gap,
         only_permitted_writes_may_be_lost,
         a_restore_brings_back_its_moment
     ]
@@ -112,6 +114,28 @@ fn stale_reads_see_whole_writes_without_gaps(books: &Books) {
     assert!(!books.may_see(&[(3, 11)], &stale));
 }
 
+fn a_gap_takes_only_whole_writes_after_its_start(books: &Books) {
+    books.write(&[1], 10);
+    let from = tick();
+    books.write(&[2], 11);
+    books.write(&[3, 4], 12);
+    let view = gap_after(from);
+    assert!(books.may_see(&[(1, 10), (3, 12), (4, 12)], &view));
+    assert!(!books.may_see(&[(3, 12), (4, 12)], &view));
+    assert!(!books.may_see(&[(1, 10), (3, 12)], &view));
+}
+
+fn a_partial_upsert_carries_its_row_over_a_gap(books: &Books) {
+    let (model, table, from) = (&books.model, &books.table, tick());
+    books.write(&[1, 2], 10);
+    books.acknowledge(model.begin(Some(table), [(Item::Note(1), Some(11))]));
+    let mut rows = [Row::new(1, 10, &[])];
+    rows[0].note = 11;
+    let passes = |view: &View| model.check_rows(table, &rows, view).is_ok();
+    assert!(passes(&gap_after(from)));
+    assert!(!passes(&View::between(from, tick())));
+}
+
 fn only_permitted_writes_may_be_lost(books: &Books) {
     books.write(&[1], 10);
     let loss = books.model.permit_loss(tick());
@@ -184,6 +208,13 @@ impl Books {
 
 fn strong() -> View {
     View::strong(tick(), tick())
+}
+
+fn gap_after(from: Duration) -> View {
+    View {
+        may_have_gap: true,
+        ..View::between(from, tick())
+    }
 }
 
 /// A clock that advances whenever it is read.
