@@ -68,6 +68,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             }
         }
     ),
+    scenario!(a_drop_during_a_trim_keeps_its_past, || Layout::of(&[
+        Bucket
+    ])),
     scenario!(a_bootstrap_with_intact_logs_reports_a_lost_import, || {
         let mut layout = Layout::of(&[Combined]);
         layout.settings.set("import.direct_bytes_min", 1);
@@ -320,6 +323,34 @@ async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -
     };
     let second = cx.pick(&site.second_bucket)?.machine;
     cx.cut(&[site.nodes[0].machine], &[second], unseen).await
+}
+
+async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let mut tables = Vec::new();
+    for _ in 0..8 {
+        let table = client.create_plain_table().await?;
+        client.write(&table).await?;
+        // Only the base of the drop will name these files.
+        client.flush(&table).await?;
+        tables.push(table);
+    }
+    let drops = async {
+        for table in &tables {
+            cx.sleep(50..150).await;
+            client.drop_table(table).await?;
+        }
+        anyhow::Ok(())
+    };
+    let both = Box::pin(async {
+        let trim = ["store", "trim", "--keep", "1h"];
+        tokio::join!(cx.admin(0, &trim), drops)
+    });
+    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let (trimmed, dropped) = cx.delay(&from, &to, Duration::from_millis(30), both).await;
+    trimmed?.success()?;
+    dropped?;
+    cx.admin(0, &["store", "scrub"]).await?.success()
 }
 
 async fn a_bootstrap_with_intact_logs_reports_a_lost_import(cx: Context) -> Done {
