@@ -139,6 +139,9 @@ impl RestoreService {
         let passes = &mut *self.space.passes.lock().await;
         // Before the definitions are read, which then have the collection of each record up to there.
         let checkpoints = self.window.history.checkpoints().await?;
+        // Before the history is read, which then has the bases of all that was replaced or dropped.
+        let now = self.time_of_pass();
+        let dropped = passes.collector.proven_drops().await?;
         let kept = self.keep_window(cut).await?;
         passes.collector.keep_for(kept.replays.clone());
         let collecting = async {
@@ -151,12 +154,7 @@ impl RestoreService {
             };
             let _nobody_pins = self.space.pinning.try_write().map_err(busy)?;
             let grace = READ_GRACE.min(self.options.gc_grace);
-            Ok::<_, Failure>(
-                passes
-                    .collector
-                    .run_promptly(self.time_of_pass(), grace)
-                    .await?,
-            )
+            Ok::<_, Failure>(passes.collector.run_promptly(now, &dropped, grace).await?)
         };
         let files = Box::pin(collecting).await;
         let records = self

@@ -185,6 +185,7 @@ impl RestoreService {
 
     /// The history and the horizons, none of them before `cut`.
     async fn horizons(&self, cut: Timestamp) -> Result<Retention, Failure> {
+        let earlier = self.parts.catalog.snapshot();
         // A collection whose drop is in a hole keeps its files, because the object may come back.
         let (listing, _) = self.window.history.list_expected().await?;
         // After the listing and at rest, so that it has the outcome of every change in there.
@@ -198,9 +199,12 @@ impl RestoreService {
             }
         }
         self.window.dropped.lock().clone_from(&collections);
+        // The listing may lack a drop that was made meanwhile, so that collection counts as existing.
         collections.extend(
-            snapshot
+            earlier
                 .collections()
+                .filter(|meta| snapshot.collection(meta.id).is_none())
+                .chain(snapshot.collections())
                 .map(|meta| (meta.id, self.retained(meta))),
         );
         let mut known = HashMap::new();

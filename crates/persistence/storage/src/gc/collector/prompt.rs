@@ -5,7 +5,8 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use holdfast_types::{Code, Coded};
+use futures::TryStreamExt;
+use holdfast_types::{Code, Coded, CollectionId};
 
 use super::{Collector, Now};
 use crate::{
@@ -25,18 +26,41 @@ pub struct Reclaimed {
 }
 
 impl Collector {
+    /// The collections whose drop is proven.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn proven_drops(&self) -> Result<HashSet<CollectionId>, LoadError> {
+        let mut dropped = HashSet::new();
+        let mut listed = std::pin::pin!(self.manifests.store().list("man"));
+        while let Some(object) = listed.try_next().await? {
+            if let ObjectName::Dropped { collection } = object.path.name() {
+                dropped.insert(collection);
+            }
+        }
+        Ok(dropped)
+    }
+
     /// Deletes the unreachable files that were replaced more than `read_grace` ago. Meanwhile nobody
     /// may be between reading a manifest and pinning it.
+    ///
+    /// `now` and `dropped` must be from before the history was read for its pins: a base that they
+    /// lack may name what was replaced or dropped since.
     ///
     /// # Errors
     /// As [`Self::run_once`].
     pub async fn run_promptly(
         &mut self,
         now: Now,
+        dropped: &HashSet<CollectionId>,
         read_grace: Duration,
     ) -> Result<Reclaimed, LoadError> {
         self.released.extend(self.pins.begin_pass());
         let mut objects = self.list(now).await?;
+        objects.retain(|object| match object.path.name() {
+            ObjectName::Dropped { collection } => dropped.contains(&collection),
+            _ => true,
+        });
         // Before the evidence, which then has every later commit.
         let mut replaced = self.replaced_files().await?;
         let (evidence, _) = self.evidence(&objects, now, read_grace).await?;
