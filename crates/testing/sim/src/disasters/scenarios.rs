@@ -8,6 +8,7 @@ use holdfast_sim_os::Disk;
 
 use super::{PATIENCE, objects::Objects};
 use crate::{
+    ConsistencyLevel::{Bounded, Session, Strong},
     Context, Done, Layout, Scenario,
     Shape::{Bucket, Combined, Folder},
     model::View,
@@ -24,6 +25,18 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             layout
         }
     ),
+    scenario!(a_session_read_misses_no_write_of_the_next_primary, || {
+        Layout {
+            witness: true,
+            ..Layout::of(&[Folder, Folder, Folder])
+        }
+    }),
+    scenario!(a_strong_read_that_outlasts_its_term_misses_no_write, || {
+        Layout {
+            witness: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
     scenario!(
         a_first_flush_that_a_failover_loses_drops_no_collection,
         || Layout::of(&[Folder, Folder])
@@ -101,6 +114,84 @@ async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> 
     cx.cut(&east.machines(), &west.machines(), apart).await?;
     cx.retry(PATIENCE, async || client.check_table(&table).await)
         .await
+}
+
+/// Waits until all sites have the rows, and returns the one that would take over from the first.
+async fn successor(cx: &Context) -> anyhow::Result<usize> {
+    let find = async || {
+        for site in cx.sites() {
+            cx.client_at(site.index)?.check_table(&cx.table()?).await?;
+        }
+        let protection = &cx.groups_at(0).await?[0].protection;
+        ensure!(protection.automatic_failover, "the primary is alone");
+        cx.pick(
+            cx.sites()
+                .iter()
+                .position(|it| it.name == protection.partner),
+        )
+    };
+    Box::pin(cx.retry(PATIENCE, find)).await
+}
+
+async fn wait_for_take_over(cx: &Context, site: usize) -> Done {
+    let has_taken_over = async || {
+        cx.groups_at(site).await?;
+        ensure!(cx.primary() == site, "it has not taken over");
+        Ok(())
+    };
+    Box::pin(cx.retry(PATIENCE, has_taken_over)).await
+}
+
+/// The third site goes on following the former primary.
+async fn a_session_read_misses_no_write_of_the_next_primary(cx: Context) -> Done {
+    let (table, next) = (cx.table()?, successor(&cx).await?);
+    let behind = [0, 3 - next];
+    let apart = async {
+        wait_for_take_over(&cx, next).await?;
+        cx.client_at(next)?.write_keys(&table, &[1]).await?;
+        cx.sleep(1000..1100).await;
+        for site in behind {
+            let client = cx.client_at(site)?;
+            let read = client.check_level(&table, Session).await;
+            ensure!(read.is_err(), "{} has answered", client.node.name);
+            client.read_all("default", &table.name(), Bounded).await?;
+        }
+        anyhow::Ok(())
+    };
+    let these = behind.map(|site| cx.site(site).nodes[0].machine);
+    let those = [
+        cx.site(next).nodes[0].machine,
+        cx.pick(&cx.witness)?.machine,
+    ];
+    cx.cut(&these, &those, Box::pin(apart)).await?;
+    cx.wait_for_sites().await
+}
+
+/// The read waits for a lease until its site hears of the next term.
+async fn a_strong_read_that_outlasts_its_term_misses_no_write(cx: Context) -> Done {
+    let (table, next) = (cx.table()?, successor(&cx).await?);
+    let (east, name) = (cx.client_at(0)?, table.name());
+    let mut read = Box::pin(east.read_all("default", &name, Strong));
+    let apart = async {
+        wait_for_take_over(&cx, next).await?;
+        cx.client_at(next)?.delete_keys(&table, &[1]).await?;
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut read).await;
+        ensure!(early.is_err(), "the read has not waited");
+        anyhow::Ok(())
+    };
+    let others = [
+        cx.site(next).nodes[0].machine,
+        cx.pick(&cx.witness)?.machine,
+    ];
+    cx.cut(&[east.node.machine], &others, Box::pin(apart))
+        .await?;
+    if let Ok(rows) = read.await {
+        ensure!(
+            rows.iter().all(|row| row.key != 1),
+            "it shows a deleted row"
+        );
+    }
+    cx.wait_for_sites().await
 }
 
 async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {

@@ -33,6 +33,7 @@ pub(super) struct Group {
 pub(super) struct Protection {
     pub(super) is_synchronous: bool,
     pub(super) automatic_failover: bool,
+    pub(super) partner: String,
 }
 
 #[derive(Deserialize)]
