@@ -8,7 +8,7 @@ use holdfast_node_api::{
     read::{Guarantee, ReadPoint},
     stream_node::Shards,
 };
-use holdfast_types::{Failure, ShardId};
+use holdfast_types::{Code, Failure, ShardId};
 
 use super::StreamNodeService;
 use crate::supervisor::OwnedChannel;
@@ -37,6 +37,11 @@ impl StreamNodeService {
             for owned in channels {
                 if let Some(guard) = owned.channel.guard() {
                     guard.check_current(owned.channel.id).await?;
+                    // That wait also ends with the term, and the point lacks the writes of the next.
+                    if !owned.channel.is_followed() && owned.channel.is_outdated() {
+                        let problem = "the primary site has changed: try again";
+                        return Err(Failure::new(Code::Unavailable, problem));
+                    }
                 }
             }
         }
