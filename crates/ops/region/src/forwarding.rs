@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_meta::{Txn, TxnOutcome};
 use holdfast_proxy::Sites;
-use holdfast_types::Failure;
+use holdfast_types::{ChannelId, Failure};
 use tonic::transport::Channel;
 
 use crate::{Region, followed::wait_for_definitions};
@@ -20,6 +20,13 @@ impl Sites for Region {
 
     fn channel(&self, address: &str) -> Result<Channel, Failure> {
         self.link.channel(address)
+    }
+
+    fn may_be_replaced(&self, channel: ChannelId) -> bool {
+        let snapshot = self.catalog.snapshot();
+        snapshot
+            .topology()
+            .is_some_and(|it| self.fence.may_be_replaced(it, it.group_of(channel)))
     }
 
     async fn revision(&self) -> Result<u64, Failure> {

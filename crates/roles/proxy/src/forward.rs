@@ -18,7 +18,7 @@ use bytes::Bytes;
 use holdfast_admission::limits;
 use holdfast_meta::topology::{Phase, Topology};
 use holdfast_runtime::{Backoff, MemoryKind, Reservation};
-use holdfast_types::{Code, Failure};
+use holdfast_types::{ChannelId, Code, Failure};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,
@@ -55,6 +55,10 @@ pub trait Sites: Send + Sync {
     /// # Errors
     /// The URL is invalid, or a certificate can't be read.
     fn channel(&self, address: &str) -> Result<Channel, Failure>;
+
+    /// Whether another site may have taken a channel over. A timestamp here then says nothing about
+    /// the writes that the other has acknowledged.
+    fn may_be_replaced(&self, channel: ChannelId) -> bool;
 
     /// A revision of this site's metadata after all changes so far, which standby sites reach
     /// without delay.

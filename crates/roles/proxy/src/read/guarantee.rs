@@ -59,6 +59,15 @@ pub(crate) fn guarantee(
     {
         return Ok(Guarantee::Strong);
     }
+    // The client's last write may be at the next primary, whatever timestamp this site has reached.
+    if level != level::BOUNDED
+        && !(1..TIMESTAMP_MIN).contains(&requested.guarantee_timestamp)
+        && guarantee == Guarantee::AtLeast(Timestamp(requested.guarantee_timestamp))
+        && let (Some(sites), Some(channel)) = (&proxy.sites, meta.shards.first())
+        && sites.may_be_replaced(*channel)
+    {
+        return Ok(Guarantee::Strong);
+    }
     let is_bounded = level == level::BOUNDED && matches!(guarantee, Guarantee::AtLeast(_));
     let is_stale = |channel: &ChannelId| proxy.snapshot().is_stale(*channel);
     if is_bounded && meta.shards.first().is_some_and(is_stale) {
