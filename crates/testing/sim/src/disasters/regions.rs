@@ -167,8 +167,13 @@ pub(super) async fn start_empty(cx: &Context, site: &Site) -> Done {
     Ok(())
 }
 
-/// A standby loses all but its objects, is bootstrapped from them, and takes its former place.
 async fn rejoin_standby(cx: Context) -> Done {
+    let by_command = cx.chance(0.5);
+    rejoin(cx, by_command).await
+}
+
+/// A standby loses all but its objects, is bootstrapped from them, and takes its former place.
+pub(super) async fn rejoin(cx: Context, by_command: bool) -> Done {
     let _incident = cx.begin_incident().await?;
     let site = stop_standby(&cx).await?;
     let node = &site.nodes[0];
@@ -178,7 +183,6 @@ async fn rejoin_standby(cx: Context) -> Done {
             from = cx.path(&cx.new_name("copy"));
             Objects::first(&site).copy_to(&Objects::Folder(from.clone().into()))?;
         }
-        let by_command = cx.chance(0.5);
         site.set(
             "region.standby_of",
             &if by_command {

@@ -57,6 +57,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_switchover_ends_the_jobs_of_the_former_primary, || {
         Layout::of(&[Folder, Folder])
     }),
+    scenario!(a_standby_that_rejoins_keeps_its_past, || {
+        let mut layout = Layout::of(&[Folder, Folder]);
+        layout.settings.set("recovery.window", "1day");
+        layout
+    }),
     scenario!(a_command_ends_when_its_server_loses_power, || Layout::of(
         &[Folder]
     )),
@@ -215,6 +220,22 @@ async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {
         "{backup:?}"
     );
     switchover
+}
+
+/// The bootstrap replaces its metadata, and skips field ids that its primary has not skipped.
+async fn a_standby_that_rejoins_keeps_its_past(cx: Context) -> Done {
+    let table = cx.table()?;
+    cx.sleep(5000..5100).await;
+    let moment = cx.this_moment();
+    cx.sleep(100..200).await;
+    cx.client_at(0)?.delete_keys(&table, &[1, 2, 3]).await?;
+    cx.sleep(3000..3100).await;
+    super::regions::rejoin(cx.clone(), false).await?;
+    cx.run("switchover").await?;
+    let read = async || super::past::read_at(&cx.client_at(1)?, &table, &moment).await;
+    let rows = cx.retry(PATIENCE, read).await?;
+    cx.check_moment(&table, &moment, rows);
+    Ok(())
 }
 
 /// Seeding deletes the pointer of that flush, which is no proof that its collection was dropped.
