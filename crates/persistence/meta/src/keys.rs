@@ -99,8 +99,7 @@ pub const OUTDATED: &str = "cluster/outdated";
 /// Prefix of the jobs that are bulk imports. Format level 1 has them here, and treats every key
 /// here as an import.
 pub const IMPORTS: &str = "import/";
-/// Prefix of all other jobs. No release mirrors what is below `coordinator/`, so no job comes back
-/// with the definitions.
+/// Prefix of all other jobs. No release mirrors them, so no job comes back with the definitions.
 pub const JOBS: &str = "coordinator/job/";
 /// Prefix of the entries of all members.
 pub const MEMBERS: &str = "member/";

@@ -65,7 +65,7 @@ use crate::{
 pub use claim::location;
 pub(crate) use claim::promote;
 pub use progress::{Progress, Status};
-pub(crate) use state::FIRST_STORE;
+pub(crate) use state::is_about_first_store;
 
 /// The pauses after failures.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));

@@ -15,7 +15,7 @@ use super::{Base, Entry, FOLDER, History, Kind, StoredKey, Subject};
 use crate::manifests::{self, LoadError};
 
 /// Key of the timestamp from which the history has every change that other sites have made.
-const COMPLETE: &str = "coordinator/history-complete";
+pub(crate) const COMPLETE: &str = "coordinator/history-complete";
 /// Objects that are written concurrently.
 const REQUESTS: usize = 16;
 

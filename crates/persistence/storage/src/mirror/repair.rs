@@ -6,7 +6,7 @@ use super::{
     KeyChange, LOG_NODES, Mirror, Position, is_mirrored,
     names::{FOLDER, Name},
 };
-use crate::{StorageError, second_bucket::FIRST_STORE};
+use crate::{StorageError, second_bucket::is_about_first_store};
 
 /// Prefixes of the keys whose loss is looked for.
 const COMPARED: [&str; 5] = [
@@ -96,7 +96,7 @@ impl Mirror {
             .items
             .iter()
             .filter(|item| is_mirrored(&item.key) || item.key.starts_with(LOG_NODES));
-        let items = items.filter(|item| !is_second_bucket || item.key != FIRST_STORE);
+        let items = items.filter(|item| !is_second_bucket || !is_about_first_store(&item.key));
         let keys = items.map(|item| KeyChange {
             key: item.key.clone(),
             revision: item.mod_revision,

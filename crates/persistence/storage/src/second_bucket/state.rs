@@ -10,7 +10,7 @@ use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 
 use crate::{
     ObjectInfo, ObjectPath,
-    history::{Entry, Kind, StoredKey, Subject},
+    history::{COMPLETE, Entry, Kind, StoredKey, Subject},
     manifests,
     mirror::{KeyChange, LOG_NODES, is_mirrored},
     paths,
@@ -18,7 +18,7 @@ use crate::{
 
 /// The key that names the first store. A cluster that is bootstrapped from the second one must not
 /// insist on that.
-pub(crate) const FIRST_STORE: &str = "cluster/store";
+const FIRST_STORE: &str = "cluster/store";
 
 /// What has to be put for some changes: first the notes and the history, then the definitions.
 #[derive(Debug, Default)]
@@ -379,7 +379,12 @@ pub(super) fn checkpoint(key: &str, value: &Bytes) -> (Lsn, Timestamp) {
 }
 
 fn is_copied(key: &str) -> bool {
-    is_mirrored(key) && key != FIRST_STORE
+    is_mirrored(key) && !is_about_first_store(key)
+}
+
+/// Whether a key does not hold for the second bucket, which has its own name and its own history.
+pub(crate) fn is_about_first_store(key: &str) -> bool {
+    key == FIRST_STORE || key == COMPLETE
 }
 
 /// The definition under a key. A damaged one is copied as it is, and has no history.
