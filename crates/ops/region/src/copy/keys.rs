@@ -206,10 +206,16 @@ fn change_at(
     if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
         return Ok(None);
     }
-    let (before, after) = (
+    let (mut before, after) = (
         Definition::decode(key, ours)?,
         Definition::decode(key, new)?,
     );
+    // A bootstrap skips field ids at one site, which no client sees and no history records.
+    if let (Some(Definition::Collection(before)), Some(Definition::Collection(after))) =
+        (&mut before, &after)
+    {
+        before.next_field_id = after.next_field_id;
+    }
     if before == after {
         return Ok(None);
     }
