@@ -405,6 +405,21 @@ async fn a_write_without_an_answer_is_sent_again_only_with_its_number() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_without_an_answer_is_not_called_refused_after_a_drop() {
+    let world = World::new().await;
+    world.a.state.lock().answers_to_lose = 100;
+    let write = world.routes.write(world.write(0, Some((7, 8))));
+    let dropping = async {
+        tokio::time::advance(Duration::from_secs(1)).await;
+        let (catalog, now) = (&world.routes.catalog, Timestamp::from_unix_ms(2));
+        let begun = catalog.begin_drop_collection(DEFAULT_DATABASE, "things", now);
+        begun.await.unwrap();
+    };
+    let (lost, ()) = tokio::join!(write, dropping);
+    assert_eq!(lost.unwrap_err().code, Code::OutcomeUnknown);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_does_not_wait_for_a_silent_node_that_lost_its_channel() {
     let world = World::new().await;
     world.a.state.lock().silent = true;

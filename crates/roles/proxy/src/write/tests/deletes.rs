@@ -220,7 +220,7 @@ async fn a_key_under_constant_writes_delays_only_itself() {
     world.proxy.options.write_retries_max = 12;
     world.script((0..60).map(|i| NextWrite::After(other_write(&world, 99, 2_000 + i))));
     let failure = world.delete(deleting("n >= 900")).await.unwrap_err();
-    assert_eq!(failure.code, Code::Conflict);
+    assert_eq!(failure.code, Code::OutcomeUnknown);
     assert!(
         failure.message.starts_with("9 rows are deleted already"),
         "{failure}"
@@ -254,7 +254,7 @@ async fn a_failure_says_how_many_rows_were_deleted() {
         batch_rows: 40,
     };
     let failure = delete.run().await.unwrap_err();
-    assert_eq!(failure.code, Code::QuotaExceeded);
+    assert_eq!(failure.code, Code::OutcomeUnknown);
     assert!(
         failure.message.starts_with("40 rows are deleted already"),
         "{failure}"

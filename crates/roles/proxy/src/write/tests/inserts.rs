@@ -215,6 +215,12 @@ async fn an_insert_that_one_of_two_channels_refuses_has_an_unknown_outcome() {
         Code::QuotaExceeded,
         "nothing is stored"
     );
+    let lost = || NextWrite::Refuse(Failure::new(Code::OutcomeUnknown, "no answer"));
+    for answers in [[full(), lost()], [lost(), full()]] {
+        world.script(answers);
+        let failure = world.insert(request()).await.unwrap_err();
+        assert_eq!(failure.code, Code::OutcomeUnknown);
+    }
 }
 
 #[tokio::test]
