@@ -174,7 +174,8 @@ impl StreamRouter {
             // Marked as seen before they are read, so that no change is missed.
             members.mark_seen();
             owners.mark_seen();
-            let meta = self.meta(collection)?;
+            let meta = self.meta(collection);
+            let meta = meta.map_err(|failure| retries.final_failure(failure))?;
             let mut of: BTreeMap<Arc<str>, (Vec<u32>, Vec<ChannelId>)> = BTreeMap::new();
             let mut last = None;
             let mut again = Vec::new();

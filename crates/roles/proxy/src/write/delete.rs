@@ -34,7 +34,7 @@ use crate::{
         request::{check_all_loaded, check_namespace},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
-        send::send,
+        send::{is_refusal, send},
     },
 };
 
@@ -365,10 +365,13 @@ impl DeleteByFilter<'_> {
     }
 }
 
-/// Adds to a failure how many rows were deleted before it.
-fn with_progress(failure: Failure, done: DeleteProgress) -> Failure {
+/// Adds to a failure how many rows were deleted before it. After any, it must not pass for a refusal.
+fn with_progress(mut failure: Failure, done: DeleteProgress) -> Failure {
     if done.rows == 0 {
         return failure;
+    }
+    if is_refusal(&failure) {
+        failure.code = Code::OutcomeUnknown;
     }
     failure.within(format_args!(
         "{} rows are deleted already, send the delete again for the rest",

@@ -71,18 +71,28 @@ pub(super) fn by_channel(
     Ok(channels)
 }
 
+/// Whether a failure tells the client that nothing was stored.
+pub(super) fn is_refusal(failure: &Failure) -> bool {
+    !matches!(
+        failure.code,
+        Code::OutcomeUnknown | Code::DeadlineExceeded | Code::Corrupt | Code::Internal
+    )
+}
+
 /// The outcome of a request, from its outcome on each channel.
 pub(crate) fn outcome(
     channels: impl Iterator<Item = Result<Timestamp, Failure>>,
 ) -> Result<Timestamp, Failure> {
-    let (mut stored, mut refused) = (Vec::new(), Vec::new());
+    let (mut stored, mut failed) = (Vec::new(), Vec::new());
     for result in channels {
         match result {
             Ok(ts) => stored.push(ts),
-            Err(failure) => refused.push(failure),
+            Err(failure) => failed.push(failure),
         }
     }
-    match (stored.into_iter().max(), refused.into_iter().next()) {
+    // The request is refused only if every channel has refused it.
+    let failure = failed.into_iter().min_by_key(is_refusal);
+    match (stored.into_iter().max(), failure) {
         (Some(ts), None) => Ok(ts),
         (None, Some(failure)) => Err(failure),
         (Some(_), Some(failure)) => Err(Failure::new(
