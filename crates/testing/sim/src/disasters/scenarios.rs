@@ -1,14 +1,18 @@
 //! Scripts for the faults of recovery and regions that seeds have found.
 
-use std::{cell::Cell, time::Duration};
+use std::{
+    cell::Cell,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use anyhow::ensure;
-use holdfast_proto::milvus::milvus::ListSnapshotsResponse;
+use holdfast_proto::milvus::milvus::{ListSnapshotsResponse, QueryResults};
 use holdfast_sim_os::Disk;
+use holdfast_types::Timestamp;
 
 use super::{PATIENCE, objects::Objects};
 use crate::{
-    ConsistencyLevel::{Bounded, Session, Strong},
+    ConsistencyLevel::{Bounded, Eventually, Session, Strong},
     Context, Done, Layout, Scenario,
     Shape::{Bucket, Combined, Folder},
     model::View,
@@ -31,6 +35,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             ..Layout::of(&[Folder, Folder, Folder])
         }
     }),
+    scenario!(a_standby_answers_no_session_read_by_itself, || Layout::of(
+        &[Folder, Folder]
+    )),
+    scenario!(a_bootstrap_closes_no_timestamp_at_a_standby, || Layout::of(
+        &[Folder, Folder]
+    )),
     scenario!(a_strong_read_that_outlasts_its_term_misses_no_write, || {
         Layout {
             witness: true,
@@ -169,6 +179,54 @@ async fn a_session_read_misses_no_write_of_the_next_primary(cx: Context) -> Done
         cx.pick(&cx.witness)?.machine,
     ];
     cx.cut(&these, &those, Box::pin(apart)).await?;
+    cx.wait_for_sites().await
+}
+
+/// It has passed the session's timestamp, but can't tell which primary has issued that.
+async fn a_standby_answers_no_session_read_by_itself(cx: Context) -> Done {
+    let (table, west) = (cx.table()?, cx.client_at(1)?);
+    cx.client_at(0)?.write_keys(&table, &[1]).await?;
+    cx.retry(PATIENCE, async || west.check_level(&table, Session).await)
+        .await?;
+    let read = Box::pin(west.check_level(&table, Session));
+    let read = cx
+        .cut(&cx.site(0).machines(), &cx.site(1).machines(), read)
+        .await;
+    ensure!(read.is_err(), "it has answered");
+    cx.wait_for_sites().await
+}
+
+/// The site lacks a write from before its bootstrap.
+async fn a_bootstrap_closes_no_timestamp_at_a_standby(cx: Context) -> Done {
+    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    cx.sleep(2000..2100).await;
+    cx.client_at(1)?.check_table(&table).await?;
+    let apart = async {
+        cx.client_at(0)?.write_keys(&table, &[1]).await?;
+        cx.sleep(100..200).await;
+        let written_ms = u64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
+        cx.sleep(100..200).await;
+        west.kill();
+        std::fs::remove_file(west.nodes[0].data_dir().join("meta.redb"))?;
+        west.start();
+        let answers = async || {
+            cx.client_at(1)?
+                .read_all("default", &table.name(), Eventually)
+                .await?;
+            anyhow::Ok(())
+        };
+        cx.retry(PATIENCE, answers).await?;
+        let request = request!(QueryRequest for table {
+            expr: "serial > 0".to_owned(),
+            consistency_level: Bounded.into(),
+            guarantee_timestamp: Timestamp::from_unix_ms(written_ms).0,
+        });
+        let read: Result<QueryResults, _> = cx.client_at(1)?.call("Query", request).await;
+        ensure!(read.is_err(), "it has answered without the write");
+        anyhow::Ok(())
+    };
+    cx.cut(&east.machines(), &west.machines(), Box::pin(apart))
+        .await?;
     cx.wait_for_sites().await
 }
 
