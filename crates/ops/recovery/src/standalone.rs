@@ -257,7 +257,8 @@ async fn write_channels(
             id,
             epoch: remains.epoch.max(recovered.epoch),
             before: remains.before,
-            now: now.max(ts).max(left.last_ts),
+            closed: ts.max(left.last_ts),
+            now,
         };
         bootstrap::write(meta, lost.keys()?).await?;
         logs.insert(id, left);

@@ -16,7 +16,10 @@ pub struct LostChannel {
     /// The position before the first record that is left in the log. Records are only removed once
     /// nothing needs them.
     pub before: Lsn,
-    /// A timestamp above every write and every read that was answered.
+    /// A timestamp up to which log and manifests have all records. A standby site reads at it without
+    /// asking its primary, so it must not come from the clock.
+    pub closed: Timestamp,
+    /// Writes and reads may have been answered up to this timestamp, or up to `closed`.
     pub now: Timestamp,
 }
 
@@ -30,6 +33,7 @@ impl LostChannel {
             id,
             epoch,
             before,
+            closed,
             now,
         } = self;
         let claim = keys::channel_epoch(id);
@@ -37,12 +41,12 @@ impl LostChannel {
         let ceiling = keys::channel_ceiling(id);
         let position = CheckpointPosition {
             lsn: before,
-            ts: now,
+            ts: closed,
         };
         // A channel that was never opened has none yet.
         let claimed = claim_value(&claim, epoch.max(Epoch(1)), "bootstrap")?;
         let replayed = envelope::seal(&checkpoint, &position.to_bytes());
-        let read = envelope::seal(&ceiling, &now.0.to_le_bytes());
+        let read = envelope::seal(&ceiling, &now.max(closed).0.to_le_bytes());
         Ok(vec![
             (claim, claimed),
             (checkpoint, replayed),
@@ -66,6 +70,7 @@ mod tests {
             id: ChannelId(3),
             epoch: Epoch(7),
             before: Lsn(40),
+            closed: Timestamp(500),
             now: Timestamp(900),
         };
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
@@ -79,7 +84,7 @@ mod tests {
         assert_eq!(claim.epoch(), Epoch(8));
         let checkpoint = Checkpoint::open(claim.clone()).await.unwrap();
         let stored = checkpoint.stored().await;
-        assert_eq!((stored.lsn, stored.ts), (lost.before, lost.now));
+        assert_eq!((stored.lsn, stored.ts), (lost.before, lost.closed));
         let watermark = Watermark::open(claim).await.unwrap();
         assert_eq!(watermark.ceiling(), lost.now);
     }

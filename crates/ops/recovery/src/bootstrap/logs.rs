@@ -156,7 +156,8 @@ impl Logs<'_> {
             id,
             epoch: next.epoch,
             before: before_first(&view),
-            now: self.now.max(covered.ts).max(left.last_ts),
+            closed: covered.ts.max(left.last_ts),
+            now: self.now,
         };
         made.keys.extend(channel.keys()?);
         made.remains.insert(id, left);

@@ -116,12 +116,13 @@ impl Seeder<'_> {
         let epoch = claim_from(&**self.meta, &key, "seeding", lowest)
             .await?
             .epoch;
-        let now = Timestamp(log.closed);
+        let closed = Timestamp(log.closed);
         let start = LostChannel {
             id,
             epoch,
             before,
-            now,
+            closed,
+            now: closed,
         }
         .keys()?
         .into_iter();
