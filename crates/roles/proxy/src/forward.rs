@@ -56,9 +56,8 @@ pub trait Sites: Send + Sync {
     /// The URL is invalid, or a certificate can't be read.
     fn channel(&self, address: &str) -> Result<Channel, Failure>;
 
-    /// Whether another site may have taken a channel over. A timestamp here then says nothing about
-    /// the writes that the other has acknowledged.
-    fn may_be_replaced(&self, channel: ChannelId) -> bool;
+    /// Whether another site may be the primary of a channel.
+    fn may_have_other_primary(&self, channel: ChannelId) -> bool;
 
     /// A revision of this site's metadata after all changes so far, which standby sites reach
     /// without delay.

@@ -14,7 +14,7 @@ use futures::{
 };
 use holdfast_meta::{
     keys,
-    topology::{Group, Pairing, SiteId, is_followed},
+    topology::{Group, is_followed},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
 use holdfast_proxy::Sites;
@@ -27,7 +27,7 @@ use tonic::Status;
 
 use self::definitions::Watch;
 use super::{Answers, not_primary};
-use crate::{Region, terms::known_group, watermark::Watermark};
+use crate::{Region, watermark::Watermark};
 
 /// Time between two reports of progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ impl Feed {
         let watermark = Watermark::new(region, group, theirs.me)?;
         let sent = match request.only_compares {
             true => Box::pin(self.compare(group, &request, &watermark)).await,
-            false => Box::pin(self.send_all(group, theirs.me, &request, watermark)).await,
+            false => Box::pin(self.send_all(group, &request, watermark)).await,
         };
         if sent
             .as_ref()
@@ -135,14 +135,13 @@ impl Feed {
     async fn send_all(
         &self,
         group: &Group,
-        caller: SiteId,
         request: &pb::FollowRequest,
         watermark: Watermark,
     ) -> Result<(), Failure> {
         let (after, mut logs) = (&request.after, Logs::default());
         // Both checks come before the base, which would drop what only the standby site still has.
         self.open_logs(group, after, &mut logs).await?;
-        Box::pin(self.bridge_outage(group, caller, request, &mut logs)).await?;
+        Box::pin(self.bridge_outage(group, request, &mut logs)).await?;
         watermark.check(request).await?;
         let revision = self.send_base().await?;
         // The rows that the imports of the base count are before these.
@@ -172,7 +171,7 @@ impl Feed {
         // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
         let (closing, closed) = watch::channel(Vec::new());
         tokio::select! {
-            never = self.close_timestamps(group, caller, &closing) => match never {},
+            never = self.close_timestamps(group, &closing) => match never {},
             sent = self.send_changes(group, after, logs, watch, closed) => sent,
         }
     }
@@ -361,27 +360,12 @@ impl Feed {
     async fn close_timestamps(
         &self,
         group: &Group,
-        caller: SiteId,
         closed: &watch::Sender<Vec<pb::ReplicatedPoint>>,
     ) -> Infallible {
         loop {
-            let mut points = self.points(group, Duration::MAX).await;
-            if self.may_mislead(group, caller) {
-                points.clear();
-            }
-            closed.send_replace(points);
+            closed.send_replace(self.points(group, Duration::MAX).await);
             tokio::time::sleep(PROGRESS_PERIOD).await;
         }
-    }
-
-    /// Whether the partner may have taken over without the caller knowing, and may have writes below
-    /// a timestamp that is closed here.
-    fn may_mislead(&self, group: &Group, caller: SiteId) -> bool {
-        known_group(&self.region.catalog, &group.name).is_ok_and(|(topology, now)| {
-            now.failover.pairing != Pairing::Alone
-                && now.failover.partner != caller
-                && self.region.fence.may_be_replaced(&topology, &now)
-        })
     }
 
     /// Closes the present timestamp in the channels whose owners answer in time.

@@ -4,10 +4,7 @@
 use std::{pin::pin, time::Duration};
 
 use futures::{StreamExt, future::try_join_all};
-use holdfast_meta::{
-    keys,
-    topology::{Group, SiteId},
-};
+use holdfast_meta::{keys, topology::Group};
 use holdfast_node_api::stream_node::ChannelCheck;
 use holdfast_proto::admin::{self as pb, follow_message::Body};
 use holdfast_types::{Code, Failure};
@@ -30,7 +27,6 @@ impl Feed {
     pub(super) async fn bridge_outage(
         &self,
         group: &Group,
-        caller: SiteId,
         request: &pb::FollowRequest,
         logs: &mut Logs,
     ) -> Result<(), Failure> {
@@ -78,7 +74,7 @@ impl Feed {
             }
         };
         tokio::select! {
-            never = self.close_timestamps(group, caller, &closing) => match never {},
+            never = self.close_timestamps(group, &closing) => match never {},
             sent = sending => sent,
         }
     }
