@@ -4,9 +4,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use holdfast_meta::{Catalog, MemoryStore, Txn, envelope, keys, testing::new_collection};
+use holdfast_meta::{
+    Catalog, MemoryStore, Txn,
+    catalog::inventory::RecordedChange,
+    envelope, keys,
+    testing::new_collection,
+    topology::{Site, Topology},
+};
 use holdfast_runtime::SystemClock;
-use holdfast_types::{Epoch, FileRole, SegmentId, ShardId};
+use holdfast_types::{DatabaseId, Epoch, FileRole, SegmentId, ShardId};
 use object_store::{ObjectMeta, ObjectStoreExt, memory::InMemory, path::Path};
 use tokio::{
     task::JoinHandle,
@@ -562,13 +568,14 @@ async fn a_standby_awaits_no_first_rows_that_were_purged_or_trimmed() {
             copied_keys: parking_lot::Mutex::default(),
         };
         let mut files = Files::default();
-        // The files may still be on their way from the primary.
-        Box::pin(session.copy_first_rows(&mut files))
-            .await
-            .unwrap_err();
-        match is_purged {
-            true => first.write_purge(world.parts.now(), id).await.unwrap(),
-            false => wipe(&world.first, "history").await,
+        if is_purged {
+            // The files may still be on their way from the primary.
+            Box::pin(session.copy_first_rows(&mut files))
+                .await
+                .unwrap_err();
+            first.write_purge(world.parts.now(), id).await.unwrap();
+        } else {
+            wipe(&world.first, "history").await;
         }
         Box::pin(session.copy_first_rows(&mut files)).await.unwrap();
         let listing = session.history.list().await.unwrap();
@@ -577,5 +584,55 @@ async fn a_standby_awaits_no_first_rows_that_were_purged_or_trimmed() {
             listing.bases_of(id, ts)[0].kind == Kind::Base(Some(id)),
             is_purged
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_past_at_a_standby_begins_later_while_first_rows_are_missing() {
+    for is_dropped in [true, false] {
+        let mut world = World::new("ours", bucket()).await;
+        world.restart().await;
+        // Between two looks of the lane.
+        sleep(Duration::from_millis(100)).await;
+        let (ts, branch) = (world.parts.now(), world.create("branch").await);
+        let id = branch.collection;
+        world.write(false).await;
+        let file = world.flush(branch).await;
+        let first = History::new(Arc::clone(&world.parts.manifests));
+        let base = first.present_base(Some(id)).await.unwrap();
+        first.write_base(Timestamp(1), None, &base).await.unwrap();
+        first.write_base(ts, Some(id), &base).await.unwrap();
+        let store = world.parts.manifests.store();
+        let rows = store.get_named(file.as_str()).await.unwrap();
+        store.delete_named(file.as_str()).await.unwrap();
+        world.write(false).await;
+        world.flush(branch).await;
+        if is_dropped {
+            world.drop_collection("branch", branch).await;
+        }
+        let change = RecordedChange {
+            ts,
+            database: DatabaseId(1),
+            collection: Some(id),
+            name: "branch".to_owned(),
+            is_creation: true,
+            has_base: true,
+        };
+        let topology = Topology::alone(Site::default()).to_bytes();
+        let txn = change.add_to(Txn::new().put(keys::TOPOLOGY, topology));
+        world.parts.meta.txn(txn).await.map(drop).unwrap();
+
+        // Before the next regular base.
+        sleep(Duration::from_secs(2)).await;
+        let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
+        let second = History::new(Arc::new(manifests));
+        let listing = second.list().await.unwrap();
+        assert!(listing.purged(id) > ts, "{is_dropped}");
+        assert_eq!(listing.bases_of(id, ts)[0].kind, Kind::Base(Some(id)));
+
+        store.put_named(file.as_str(), rows).await.unwrap();
+        world.restart().await;
+        assert!(world.has(&file).await, "{is_dropped}");
+        assert_eq!(second.list().await.unwrap().purged(id), Timestamp::ZERO);
     }
 }

@@ -96,6 +96,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             }
         }
     ),
+    scenario!(a_branch_that_never_reaches_a_standby_leaves_no_hole, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
     scenario!(a_drop_during_a_trim_keeps_its_past, || Layout::of(&[
         Bucket
     ])),
@@ -493,6 +499,20 @@ async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -
     };
     let second = cx.pick(&site.second_bucket)?.machine;
     cx.cut(&[site.nodes[0].machine], &[second], unseen).await
+}
+
+/// The last checks bootstrap the standby's second bucket.
+async fn a_branch_that_never_reaches_a_standby_leaves_no_hole(cx: Context) -> Done {
+    let name = cx.table()?.name();
+    cx.sleep(1000..1100).await;
+    let unseen = async {
+        cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
+        cx.drop_copy("default", "brief").await?;
+        cx.admin(0, &["store", "purge", "brief"]).await?.success()
+    };
+    let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    cx.cut(&[east], &[west], unseen).await?;
+    cx.wait_for_sites().await
 }
 
 async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
