@@ -54,6 +54,7 @@ pub(super) struct Files {
     /// The last flush marks and the last base that this session has written.
     marks: BTreeMap<ChannelId, FlushMark>,
     base: Option<Shards>,
+    is_base_requested: bool,
 }
 
 impl Files {
@@ -80,6 +81,11 @@ impl Files {
         }
     }
 
+    /// Has a base of all collections written soon, even if nothing has changed.
+    pub(super) fn request_base(&mut self) {
+        (self.base, self.is_base_requested) = (None, true);
+    }
+
     /// Refuses a second bucket with a later state of a collection than the `present` metadata. A
     /// bootstrap would prefer that state to all that are copied from now on.
     pub(super) fn check_not_ahead(&self, present: &Range) -> Result<(), Failure> {
@@ -104,7 +110,14 @@ impl Files {
         let (mut seen, mut pause) = (None::<u64>, BACKOFF);
         let mut known_gaps = 0;
         let (mut first_rows_due, mut first_rows_pause) = (Instant::now(), LOOK_EVERY);
+        let mut known_arrivals = Vec::new();
         loop {
+            // Files that never come must not delay those of other collections.
+            let arrivals = session.state.lock().await.arrivals();
+            if arrivals != known_arrivals {
+                known_arrivals = arrivals;
+                (first_rows_due, first_rows_pause) = (Instant::now(), LOOK_EVERY);
+            }
             if seen.is_some() && Instant::now() >= first_rows_due {
                 first_rows_pause = match Box::pin(session.copy_first_rows(self)).await {
                     Ok(()) => LOOK_EVERY,
@@ -118,7 +131,8 @@ impl Files {
             let began = Instant::now();
             // The next flush mark may close a new gap, and a bootstrap fails until then.
             let gaps = session.lanes().values().filter(|it| it.has_gap()).count();
-            if gaps > std::mem::replace(&mut known_gaps, gaps) || self.owed.needs_base() {
+            let needs_base = std::mem::take(&mut self.is_base_requested) || self.owed.needs_base();
+            if gaps > std::mem::replace(&mut known_gaps, gaps) || needs_base {
                 base_due = began;
             }
             let mut state = session.state.lock().await;

@@ -1,4 +1,7 @@
 //! Copies the bases of the collections that a standby site has received as restores or branches.
+//!
+//! Their files may never come: the primary may have deleted them, or be lost. That looks like a delay
+//! from here, so a purge lets the collection's past begin later for as long as they are missing.
 
 use std::sync::Arc;
 
@@ -6,7 +9,7 @@ use holdfast_meta::keys;
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::{Session, files::Files};
-use crate::history::{Entry, History, Kind};
+use crate::history::{Entry, History, Kind, Listing};
 
 impl Session<'_> {
     /// Copies each awaited base whose files have reached the first store. Fails if one is left.
@@ -22,8 +25,8 @@ impl Session<'_> {
                 kind: Kind::Base(Some(id)),
             };
             let is_needed = listing.oldest_base().is_some_and(|oldest| oldest.ts < ts)
-                && !listing.bases_of(id, ts).contains(&entry);
-            if is_needed && let Err(failure) = self.settle_base(id, entry, files).await {
+                && (!listing.bases_of(id, ts).contains(&entry) || listing.purged(id) > ts);
+            if is_needed && let Err(failure) = self.settle_base(id, entry, &listing, files).await {
                 outcome = Err(failure);
                 continue;
             }
@@ -33,52 +36,94 @@ impl Session<'_> {
         outcome
     }
 
-    /// Copies a base. If a purge or a trim has taken its files, the collection's past begins later.
+    /// Copies a base, or else lets the collection's past begin later. Fails while its files may still come.
     async fn settle_base(
         &self,
         id: CollectionId,
         entry: Entry,
+        listing: &Listing,
         files: &mut Files,
     ) -> Result<(), Failure> {
         let failure = match self.copy_base(id, entry, files).await {
+            Ok(()) => return self.delete_purges(id, listing, files).await,
             Err(failure) if failure.code == Code::Corrupt => failure,
-            copied => return copied,
+            Err(failure) => return Err(failure),
         };
         let first = History::new(Arc::clone(&self.parts.manifests));
-        let listing = first.list().await?;
-        let is_trimmed = listing.oldest_base().is_none_or(|it| it.ts > entry.ts);
-        if !is_trimmed && listing.purged(id) <= entry.ts {
-            return Err(failure);
+        let kept = first.list().await?;
+        let is_trimmed = kept.oldest_base().is_none_or(|it| it.ts > entry.ts);
+        let base = match is_trimmed {
+            true => None,
+            false => Some(first.base(entry).await?),
+        };
+        if listing.purged(id) <= entry.ts {
+            let shards = base.as_ref().map_or(1, |it| it.manifests().len());
+            let until = self.later_beginning(id, entry.ts, shards, files).await?;
+            let until = until.ok_or_else(|| failure.clone())?;
+            self.history.write_purge(until, id).await?;
         }
-        let until = self.later_beginning(id).await?;
-        let until = until.filter(|ts| *ts > entry.ts).ok_or(failure)?;
-        self.history.write_purge(until, id).await?;
         // The inventory still expects the base.
-        if !is_trimmed {
-            let stored = first.read(entry).await?;
-            self.history.write(entry, &stored).await?;
+        if let Some(base) = base
+            && !listing.bases_of(id, entry.ts).contains(&entry)
+        {
+            self.history.write_base(entry.ts, Some(id), &base).await?;
+        }
+        match is_trimmed || kept.purged(id) > entry.ts {
+            true => Ok(()),
+            false => Err(failure),
+        }
+    }
+
+    async fn delete_purges(
+        &self,
+        id: CollectionId,
+        listing: &Listing,
+        files: &mut Files,
+    ) -> Result<(), Failure> {
+        for entry in Vec::from_iter(listing.entries()) {
+            if entry.kind == Kind::Purge(id) {
+                // It may also stand for the files of a later base.
+                files.owed.search_again();
+                self.second.delete_named(&entry.name(self.timeline)).await?;
+            }
         }
         Ok(())
     }
 
-    /// From when on a collection needs no base of its own. A base of all collections may lack its shards,
-    /// because the site was behind.
-    async fn later_beginning(&self, id: CollectionId) -> Result<Option<Timestamp>, Failure> {
+    /// From when on a collection that was `created` with rows in this number of `shards` needs no base of
+    /// its own. A base of all collections may lack them, because the site was behind. Asks for a new one if
+    /// that would have them.
+    async fn later_beginning(
+        &self,
+        id: CollectionId,
+        created: Timestamp,
+        shards: usize,
+        files: &mut Files,
+    ) -> Result<Option<Timestamp>, Failure> {
         let is_dropped = !self.is_defined(id).await?;
+        let arrival = self.state.lock().await.arrival(id);
+        // A collection that was opened after a failover has no more manifests to wait for.
+        let (after, mut needed) = match arrival.lost_until > created {
+            true => (arrival.lost_until, 0),
+            false => (created, shards),
+        };
         let listing = self.history.list().await?;
-        let (mut beginning, mut most) = (is_dropped.then_some(listing.newest()), 0);
+        let mut beginning = (is_dropped && listing.newest() > created).then_some(listing.newest());
         for entry in Vec::from_iter(listing.bases()) {
-            if entry.kind == Kind::Base(None) {
+            if entry.kind == Kind::Base(None) && entry.ts > after {
                 let base = self.history.base(entry).await?;
                 let count = base
                     .manifests()
                     .keys()
                     .filter(|it| it.collection == id)
                     .count();
-                if count > most {
-                    (beginning, most) = (Some(entry.ts), count);
+                if count >= needed {
+                    (beginning, needed) = (Some(entry.ts), count + 1);
                 }
             }
+        }
+        if beginning.is_none() && arrival.pointers >= needed && after < self.parts.now() {
+            files.request_base();
         }
         Ok(beginning)
     }

@@ -35,6 +35,10 @@ impl Owed {
         self.manifests.extend(by_path);
     }
 
+    pub(super) fn search_again(&mut self) {
+        self.has_searched = false;
+    }
+
     /// Whether a collection's past has to begin at a new base of all collections.
     pub(super) fn needs_base(&self) -> bool {
         !self.lost.is_empty()

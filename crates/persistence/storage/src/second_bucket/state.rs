@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_meta::{
     Changes, Definition, Event, Range, catalog::inventory::RecordedChange, envelope, keys,
+    topology::Topology,
 };
 use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 
@@ -47,6 +48,17 @@ pub(super) struct Shards {
     pub(super) channels: BTreeMap<CollectionId, Vec<ChannelId>>,
     /// The timestamp of the last change in the history.
     pub(super) changed: Timestamp,
+}
+
+/// How far a restored collection has come at a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Arrival {
+    id: CollectionId,
+    is_known: bool,
+    /// The number of its shards that have a manifest.
+    pub(super) pointers: usize,
+    /// See [`Topology::lost_until`].
+    pub(super) lost_until: Timestamp,
 }
 
 /// The metadata at one revision.
@@ -321,6 +333,22 @@ impl State {
     pub(super) fn knows(&self, id: CollectionId) -> bool {
         let known = [keys::collection(id), keys::restoring(id)];
         known.iter().any(|key| self.definitions.contains_key(key))
+    }
+
+    pub(super) fn arrival(&self, id: CollectionId) -> Arrival {
+        let stored = self.definitions.get(keys::TOPOLOGY);
+        let topology = stored.and_then(|it| Topology::from_bytes(it.value.as_ref()?).ok());
+        Arrival {
+            id,
+            is_known: self.knows(id),
+            pointers: self.with_prefix(&keys::manifests(id)).len(),
+            lost_until: topology.map_or(Timestamp::ZERO, |it| it.lost_until(id)),
+        }
+    }
+
+    /// How far the awaited collections have come.
+    pub(super) fn arrivals(&self) -> Vec<Arrival> {
+        self.awaited.keys().map(|id| self.arrival(*id)).collect()
     }
 
     /// The shards of the collections that clients see.
