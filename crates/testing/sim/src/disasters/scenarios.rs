@@ -105,6 +105,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_drop_during_a_trim_keeps_its_past, || Layout::of(&[
         Bucket
     ])),
+    scenario!(imported_files_that_a_trim_frees_are_no_damage, || {
+        let mut layout = Layout::of(&[Folder]);
+        layout.settings.set("import.direct_bytes_min", 1);
+        layout
+    }),
+    scenario!(an_expired_past_is_no_damage_after_a_restart, || {
+        Layout::of(&[Folder])
+    }),
     scenario!(a_bootstrap_with_intact_logs_reports_a_lost_import, || {
         let mut layout = Layout::of(&[Combined]);
         layout.settings.set("import.direct_bytes_min", 1);
@@ -540,6 +548,48 @@ async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
     let (trimmed, dropped) = cx.delay(&from, &to, Duration::from_millis(30), both).await;
     trimmed?.success()?;
     dropped?;
+    cx.admin(0, &["store", "scrub"]).await?.success()
+}
+
+async fn imported_files_that_a_trim_frees_are_no_damage(cx: Context) -> Done {
+    let (client, unflushed) = (cx.client()?, cx.table()?);
+    let table = client.create_plain_table().await?;
+    cx.disasters.was_trimmed.set(true);
+    cx.disasters.past.is_shortened.set(true);
+    let is_trimmed = Cell::new(false);
+    let trim = Box::pin(async {
+        let done = cx.admin(0, &["store", "trim", "--keep", "0s"]).await;
+        is_trimmed.set(true);
+        done?.success()
+    });
+    let imports = Box::pin(async {
+        while !is_trimmed.get() {
+            // It holds the checkpoint back, so the archive keeps the records of merged imports.
+            client.write(&unflushed).await?;
+            client.import(&table).await?;
+            cx.sleep(500..700).await;
+        }
+        anyhow::Ok(())
+    });
+    tokio::try_join!(trim, imports)?;
+    cx.admin(0, &["store", "scrub"]).await?.success()
+}
+
+async fn an_expired_past_is_no_damage_after_a_restart(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let table = client.create_plain_table().await?;
+    cx.disasters.past.is_shortened.set(true);
+    let properties = vec![holdfast_proto::kv::pair("recovery.window", "20s")];
+    let shorten = request!(AlterCollectionRequest for table { properties });
+    client.change("AlterCollection", shorten).await?;
+    client.write(&table).await?;
+    client.flush(&table).await?;
+    client.drop_table(&table).await?;
+    // Its files go, while the server's window keeps the base of the drop.
+    cx.sleep(60_000..61_000).await;
+    site.nodes[0].machine.lose_power();
+    site.start();
+    cx.sleep(2000..2100).await;
     cx.admin(0, &["store", "scrub"]).await?.success()
 }
 
