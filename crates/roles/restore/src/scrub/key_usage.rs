@@ -75,10 +75,11 @@ impl RestoreService {
             note(&pass.name_of(meta.id), manifests.map(drop));
         }
 
+        let known = self.retention().await?;
         let (mut window, mut second) = (Needs::default(), Needs::default());
         note(
             "recovery window",
-            Box::pin(pass.add_window(&[], &mut window)).await,
+            Box::pin(pass.add_window(&known, &[], &mut window)).await,
         );
         let listing = async {
             if let Some(target) = pass.second().await? {
@@ -87,7 +88,7 @@ impl RestoreService {
             Ok(())
         };
         note("second bucket", Box::pin(listing).await);
-        let (known, snapshot) = (self.retention().await?, self.parts.catalog.snapshot());
+        let snapshot = self.parts.catalog.snapshot();
         for (place, needs, counted) in [
             ("recovery window", window, live),
             ("second bucket", second, HashSet::new()),

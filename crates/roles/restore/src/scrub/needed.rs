@@ -14,6 +14,7 @@ use holdfast_storage::{
 use holdfast_types::{Code, CollectionId, Failure, ShardId, Timestamp};
 
 use super::{Pass, pass::Target, unless_damaged};
+use crate::window::Retention;
 
 /// An object, and what needs it.
 #[derive(Clone)]
@@ -108,7 +109,8 @@ impl Pass<'_> {
             self.add_retained(target, imported, &mut needs).await?;
         } else if !self.request.only_live {
             self.add_own_backups(&mut needs).await?;
-            self.add_window(imported, &mut needs).await?;
+            let kept = self.service.restorable_retention().await?;
+            self.add_window(&kept, imported, &mut needs).await?;
         }
         Ok(needs)
     }
@@ -195,13 +197,14 @@ impl Pass<'_> {
 
     pub(super) async fn add_window(
         &self,
+        kept: &Retention,
         imported: &[ObjectInfo],
         needs: &mut Needs,
     ) -> Result<(), Failure> {
-        let kept = self.service.retention().await?;
-        let mut begins = HashMap::new();
+        let (mut begins, mut firsts) = (HashMap::new(), HashMap::new());
         for (id, it) in &kept.collections {
             begins.insert(*id, self.kept_since(&kept.listing, *id, it.window).await?);
+            firsts.extend(kept.first_base(*id).map(|base| (*id, base)));
         }
         for entry in Vec::from_iter(kept.listing.bases()) {
             let Some(base) = unless_damaged(self.first.history.base(entry).await)? else {
@@ -215,11 +218,16 @@ impl Pass<'_> {
                         .await?;
                 }
             }
-        }
-        for object in imported {
-            let begin = begins.get(&object.path.name().collection());
-            if kept.replays.need(&object.path) && begin == Some(&Timestamp::ZERO) {
-                needs.add(object, &self.past_of(object).into(), None);
+            // Not by `kept.replays`, which has every imported file if it is unknown where replays begin.
+            let base = [base];
+            for object in imported {
+                if let Some(shard) = object.path.name().shard()
+                    && firsts.get(&shard.collection) == Some(&entry)
+                    && begins.get(&shard.collection) == Some(&Timestamp::ZERO)
+                    && is_replayed(&self.first, &base, shard, object).await?
+                {
+                    needs.add(object, &self.past_of(object).into(), None);
+                }
             }
         }
         Ok(())

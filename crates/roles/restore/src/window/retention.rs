@@ -31,6 +31,12 @@ pub(crate) struct Retained {
     pub(crate) horizon: Option<Timestamp>,
 }
 
+impl Retained {
+    fn keep_from(&mut self, horizon: Option<Timestamp>) {
+        self.horizon = horizon.filter(|ts| self.dropped.is_none_or(|dropped| dropped >= *ts));
+    }
+}
+
 /// The history, and what it needs.
 #[derive(Clone)]
 pub(crate) struct Retention {
@@ -46,13 +52,22 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// For each collection, the base from which the start of its window is replayed.
+    /// The base from which the start of a collection's window is replayed. The history may be shorter
+    /// than the window.
+    pub(crate) fn first_base(&self, id: CollectionId) -> Option<Entry> {
+        let horizon = self.collections.get(&id)?.horizon?;
+        let start = horizon.max(self.listing.oldest_base()?.ts);
+        self.listing.bases_of(id, start).first().copied()
+    }
+
+    /// The timestamp of that base for each collection with a horizon; zero if there is no history.
     fn first_bases(&self) -> HashMap<CollectionId, Timestamp> {
-        let firsts = self.collections.iter().filter_map(|(id, it)| {
-            let bases = self.listing.bases_of(*id, it.horizon?);
-            Some((*id, bases.first().map_or(Timestamp::ZERO, |base| base.ts)))
-        });
-        firsts.collect()
+        let first = |id| self.first_base(id).map_or(Timestamp::ZERO, |base| base.ts);
+        self.collections
+            .iter()
+            .filter(|(_, it)| it.horizon.is_some())
+            .map(|(id, _)| (*id, first(*id)))
+            .collect()
     }
 
     /// The timestamps of the bases of all collections, in order.
@@ -138,6 +153,17 @@ impl RestoreService {
         self.retention_since(None).await
     }
 
+    /// What the moments need that can be restored. Until the clock is proven, [`Self::retention`] also
+    /// has earlier ones, whose files may have been deleted before the start.
+    pub(crate) async fn restorable_retention(&self) -> Result<Retention, Failure> {
+        let mut kept = self.horizons(Timestamp::ZERO).await?;
+        for it in kept.collections.values_mut() {
+            it.keep_from(it.horizon.map(|ts| ts.max(self.start_of_window(it.window))));
+        }
+        self.read_bases(&mut kept).await?;
+        Ok(kept)
+    }
+
     /// Like [`Self::retention`], but reads no base if the windows need the same ones as `earlier`. That
     /// may overlook a repair, so nothing may be deleted by the result.
     pub(crate) async fn retention_since(
@@ -221,7 +247,7 @@ impl RestoreService {
                 Timestamp::ZERO
             };
             let own = horizon(it.window).map(|ts| ts.max(created).max(listing.purged(*id)));
-            it.horizon = own.filter(|ts| it.dropped.is_none_or(|dropped| dropped >= *ts));
+            it.keep_from(own);
         }
         Ok(Retention {
             listing,
