@@ -22,11 +22,11 @@ impl Sites for Region {
         self.link.channel(address)
     }
 
-    fn may_have_other_primary(&self, channel: ChannelId) -> bool {
+    fn may_miss_failover(&self, channel: ChannelId) -> bool {
         let snapshot = self.catalog.snapshot();
         snapshot
             .topology()
-            .is_some_and(|it| self.fence.may_have_other_primary(it, it.group_of(channel)))
+            .is_some_and(|it| self.fence.may_miss_failover(it, it.group_of(channel)))
     }
 
     async fn revision(&self) -> Result<u64, Failure> {

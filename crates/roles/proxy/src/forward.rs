@@ -56,8 +56,8 @@ pub trait Sites: Send + Sync {
     /// The URL is invalid, or a certificate can't be read.
     fn channel(&self, address: &str) -> Result<Channel, Failure>;
 
-    /// Whether another site may be the primary of a channel.
-    fn may_have_other_primary(&self, channel: ChannelId) -> bool;
+    /// Whether a channel may have a later primary than the one whose records this site has.
+    fn may_miss_failover(&self, channel: ChannelId) -> bool;
 
     /// A revision of this site's metadata after all changes so far, which standby sites reach
     /// without delay.

@@ -17,6 +17,7 @@
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
 //! | `scenarios`            | scripts for the faults that seeds have found                     |
+//! | `stale_reads`          | those about reads at a site that is behind or replaced           |
 
 mod backups;
 mod bootstrap;
@@ -33,6 +34,7 @@ mod restores;
 mod salvage;
 mod scenarios;
 mod snapshots;
+mod stale_reads;
 mod survey;
 mod undo;
 
@@ -56,6 +58,7 @@ use crate::{
 
 pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
+pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;
 
 pub(crate) const OPERATIONS: &[&[Operation]] = &[
     backups::OPERATIONS,

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join;
-use holdfast_meta::topology::{Group, Pairing, SiteId, Topology};
+use holdfast_meta::topology::{Group, Pairing, Phase, SiteId, Topology};
 use holdfast_node_api::stream_node::LaterTerm;
 use holdfast_sites::Synchronous;
 use holdfast_stream_node::WriteGuard;
@@ -148,11 +148,13 @@ impl Fence {
         Ok(topology.is_home(group) && group.term == term)
     }
 
-    /// Whether another site may be the primary of a group, as far as this process can tell without
-    /// waiting.
-    pub(crate) fn may_have_other_primary(&self, topology: &Topology, group: &Group) -> bool {
+    /// Whether a group may have a later primary than the one whose records this site has, as far as
+    /// this process can tell without waiting.
+    pub(crate) fn may_miss_failover(&self, topology: &Topology, group: &Group) -> bool {
         if !topology.is_home(group) {
-            return true;
+            // Of two sites, only this one could have taken over.
+            return topology.sites.len() > 2
+                || matches!(group.phase, Phase::Fenced | Phase::Seeding);
         }
         let (leases, now) = (self.leases_of(&group.name), self.clock.monotonic());
         leases.permit(group, self.policy, now) == Permit::NotYet

@@ -52,13 +52,20 @@ pub(crate) fn guarantee(
         true => meta.consistency,
         false => requested.consistency_level,
     };
-    // Only the primary can tell by a timestamp that it has a client's writes. One that was replaced,
-    // and the sites that follow it, pass the timestamps of its successor without those writes.
+    // A client that names no timestamp, as over REST, may have written through another site.
+    if level == level::SESSION
+        && guarantee == Guarantee::AtLeast(Timestamp::ZERO)
+        && meta.shards.first().is_some_and(is_followed)
+    {
+        return Ok(Guarantee::Strong);
+    }
+    // A replaced primary, and the sites that follow it, pass the timestamps of its successor without
+    // those writes.
     if level != level::BOUNDED
         && !(1..TIMESTAMP_MIN).contains(&requested.guarantee_timestamp)
         && guarantee == Guarantee::AtLeast(Timestamp(requested.guarantee_timestamp))
         && let (Some(sites), Some(channel)) = (&proxy.sites, meta.shards.first())
-        && sites.may_have_other_primary(*channel)
+        && sites.may_miss_failover(*channel)
     {
         return Ok(Guarantee::Strong);
     }

@@ -1,0 +1,227 @@
+//! Scripts in which a site could answer a read without the writes of another.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::ensure;
+use holdfast_proto::milvus::milvus::QueryResults;
+use holdfast_sim_os::Disk;
+use holdfast_types::Timestamp;
+
+use super::PATIENCE;
+use crate::{
+    ConsistencyLevel::{Bounded, Eventually, Session, Strong},
+    Context, Done, Layout, Scenario,
+    Shape::Folder,
+    model::View,
+    now,
+};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    scenario!(
+        a_strong_read_shows_nothing_that_a_failover_takes_back,
+        || {
+            let mut layout = Layout::of(&[Folder, Folder]);
+            layout.settings.set("region.synchronous", "wait");
+            layout
+        }
+    ),
+    scenario!(a_session_read_misses_no_write_of_the_next_primary, || {
+        Layout {
+            witness: true,
+            ..Layout::of(&[Folder, Folder, Folder])
+        }
+    }),
+    scenario!(a_third_site_answers_no_session_read_by_itself, || {
+        Layout::of(&[Folder, Folder, Folder])
+    }),
+    scenario!(a_bootstrap_closes_no_timestamp_at_a_standby, || Layout::of(
+        &[Folder, Folder]
+    )),
+    scenario!(a_strong_read_that_outlasts_its_term_misses_no_write, || {
+        Layout {
+            witness: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
+    scenario!(a_strong_read_at_a_standby_sees_a_restore_in_place, || {
+        Layout::of(&[Folder, Folder])
+    }),
+];
+
+async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> Done {
+    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    super::failovers::wait_for_partner(&cx).await;
+    let mut client = cx.client_at(0)?;
+    let idle = client.create_table("default").await?;
+    client.write(&idle).await?;
+    client.flush(&idle).await?;
+    client.patience = Duration::from_secs(1);
+    let apart = async {
+        ensure!(
+            client.write_keys(&table, &[1]).await.is_err(),
+            "it was acknowledged"
+        );
+        let read = client.check_table(&table).await;
+        ensure!(
+            read.is_err(),
+            "a Strong read has seen a write that only one site has"
+        );
+        client.check_table(&idle).await
+    };
+    cx.cut(&east.machines(), &west.machines(), apart).await?;
+    cx.retry(PATIENCE, async || client.check_table(&table).await)
+        .await
+}
+
+/// Waits until all sites have the rows, and returns the one that would take over from the first.
+async fn successor(cx: &Context) -> anyhow::Result<usize> {
+    let find = async || {
+        for site in cx.sites() {
+            cx.client_at(site.index)?.check_table(&cx.table()?).await?;
+        }
+        let protection = &cx.groups_at(0).await?[0].protection;
+        ensure!(protection.automatic_failover, "the primary is alone");
+        cx.pick(
+            cx.sites()
+                .iter()
+                .position(|it| it.name == protection.partner),
+        )
+    };
+    Box::pin(cx.retry(PATIENCE, find)).await
+}
+
+async fn wait_for_take_over(cx: &Context, site: usize) -> Done {
+    let has_taken_over = async || {
+        cx.groups_at(site).await?;
+        ensure!(cx.primary() == site, "it has not taken over");
+        Ok(())
+    };
+    Box::pin(cx.retry(PATIENCE, has_taken_over)).await
+}
+
+/// The third site goes on following the former primary.
+async fn a_session_read_misses_no_write_of_the_next_primary(cx: Context) -> Done {
+    let (table, next) = (cx.table()?, successor(&cx).await?);
+    let behind = [0, 3 - next];
+    let apart = async {
+        wait_for_take_over(&cx, next).await?;
+        cx.client_at(next)?.write_keys(&table, &[1]).await?;
+        cx.sleep(1000..1100).await;
+        for site in behind {
+            let client = cx.client_at(site)?;
+            let read = client.check_level(&table, Session).await;
+            ensure!(read.is_err(), "{} has answered", client.node.name);
+            client.read_all("default", &table.name(), Bounded).await?;
+        }
+        anyhow::Ok(())
+    };
+    let these = behind.map(|site| cx.site(site).nodes[0].machine);
+    let those = [
+        cx.site(next).nodes[0].machine,
+        cx.pick(&cx.witness)?.machine,
+    ];
+    cx.cut(&these, &those, Box::pin(apart)).await?;
+    cx.wait_for_sites().await
+}
+
+/// It has passed the session's timestamp, but can't tell which primary has issued that.
+async fn a_third_site_answers_no_session_read_by_itself(cx: Context) -> Done {
+    let (table, west) = (cx.table()?, cx.client_at(1)?);
+    cx.client_at(0)?.write_keys(&table, &[1]).await?;
+    cx.retry(PATIENCE, async || west.check_level(&table, Session).await)
+        .await?;
+    let read = Box::pin(west.check_level(&table, Session));
+    let read = cx
+        .cut(&cx.site(0).machines(), &cx.site(1).machines(), read)
+        .await;
+    ensure!(read.is_err(), "it has answered");
+    cx.wait_for_sites().await
+}
+
+/// The site lacks a write from before its bootstrap.
+async fn a_bootstrap_closes_no_timestamp_at_a_standby(cx: Context) -> Done {
+    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    cx.sleep(2000..2100).await;
+    cx.client_at(1)?.check_table(&table).await?;
+    let apart = async {
+        cx.client_at(0)?.write_keys(&table, &[1]).await?;
+        cx.sleep(100..200).await;
+        let written_ms = u64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
+        cx.sleep(100..200).await;
+        west.kill();
+        std::fs::remove_file(west.nodes[0].data_dir().join("meta.redb"))?;
+        west.start();
+        let answers = async || {
+            cx.client_at(1)?
+                .read_all("default", &table.name(), Eventually)
+                .await?;
+            anyhow::Ok(())
+        };
+        cx.retry(PATIENCE, answers).await?;
+        let request = request!(QueryRequest for table {
+            expr: "serial > 0".to_owned(),
+            consistency_level: Bounded.into(),
+            guarantee_timestamp: Timestamp::from_unix_ms(written_ms).0,
+        });
+        let read: Result<QueryResults, _> = cx.client_at(1)?.call("Query", request).await;
+        ensure!(read.is_err(), "it has answered without the write");
+        anyhow::Ok(())
+    };
+    cx.cut(&east.machines(), &west.machines(), Box::pin(apart))
+        .await?;
+    cx.wait_for_sites().await
+}
+
+/// The read waits for a lease until its site hears of the next term.
+async fn a_strong_read_that_outlasts_its_term_misses_no_write(cx: Context) -> Done {
+    let (table, next) = (cx.table()?, successor(&cx).await?);
+    let (east, name) = (cx.client_at(0)?, table.name());
+    let mut read = Box::pin(east.read_all("default", &name, Strong));
+    let apart = async {
+        wait_for_take_over(&cx, next).await?;
+        cx.client_at(next)?.delete_keys(&table, &[1]).await?;
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut read).await;
+        ensure!(early.is_err(), "the read has not waited");
+        anyhow::Ok(())
+    };
+    let others = [
+        cx.site(next).nodes[0].machine,
+        cx.pick(&cx.witness)?.machine,
+    ];
+    cx.cut(&[east.node.machine], &others, Box::pin(apart))
+        .await?;
+    if let Ok(rows) = read.await {
+        ensure!(
+            rows.iter().all(|row| row.key != 1),
+            "it shows a deleted row"
+        );
+    }
+    cx.wait_for_sites().await
+}
+
+async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done {
+    let (table, west) = (cx.table()?, cx.client_at(1)?);
+    cx.admin(0, &["backup", "create", "first"])
+        .await?
+        .success()?;
+    let contents = cx.model.contents(&table, &View::between(now(), now()));
+    cx.client_at(0)?.delete_keys(&table, &[1, 2, 3]).await?;
+    cx.retry(PATIENCE, async || west.check_table(&table).await)
+        .await?;
+    west.node
+        .machine
+        .set_disk(Disk::Slow(Duration::from_millis(50)));
+    let target = cx.replaceable(&table)?;
+    cx.replace(
+        &target,
+        contents,
+        &["restore", "collection", &target.name, "--from", "first"],
+    )
+    .await?;
+    // It may be refused until the files have arrived, but never lacks the three rows.
+    let read = cx
+        .retry(PATIENCE, async || west.check_table(&table).await)
+        .await;
+    west.node.machine.set_disk(Disk::Healthy);
+    read
+}
