@@ -307,7 +307,9 @@ async fn a_branch_that_never_reaches_a_standby_leaves_no_hole(cx: Context) -> Do
         cx.admin(0, &["store", "purge", "brief"]).await?.success()
     };
     let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    cx.site(1).takes_clients.set(false);
     cx.cut(&[east], &[west], unseen).await?;
+    cx.site(1).takes_clients.set(true);
     cx.wait_for_sites().await
 }
 
