@@ -68,6 +68,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             ..Layout::of(&[Folder, Folder])
         }
     }),
+    scenario!(
+        a_past_that_is_trimmed_before_it_arrives_is_no_damage,
+        || Layout::of(&[Folder, Folder])
+    ),
     scenario!(a_drop_during_a_trim_keeps_its_past, || Layout::of(&[
         Bucket
     ])),
@@ -305,6 +309,25 @@ async fn a_branch_that_never_reaches_a_standby_leaves_no_hole(cx: Context) -> Do
         cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
         cx.drop_copy("default", "brief").await?;
         cx.admin(0, &["store", "purge", "brief"]).await?.success()
+    };
+    let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    cx.site(1).takes_clients.set(false);
+    cx.cut(&[east], &[west], unseen).await?;
+    cx.site(1).takes_clients.set(true);
+    cx.wait_for_sites().await
+}
+
+/// The last checks scrub both sites. Unlike a purge, a trim leaves no note at the primary.
+async fn a_past_that_is_trimmed_before_it_arrives_is_no_damage(cx: Context) -> Done {
+    let name = cx.table()?.name();
+    cx.disasters.was_trimmed.set(true);
+    cx.disasters.past.is_shortened.set(true);
+    cx.sleep(1000..1100).await;
+    let unseen = async {
+        cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
+        cx.drop_copy("default", "brief").await?;
+        let trim = ["store", "trim", "--keep", "0s"];
+        cx.admin(0, &trim).await?.success()
     };
     let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
     cx.site(1).takes_clients.set(false);
