@@ -39,7 +39,10 @@ use tokio::sync::OnceCell;
 pub use self::inventory::{Hole, Inventory};
 use self::listing::FOLDER;
 pub use self::listing::{Entry, Kind, Listing, Subject};
-pub(crate) use self::{sites::COMPLETE, timelines::carry_over};
+pub(crate) use self::{
+    sites::{COMPLETE, UNRECEIVED},
+    timelines::carry_over,
+};
 use crate::{
     Manifest, Manifests, ObjectInfo, StorageError, envelope,
     manifests::{self, LoadError},

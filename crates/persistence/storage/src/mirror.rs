@@ -64,10 +64,11 @@ const NOT_MIRRORED: [&str; 9] = [
 pub(crate) const LOG_NODES: &str = "wal/node/";
 
 /// Whether the mirror has this key. The identity of the cluster is the only one among those of the
-/// logs. A bootstrap continues the history, so it must know since when that is complete.
+/// logs. A bootstrap continues the history, so it must know what that lacks.
 pub(crate) fn is_mirrored(key: &str) -> bool {
     key == keys::CLUSTER_ID
         || key == crate::history::COMPLETE
+        || key.starts_with(crate::history::UNRECEIVED)
         || !NOT_MIRRORED.iter().any(|prefix| key.starts_with(prefix))
 }
 

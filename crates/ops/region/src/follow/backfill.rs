@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use holdfast_backup::{Backup, snapshots::SnapshotBackups};
 use holdfast_meta::keys;
 use holdfast_proto::admin as pb;
@@ -22,6 +23,7 @@ use holdfast_storage::{
     decode_manifest,
     history::{Entry, Kind, Listing, Subject},
     imported,
+    paths::ObjectName,
 };
 use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp};
 use holdfast_wal::WalError;
@@ -160,7 +162,7 @@ impl Follower {
             history.list().await?
         };
         let bases: BTreeSet<Entry> = listing.bases().collect();
-        let mut seen = HashSet::new();
+        let (mut seen, mut lacking) = (HashSet::new(), Vec::new());
         // The newest first: recent moments are the most likely to be wanted.
         for entry in bases.iter().rev() {
             if copied.bases.contains(entry) {
@@ -177,9 +179,20 @@ impl Follower {
                 if self.has_past(&listing, shard.collection)
                     && entry.ts >= listing.purged(shard.collection)
                     && seen.insert(object.path.clone())
+                    && self.lacks(object).await?
                 {
-                    unless_lost(self.copy_manifest(*shard, object).await)?;
+                    lacking.push((*shard, object.clone()));
                 }
+            }
+        }
+        // First, because the primary may be lost before it answers.
+        self.note_lacking(&listing, &lacking, copied.bases.is_empty())
+            .await?;
+        for (shard, object) in &lacking {
+            unless_lost(self.copy_manifest(*shard, object).await)?;
+            if !self.lacks(object).await? {
+                let arrived = std::slice::from_ref(&object.path);
+                history.change_unreceived(&[], arrived).await?;
             }
         }
         copied.bases = bases;
@@ -202,6 +215,34 @@ impl Follower {
             copied.has_archive = true;
         }
         Ok(())
+    }
+
+    async fn lacks(&self, object: &ObjectInfo) -> Result<bool, Failure> {
+        Ok(self.region.store.size(&object.path).await?.is_none())
+    }
+
+    /// Records that these manifests have not arrived, so that the scrub takes them for no damage. With
+    /// `is_all` no base of the group lacks another, and obsolete notes are deleted.
+    async fn note_lacking(
+        &self,
+        listing: &Listing,
+        lacking: &[(ShardId, ObjectInfo)],
+        is_all: bool,
+    ) -> Result<(), Failure> {
+        let history = self.region.history();
+        let (mut noted, mut added) = (history.unreceived().await?, Vec::new());
+        for (_, object) in lacking {
+            if !noted.remove(&object.path) {
+                added.push(object.path.clone());
+            }
+        }
+        let mut obsolete = Vec::from_iter(noted);
+        obsolete.retain(|path| {
+            let id = path.name().collection();
+            let is_manifest = matches!(path.name(), ObjectName::Manifest { .. });
+            is_all && self.is_of_group(id) && (is_manifest || !self.has_past(listing, id))
+        });
+        Ok(history.change_unreceived(&added, &obsolete).await?)
     }
 
     fn is_of_group(&self, id: CollectionId) -> bool {
@@ -292,6 +333,24 @@ impl Follower {
         Ok(())
     }
 
+    /// Copies the files that a record names, and notes those that the primary can't give.
+    async fn copy_import(&self, payload: &Bytes) -> Result<(), Failure> {
+        let files = imported::objects(payload)?;
+        let Some(first) = files.first() else {
+            return Ok(());
+        };
+        self.note_if_dropped(first.path.name().collection()).await?;
+        let copying = self.copier.copy_imported(payload, &self.backfill.missing);
+        unless_lost(copying.await)?;
+        let (history, mut lacking) = (self.region.history(), Vec::new());
+        for file in &files {
+            if self.lacks(file).await? {
+                lacking.push(file.path.clone());
+            }
+        }
+        Ok(history.change_unreceived(&lacking, &[]).await?)
+    }
+
     async fn copy_records(
         &self,
         archive: &Archive,
@@ -306,14 +365,7 @@ impl Follower {
             }
             let mut records = Vec::new();
             for (lsn, payload) in (read.first..).map(Lsn).zip(read.payloads) {
-                if let Some(file) = imported::objects(&payload)?.first() {
-                    self.note_if_dropped(file.path.name().collection()).await?;
-                    unless_lost(
-                        self.copier
-                            .copy_imported(&payload, &self.backfill.missing)
-                            .await,
-                    )?;
-                }
+                self.copy_import(&payload).await?;
                 let epoch = Epoch(0);
                 records.push(ArchivedRecord {
                     lsn,

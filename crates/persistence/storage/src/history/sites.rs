@@ -12,10 +12,15 @@ use holdfast_meta::{
 use holdfast_types::{Code, Coded, CollectionId, Timestamp};
 
 use super::{Base, Entry, FOLDER, History, Kind, StoredKey, Subject};
-use crate::manifests::{self, LoadError};
+use crate::{
+    ObjectPath,
+    manifests::{self, LoadError},
+};
 
 /// Key of the timestamp from which the history has every change that other sites have made.
 pub(crate) const COMPLETE: &str = "coordinator/history-complete";
+/// Prefix of the paths of the objects that the past needs, and that no other site has sent.
+pub(crate) const UNRECEIVED: &str = "coordinator/history-unreceived/";
 /// Objects that are written concurrently.
 const REQUESTS: usize = 16;
 
@@ -132,6 +137,46 @@ impl History {
         }
     }
 
+    /// The objects that the past needs, and that no other site has sent. They may never come.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn unreceived(&self) -> Result<BTreeSet<ObjectPath>, LoadError> {
+        let items = self.manifests.meta().range(UNRECEIVED).await?.items;
+        let paths = items
+            .iter()
+            .filter_map(|it| it.key.strip_prefix(UNRECEIVED));
+        Ok(paths.filter_map(|it| ObjectPath::parse(it).ok()).collect())
+    }
+
+    /// Whether an object is among [`Self::unreceived`].
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn is_unreceived(&self, path: &ObjectPath) -> Result<bool, LoadError> {
+        let key = unreceived_key(path);
+        Ok(self.manifests.meta().get(&key).await?.is_some())
+    }
+
+    /// Adds objects to [`Self::unreceived`], and removes others.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn change_unreceived(
+        &self,
+        added: &[ObjectPath],
+        removed: &[ObjectPath],
+    ) -> Result<(), LoadError> {
+        let mut txn = Txn::new();
+        for path in added {
+            txn = txn.put(unreceived_key(path), Bytes::new());
+        }
+        for path in removed {
+            txn = txn.delete(unreceived_key(path));
+        }
+        self.commit(txn).await
+    }
+
     /// Stores objects of another site's history, and the keys of the inventory that come with them.
     ///
     /// # Errors
@@ -225,6 +270,10 @@ impl History {
         let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(timeline)).collect();
         Ok(store.delete_folder_except(FOLDER, &kept).await?)
     }
+}
+
+fn unreceived_key(path: &ObjectPath) -> String {
+    format!("{UNRECEIVED}{path}")
 }
 
 fn encode(ts: Timestamp) -> Bytes {

@@ -11,7 +11,7 @@ use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 
 use crate::{
     ObjectInfo, ObjectPath,
-    history::{COMPLETE, Entry, Kind, StoredKey, Subject},
+    history::{COMPLETE, Entry, Kind, StoredKey, Subject, UNRECEIVED},
     manifests,
     mirror::{KeyChange, LOG_NODES, is_mirrored},
     paths,
@@ -412,7 +412,7 @@ fn is_copied(key: &str) -> bool {
 
 /// Whether a key does not hold for the second bucket, which has its own name and its own history.
 pub(crate) fn is_about_first_store(key: &str) -> bool {
-    key == FIRST_STORE || key == COMPLETE
+    key == FIRST_STORE || key == COMPLETE || key.starts_with(UNRECEIVED)
 }
 
 /// The definition under a key. A damaged one is copied as it is, and has no history.

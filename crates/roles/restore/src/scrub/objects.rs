@@ -182,6 +182,14 @@ impl Pass<'_> {
             }
         }
         let is_back = repair.is_some();
+        // The primary may have given up a part of the past before this site could copy it.
+        if !is_back
+            && live.is_empty()
+            && !target.is_second
+            && target.history.is_unreceived(&object.path).await?
+        {
+            return Ok(false);
+        }
         if !is_back && is_index(&object.path) {
             // Whatever is restored without it builds its own.
             if live.is_empty()
