@@ -519,3 +519,19 @@ async fn only_what_no_recent_backup_needs_goes_to_a_cheaper_class() {
     assert!(!world.damage("at-10").await.is_empty());
     assert_eq!(moved(1_000).await, [1]);
 }
+
+/// A bucket's client repeats a put whose answer is lost.
+#[tokio::test]
+async fn a_backup_that_finds_its_own_document_is_complete() {
+    let world = World::new().await;
+    let (location, progress) = (&world.location, Progress::new(None));
+    let mut state = world.state(vec![world.segment(1).await]);
+    let begun = location.begin("b").await.unwrap();
+    for _ in 0..2 {
+        let made = location.complete(&begun, &state, world.store(), &progress);
+        made.await.unwrap();
+    }
+    state.ts = TS.next();
+    let other = location.complete(&begun, &state, world.store(), &progress);
+    assert_eq!(other.await.unwrap_err().code, Code::InvalidArgument);
+}
