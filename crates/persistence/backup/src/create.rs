@@ -217,12 +217,16 @@ impl Location {
     pub(crate) async fn publish(&self, backup: &Begun, made: &Backup) -> Result<(), Failure> {
         let (name, path) = (&backup.name, document(&backup.folder));
         self.check_begun(backup).await?;
-        match self.create(&path, made.encode()).await {
+        let encoded = made.encode();
+        match self.create(&path, encoded.clone()).await {
             Err(taken) if taken.code == Code::Conflict => {
-                return Err(Failure::invalid(format!(
-                    "a backup {name} was completed in {} meanwhile",
-                    self.name()
-                )));
+                // A put that is repeated after a lost answer finds its own document.
+                if self.get(&path).await? != Some(encoded) {
+                    return Err(Failure::invalid(format!(
+                        "a backup {name} was completed in {} meanwhile",
+                        self.name()
+                    )));
+                }
             }
             done => done?,
         }
