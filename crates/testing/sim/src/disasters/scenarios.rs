@@ -240,6 +240,9 @@ async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
     let undone = cx.disasters.past.undone.open(&table, now());
     let restore: &[&str] = &["restore", "collection", &target.name, "--from", "first"];
     let undo: &[&str] = &["restore", "undo", &target.name];
+    let oldest = cx.new_name("snapshot");
+    let request = request!(CreateSnapshotRequest for table { name: oldest.clone() });
+    client.change("CreateSnapshot", request).await?;
     for args in [restore, undo, restore, undo, restore] {
         let is_replaced = Cell::new(false);
         let replace = async {
@@ -261,7 +264,19 @@ async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
             }
             acknowledged
         };
-        let (previous, first, second) = tokio::join!(replace, create(), create());
+        let list = Box::pin(async {
+            while !is_replaced.get() {
+                let request = request!(ListSnapshotsRequest for table {});
+                let listed = client.call::<ListSnapshotsResponse>("ListSnapshots", request);
+                if let Ok(listed) = listed.await {
+                    ensure!(listed.snapshots.contains(&oldest), "{oldest} is missing");
+                }
+                cx.sleep(1..2).await;
+            }
+            anyhow::Ok(())
+        });
+        let (previous, first, second, seen) = tokio::join!(replace, create(), create(), list);
+        seen?;
         previous?;
         let request = request!(ListSnapshotsRequest for table {});
         let listed: ListSnapshotsResponse = client.call("ListSnapshots", request).await?;
