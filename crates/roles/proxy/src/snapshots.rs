@@ -43,7 +43,8 @@ pub(crate) async fn create(
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?;
+    )
+    .await?;
     if request.description.len() > DESCRIPTION_BYTES_MAX {
         return Err(Failure::invalid(format!(
             "description: it may have {DESCRIPTION_BYTES_MAX} bytes"
@@ -99,13 +100,7 @@ pub(crate) async fn create(
         .confirm_snapshot(&meta, &request.name, snapshot);
     match confirmed.await {
         Ok(true) => Ok(status::ok()),
-        Ok(false) => Err(Failure::new(
-            Code::Unavailable,
-            format!(
-                "collection {} was restored, renamed or dropped meanwhile: try again",
-                meta.name
-            ),
-        )),
+        Ok(false) => Err(replaced(&meta)),
         Err(_) => Err(unconfirmed(&meta)),
     }
 }
@@ -133,7 +128,8 @@ pub(crate) async fn drop(
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?;
+    )
+    .await?;
     let now_ms = proxy.clock.unix_ms();
     proxy
         .catalog
@@ -166,7 +162,10 @@ pub(crate) async fn list(
         }
         name => {
             let meta = resolve::collection(proxy, caller, &request.db_name, name)?;
-            proxy.catalog.collection_snapshots(Some(meta.id)).await?
+            check_all_arrived(proxy, &meta).await?;
+            let found = proxy.catalog.collection_snapshots(Some(meta.id)).await?;
+            check_none_left(proxy, &meta).await?;
+            found
         }
     };
     Ok(milvus::ListSnapshotsResponse {
@@ -181,16 +180,15 @@ pub(crate) async fn describe(
     caller: &Caller,
     request: milvus::DescribeSnapshotRequest,
 ) -> Result<milvus::DescribeSnapshotResponse, Failure> {
-    let collection = owner(
+    let meta = owner(
         proxy,
         caller,
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?
-    .id;
-    let found = find(proxy, collection, &request.name).await?;
-    let meta = Arc::clone(proxy.snapshot().require_collection(collection)?);
+    )
+    .await?;
+    let found = find(proxy, &meta, &request.name).await?;
     Ok(milvus::DescribeSnapshotResponse {
         status: Some(status::ok()),
         name: found.name,
@@ -208,14 +206,14 @@ pub(crate) async fn restore(
     caller: &Caller,
     request: milvus::RestoreSnapshotRequest,
 ) -> Result<milvus::RestoreSnapshotResponse, Failure> {
-    let collection = owner(
+    let meta = owner(
         proxy,
         caller,
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?
-    .id;
+    )
+    .await?;
     if request.target_collection_name.is_empty() {
         return Err(Failure::invalid(
             "target_collection_name is required for restore snapshot",
@@ -232,7 +230,8 @@ pub(crate) async fn restore(
             "rewrite_data: not supported; the new collection shares the files of the snapshot, and compact rewrites them",
         ));
     }
-    let snapshot = find(proxy, collection, &request.name).await?;
+    let snapshot = find(proxy, &meta, &request.name).await?;
+    let collection = meta.id;
     let definitions = proxy.snapshot();
     definitions.database(&to.database)?;
     if definitions.resolve(&to.database, &to.collection).is_ok() {
@@ -314,14 +313,14 @@ pub(crate) async fn pin(
     caller: &Caller,
     request: milvus::PinSnapshotDataRequest,
 ) -> Result<milvus::PinSnapshotDataResponse, Failure> {
-    let collection = owner(
+    let meta = owner(
         proxy,
         caller,
         &request.db_name,
         &request.collection_name,
         &request.name,
-    )?
-    .id;
+    )
+    .await?;
     let seconds = match u64::try_from(request.ttl_seconds) {
         Ok(0) => PIN_SECONDS_MAX,
         Ok(seconds @ 1..=PIN_SECONDS_MAX) => seconds,
@@ -337,10 +336,14 @@ pub(crate) async fn pin(
         id: proxy.catalog.allocate_ids(1).await?,
         expires_ms: now_ms + seconds * 1_000,
     };
-    proxy
+    let pinned = proxy
         .catalog
-        .pin_snapshot(collection, &request.name, pin, now_ms)
-        .await?;
+        .pin_snapshot(meta.id, &request.name, pin, now_ms)
+        .await;
+    if matches!(&pinned, Err(failure) if failure.code == Code::InvalidArgument) {
+        check_none_left(proxy, &meta).await?;
+    }
+    pinned?;
     Ok(milvus::PinSnapshotDataResponse {
         status: Some(status::ok()),
         pin_id: pin.id,
@@ -363,7 +366,7 @@ pub(crate) async fn unpin(
 }
 
 /// The collection of a request about a snapshot, whose name is checked.
-fn owner(
+async fn owner(
     proxy: &Proxy,
     caller: &Caller,
     database: &str,
@@ -376,15 +379,77 @@ fn owner(
             "collection_name is required, because a snapshot belongs to a collection",
         ));
     }
-    resolve::collection(proxy, caller, database, collection)
+    let meta = resolve::collection(proxy, caller, database, collection)?;
+    check_all_arrived(proxy, &meta).await?;
+    Ok(meta)
+}
+
+/// Refuses while a restore in place or an undo has given the collection its name, but not yet all
+/// snapshots. Both note the restored collection in their checkpoint before the exchange.
+async fn check_all_arrived(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), Failure> {
+    let catalog = &proxy.catalog;
+    for job in catalog.jobs().await? {
+        let (JobState::Pending | JobState::Running, Work::Backup(task, _)) =
+            (&job.state, &job.work)
+        else {
+            continue;
+        };
+        let is_noted = job.checkpoint.contains(&meta.id.0.unsigned_abs());
+        let from = match task {
+            BackupTask::Undo {
+                database,
+                collection,
+            } if !is_noted => {
+                let named = proxy
+                    .snapshot()
+                    .resolve(database, collection)
+                    .map(|it| it.id);
+                let restored = job.checkpoint.first().filter(|_| named == Ok(meta.id));
+                restored.map(|id| CollectionId(id.cast_signed()))
+            }
+            BackupTask::Restore(_)
+            | BackupTask::RestoreAt(_)
+            | BackupTask::RestoreDropped { .. }
+                if is_noted =>
+            {
+                catalog.replaced_by(meta.id).await?.map(|it| it.id)
+            }
+            _ => None,
+        };
+        if from.is_some() && !catalog.collection_snapshots(from).await?.is_empty() {
+            return Err(replaced(meta));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses if snapshots may have followed the name to another collection before they were read.
+async fn check_none_left(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), Failure> {
+    match proxy.catalog.keeps_name(meta).await? {
+        true => Ok(()),
+        false => Err(replaced(meta)),
+    }
+}
+
+fn replaced(meta: &CollectionMeta) -> Failure {
+    Failure::new(
+        Code::Unavailable,
+        format!(
+            "collection {} was restored, renamed or dropped meanwhile: try again",
+            meta.name
+        ),
+    )
 }
 
 async fn find(
     proxy: &Proxy,
-    collection: CollectionId,
+    meta: &CollectionMeta,
     name: &str,
 ) -> Result<CollectionSnapshot, Failure> {
-    let found = proxy.catalog.collection_snapshot(collection, name).await?;
+    let found = proxy.catalog.collection_snapshot(meta.id, name).await?;
+    if found.is_none() {
+        check_none_left(proxy, meta).await?;
+    }
     found.ok_or_else(|| snapshot_not_found(name))
 }
 
