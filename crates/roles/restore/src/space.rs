@@ -142,6 +142,8 @@ impl RestoreService {
         // Before the history is read, which then has the bases of all that was replaced or dropped.
         let now = self.time_of_pass();
         let dropped = passes.collector.proven_drops().await?;
+        // A base that is being written may name what was replaced long before `now`.
+        self.wait_for_bases().await;
         let kept = self.keep_window(cut).await?;
         passes.collector.keep_for(kept.replays.clone());
         let collecting = async {

@@ -120,6 +120,11 @@ impl RestoreService {
         Ok(self.parts.store.unless_down(STORE_WAIT, writing).await?)
     }
 
+    /// Waits for the bases that are being written.
+    pub(crate) async fn wait_for_bases(&self) {
+        drop(self.window.written.lock().await);
+    }
+
     async fn record_changes(
         &self,
         changes: &[DefinitionChange],
