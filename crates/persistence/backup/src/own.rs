@@ -156,6 +156,21 @@ impl OwnBackups {
         }
     }
 
+    /// Also keeps what has come from other sites since [`Self::keep`], and lets no more backups arrive
+    /// while the guard lives. A pass without a grace time needs that.
+    ///
+    /// # Errors
+    /// As [`Self::keep`].
+    pub async fn keep_arrived(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Failure> {
+        let none_arrives = self.store.lock_backups().await;
+        if self.location.is_for_backups().await? {
+            let needed = self.needed_by_complete().await?;
+            let pin = self.pins.objects(needed);
+            self.kept.lock().push(pin);
+        }
+        Ok(none_arrives)
+    }
+
     /// The objects that are kept for backups at present.
     #[must_use]
     pub fn kept_objects(&self) -> Vec<ObjectPath> {
@@ -174,6 +189,10 @@ impl OwnBackups {
             return Ok(Vec::new());
         }
         self.withdraw_others().await?;
+        self.needed_by_complete().await
+    }
+
+    async fn needed_by_complete(&self) -> Result<Vec<ObjectPath>, Failure> {
         let mut reachable = Vec::new();
         let mut known = HashMap::new();
         let found = self.location.find(None).await?.into_iter();

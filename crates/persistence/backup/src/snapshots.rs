@@ -77,8 +77,24 @@ impl SnapshotBackups {
     /// # Errors
     /// `Conflict` if another process has withdrawn the attempt; or the store is unreachable.
     pub async fn write(&self, backup: &Backup, manifests: Vec<Bytes>) -> Result<(), Failure> {
+        self.write_after(std::future::ready(Ok(())), backup, manifests)
+            .await
+    }
+
+    /// Like [`Self::write`], after `fetch` has made sure of the objects. No prompt pass of garbage
+    /// collection comes between the two.
+    ///
+    /// # Errors
+    /// Also that of `fetch`.
+    pub async fn write_after(
+        &self,
+        fetch: impl Future<Output = Result<(), Failure>>,
+        backup: &Backup,
+        manifests: Vec<Bytes>,
+    ) -> Result<(), Failure> {
         let location = self.location.clone().created().await?;
         let _not_withdrawn = self.store.lock_backups().await;
+        fetch.await?;
         let begun = location.begin(&backup.name).await?;
         for bytes in manifests {
             location

@@ -148,6 +148,7 @@ impl RestoreService {
         passes.collector.keep_for(kept.replays.clone());
         let collecting = async {
             self.keep_backups().await?;
+            let _none_arrives = self.own_backups.keep_arrived().await?;
             let busy = |_| {
                 Failure::new(
                     Code::RateLimited,

@@ -147,11 +147,19 @@ impl Follower {
         let backup = Backup::decode(&reply.document).map_err(damaged)?;
         let manifests: Result<Vec<_>, _> = reply.manifests.iter().map(decode_manifest).collect();
         let manifests = manifests.map_err(damaged)?;
-        // Twice: until the backup exists, garbage collection may take the files of the first shards.
-        for manifest in manifests.iter().chain(&manifests) {
+        for manifest in &manifests {
             self.copy_files(manifest).await?;
         }
-        backups.write(&backup, reply.manifests).await
+        // Until the backup exists, garbage collection may take its files.
+        let again = Box::pin(async {
+            for manifest in &manifests {
+                self.copier
+                    .copy_objects(manifest, &self.backfill.missing)
+                    .await?;
+            }
+            Ok::<_, Failure>(())
+        });
+        backups.write_after(again, &backup, reply.manifests).await
     }
 
     async fn copy_window(&self, copied: &mut Copied) -> Result<(), Failure> {
