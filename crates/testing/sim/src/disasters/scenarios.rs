@@ -47,6 +47,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(snapshots_during_a_restore_stay_with_the_name, || {
         Layout::of(&[Folder])
     }),
+    scenario!(moments_during_a_restore_keep_their_rows, || {
+        let mut layout = Layout::of(&[Bucket]);
+        layout.settings.set("recovery.window", "1day");
+        layout
+            .settings
+            .set("coordinator.dead_rows_retention", "10m");
+        layout
+    }),
     scenario!(a_standbys_second_bucket_has_the_history_of_branches, || {
         Layout {
             second_bucket: true,
@@ -285,6 +293,47 @@ async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
         }
     }
     cx.disasters.past.undone.close(undone);
+    Ok(())
+}
+
+/// Each is read at once, and again when the restored collection has the name.
+async fn moments_during_a_restore_keep_their_rows(cx: Context) -> Done {
+    let (site, table, client) = (cx.site(0), cx.table()?, cx.client()?);
+    client.write_keys(&table, &[1, 2, 3]).await?;
+    cx.sleep(5000..5100).await;
+    let before = cx.this_moment();
+    cx.sleep(100..200).await;
+    client.delete_keys(&table, &[1, 2, 3]).await?;
+    let (target, at) = (cx.replaceable(&table)?, before.text());
+    let is_replaced = Cell::new(false);
+    let replace = Box::pin(async {
+        let contents = cx.model.contents(&table, &before.view);
+        let args = ["restore", "collection", &target.name, "--at", &at];
+        let previous = cx.replace(&target, contents, &args).await;
+        is_replaced.set(true);
+        previous
+    });
+    let watch = Box::pin(async {
+        let mut moments = Vec::new();
+        while !is_replaced.get() {
+            let moment = cx.this_moment();
+            cx.sleep(15..25).await;
+            if let Ok(rows) = super::past::read_at(&client, &table, &moment).await {
+                cx.check_moment(&table, &moment, rows);
+            }
+            moments.push(moment);
+        }
+        moments
+    });
+    let both = async { tokio::join!(replace, watch) };
+    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let (previous, moments) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
+    cx.drop_copy(&table.database, &previous?).await?;
+    for moment in moments {
+        let read = async || super::past::read_at(&client, &table, &moment).await;
+        let rows = cx.retry(PATIENCE, read).await?;
+        cx.check_moment(&table, &moment, rows);
+    }
     Ok(())
 }
 
