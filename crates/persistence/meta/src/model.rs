@@ -140,6 +140,13 @@ impl CollectionMeta {
         self.segment_indexes().find(|index| index.id() == id)
     }
 
+    /// A restored collection that gets its name at `ts`, which may be hours after its copy began.
+    #[must_use]
+    pub fn published_at(mut self, ts: Timestamp) -> Self {
+        (self.created, self.updated, self.redefined) = (ts, ts, ts);
+        self
+    }
+
     /// Refuses a moment at which this definition did not hold, or whose rows a truncate has removed.
     ///
     /// # Errors

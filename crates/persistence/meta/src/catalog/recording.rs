@@ -95,6 +95,12 @@ impl Catalog {
             return Ok(txn);
         };
         let mut txn = with_timestamp(txn, ts);
+        for meta in changes.iter().filter_map(|change| dated(change, ts)) {
+            let key = keys::collection(meta.id);
+            if let Some((_, value)) = txn.puts.iter_mut().find(|(put, _)| *put == key) {
+                *value = codec::encode(&key, &meta)?;
+            }
+        }
         for DefinitionChange { before, after, .. } in &changes {
             let Some(mut change) = RecordedChange::new(ts, before.as_ref(), after.as_ref()) else {
                 continue;
@@ -129,6 +135,19 @@ impl Catalog {
             }
         }
         Ok(changes)
+    }
+}
+
+/// The collection that a change restores or redefines, with the timestamp that the history has for it.
+/// With its caller's earlier one, it would answer for moments at which another definition held.
+fn dated(change: &DefinitionChange, ts: Timestamp) -> Option<CollectionMeta> {
+    let new = change.after.as_ref()?.collection()?;
+    match change.before.as_ref().and_then(Definition::collection) {
+        None => new.is_restored().then(|| new.clone().published_at(ts)),
+        Some(old) => (old.redefined != new.redefined).then(|| CollectionMeta {
+            redefined: new.redefined.max(ts),
+            ..new.clone()
+        }),
     }
 }
 

@@ -413,7 +413,7 @@ impl RestoreService {
         let unpublished = Unpublished {
             previous_name,
             database: database.clone(),
-            meta,
+            meta: meta.published_at(now),
         };
         let catalog = &self.parts.catalog;
         let published = catalog.publish_restored(&unpublished, now).await?;
