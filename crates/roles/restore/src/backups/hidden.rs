@@ -47,6 +47,8 @@ pub(crate) struct Moments {
     state: Mutex<State>,
     /// Wakes the loop.
     pub(crate) wanted: Notify,
+    /// The collections of the last change that has got a timestamp. It may not be committed yet.
+    pub(crate) changing: Mutex<Vec<(CollectionId, Timestamp)>>,
 }
 
 #[derive(Default)]
@@ -73,9 +75,12 @@ impl RestoreService {
     /// # Errors
     /// The moment can't be read, or a store is unreachable.
     pub async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
-        let snapshot = self.parts.catalog.snapshot();
-        let today = snapshot.collection(CollectionId(request.collection));
-        if today.is_some_and(|meta| self.answers_itself(meta, Timestamp(request.at))) {
+        let (id, at) = (CollectionId(request.collection), Timestamp(request.at));
+        if self.is_changing(id, at) {
+            self.parts.catalog.at_rest(|| ()).await;
+        }
+        let today = self.resolve(&request.name).ok();
+        if today.is_some_and(|meta| meta.id == id && self.answers_itself(&meta, at)) {
             return Ok(request.collection);
         }
         let mut outcome = {
@@ -90,6 +95,15 @@ impl RestoreService {
         let known = outcome.wait_for(Option::is_some).await;
         let known = known.ok().and_then(|known| known.clone());
         Ok(known.ok_or_else(stopping)??.0)
+    }
+
+    /// Whether a change of a collection that is dated up to `at` may still be committed.
+    fn is_changing(&self, id: CollectionId, at: Timestamp) -> bool {
+        let open = self.parts.catalog.snapshot().last_change().next()..=at;
+        let changing = self.moments.changing.lock();
+        changing
+            .iter()
+            .any(|(it, ts)| *it == id && open.contains(ts))
     }
 
     /// Whether a collection still has all that it had at `at`, and will for as long as a read takes.

@@ -149,6 +149,10 @@ impl RestoreService {
         self.hlc
             .observe(self.parts.catalog.snapshot().last_change());
         let (history, ts) = (&self.window.history, self.hlc.next());
+        let existing = changes
+            .iter()
+            .filter_map(|c| c.before.as_ref()?.collection());
+        *self.moments.changing.lock() = existing.map(|meta| (meta.id, ts)).collect();
         let bases = bases.iter();
         let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));
         let bases: Vec<_> = bases.collect();
