@@ -5,10 +5,10 @@ use std::{
     collections::BTreeMap,
     ffi::c_int,
     fs::{self, File},
-    io::{self, Seek, SeekFrom},
+    io::{self, Seek, SeekFrom, Write},
     os::{
         fd::AsRawFd,
-        unix::fs::{FileExt, MetadataExt},
+        unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     },
     path::Path,
     time::Duration,
@@ -40,6 +40,19 @@ pub enum Disk {
     Failing,
     /// A sync takes about this long.
     Slow(Duration),
+}
+
+/// Creates a file whose bytes survive a power loss. Unlike a sync, it lets no other thread run.
+///
+/// # Errors
+/// If the file exists, or can't be written.
+pub fn create_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    File::options()
+        .write(true)
+        .create_new(true)
+        .custom_flags(libc::O_DSYNC)
+        .open(path)?
+        .write_all(bytes)
 }
 
 /// A write that was not synced, and what it replaced.

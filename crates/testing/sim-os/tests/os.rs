@@ -193,6 +193,15 @@ fn a_power_loss_keeps_what_was_synced() {
         bytes.len()
     });
     assert_eq!(BTreeSet::from_iter(survivors), [100, 512, 1000].into());
+
+    for _ in 0..20 {
+        fs::remove_file(path()).unwrap();
+        let began = os::now();
+        os::create_durably(&path(), b"kept").unwrap();
+        assert!(os::now() < began + Duration::from_micros(100));
+        machine.lose_power();
+        assert_eq!(fs::read(path()).unwrap(), b"kept");
+    }
 }
 
 fn disks_fill_and_fail() {

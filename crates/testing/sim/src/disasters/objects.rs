@@ -3,8 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
-    io::{self, Write},
+    fs, io,
     path::{Path, PathBuf},
 };
 
@@ -16,6 +15,7 @@ use holdfast_proto::persisted::{
     manifest::{Manifest, Pointer},
     mirror::Keys,
 };
+use holdfast_sim_os::create_durably;
 use prost::Message;
 
 use crate::{Context, Done, Invariant, Site, now};
@@ -73,7 +73,7 @@ impl Objects {
                     fs::remove_file(&path)?;
                 }
                 if let Some(bytes) = bytes {
-                    File::create(&path)?.write_all(&bytes)?;
+                    create_durably(&path, &bytes)?;
                 }
             }
         }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use holdfast_sim_os::create_durably;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -128,7 +129,7 @@ async fn a_primary_that_went_back_in_time_gets_no_confirmation(cx: Context) -> D
 
 fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
     if from.is_file() {
-        return fs::write(to, fs::read(from)?);
+        return create_durably(to, &fs::read(from)?);
     }
     fs::create_dir(to)?;
     for entry in from.read_dir()? {
