@@ -6,7 +6,7 @@ use anyhow::ensure;
 use holdfast_proto::milvus::common::{CrossClusterTopology, MilvusCluster, ReplicateConfiguration};
 
 use super::{PATIENCE, bootstrap::bootstrap, objects::Objects};
-use crate::{Context, Done, Invariant, Layout, Operation, Site, now};
+use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 30, switchover, applies: Layout::has_regions, calls: &["Regions/Run", "Regions/Switchover", "UpdateReplicateConfiguration"]),
@@ -70,12 +70,16 @@ async fn update_replicate_configuration(cx: &Context, primary: &Site) -> Done {
         .await?)
 }
 
-/// Gives a new database a home of its own, and a collection.
 async fn move_database(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
     ensure!(!cx.has_homes(), "one is enough");
-    let (database, site) = (cx.new_name("home"), cx.pick(cx.sites())?);
-    let client = cx.client_at(site.index)?;
+    let site = cx.pick(cx.sites())?;
+    add_home(&cx, site.index).await.map(drop)
+}
+
+/// Gives a new database a home of its own, and a collection.
+pub(super) async fn add_home(cx: &Context, site: usize) -> anyhow::Result<Table> {
+    let (database, client) = (cx.new_name("home"), cx.client_at(site)?);
     client
         .change(
             "CreateDatabase",
@@ -88,8 +92,8 @@ async fn move_database(cx: Context) -> Done {
     cx.command(&client.node, &["region", "move", &database])
         .await
         .success()?;
-    cx.groups_at(site.index).await?;
-    client.create_table(&database).await.map(drop)
+    cx.groups_at(site).await?;
+    client.create_table(&database).await
 }
 
 async fn compare_sites(cx: Context) -> Done {

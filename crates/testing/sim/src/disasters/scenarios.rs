@@ -3,7 +3,9 @@
 use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
-use holdfast_proto::milvus::milvus::ListSnapshotsResponse;
+use holdfast_proto::milvus::milvus::{
+    GetCompactionStateResponse, ListSnapshotsResponse, ManualCompactionResponse,
+};
 use holdfast_sim_os::Disk;
 
 use super::{PATIENCE, objects::Objects};
@@ -34,6 +36,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         Layout::of(&[Folder])
     }),
     scenario!(a_switchover_ends_the_jobs_of_the_former_primary, || {
+        Layout::of(&[Folder, Folder])
+    }),
+    scenario!(jobs_and_pins_are_found_at_their_home, || {
         Layout::of(&[Folder, Folder])
     }),
     scenario!(a_standby_that_rejoins_keeps_its_past, || {
@@ -119,6 +124,32 @@ async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {
         "{backup:?}"
     );
     switchover
+}
+
+/// The clients are connected to the database `default`, whose home is the other site.
+async fn jobs_and_pins_are_found_at_their_home(cx: Context) -> Done {
+    cx.wait_for_sites().await?;
+    let table = super::regions::add_home(&cx, 1).await?;
+    cx.wait_for_sites().await?;
+    let client = cx.client_at(0)?;
+    for _ in 0..2 {
+        client.import(&table).await?;
+        client.flush(&table).await?;
+    }
+    let request = request!(ManualCompactionRequest for table { target_size: 1024 });
+    let started: ManualCompactionResponse = client.call("ManualCompaction", request).await?;
+    let compaction_id = started.compaction_id;
+    let request = request!(GetCompactionStateRequest { compaction_id });
+    let job: GetCompactionStateResponse = client.call("GetCompactionState", request).await?;
+    ensure!(
+        job.executing_plan_no + job.completed_plan_no == i64::from(started.compaction_plan_count),
+        "{job:?} lacks merges of {started:?}"
+    );
+    super::snapshots::create(&cx, table).await?;
+    cx.run("restore_snapshot").await?;
+    cx.run("pin_snapshot").await?;
+    // A pin that has stayed refuses this.
+    cx.run("drop_snapshot").await
 }
 
 /// The bootstrap replaces its metadata, and skips field ids that its primary has not skipped.

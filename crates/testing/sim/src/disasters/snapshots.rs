@@ -47,7 +47,11 @@ async fn choose(cx: &Context) -> anyhow::Result<Rc<Snapshot>> {
 }
 
 async fn create_snapshot(cx: Context) -> Done {
-    let (table, name) = (cx.table()?, cx.new_name("snapshot"));
+    create(&cx, cx.table()?).await
+}
+
+pub(super) async fn create(cx: &Context, table: Table) -> Done {
+    let name = cx.new_name("snapshot");
     let target = Target::new(&table);
     let done = cx
         .client()?
@@ -57,7 +61,7 @@ async fn create_snapshot(cx: Context) -> Done {
         )
         .await;
     cx.require_if(
-        target.is_available(&cx),
+        target.is_available(cx),
         Invariant::Copies,
         done.context("creating a snapshot"),
     )?;
