@@ -228,7 +228,9 @@ impl CoordinatorService {
         merges: Vec<PlannedMerge>,
     ) -> Result<Option<i64>, Failure> {
         let numbers = u32::try_from(merges.len() + 1).unwrap_or(u32::MAX);
-        let id = self.parts.catalog.allocate_ids(numbers).await?;
+        let id = (self.parts.catalog)
+            .allocate_ids_in(|it| it.group_of_id(meta.id.0), 0, numbers)
+            .await?;
         let count = merges.len();
         if !self.compactions.lock().add(id, meta.id, requester, merges) {
             return Ok(None);

@@ -129,8 +129,7 @@ pub(crate) async fn run<'h>(
     handler: &(dyn Fn(Box<dyn AnyRequest>) -> Replying<'h> + Sync),
 ) -> Result<Answered, Failure> {
     let mut attempts = origin.and_then(|origin| {
-        let (class, _) = request.kind();
-        let route = Route::of(&proxy.snapshot(), call, caller, class, &request.subject())?;
+        let route = Route::of(&proxy.snapshot(), call, caller, &*request)?;
         let (bytes, decode) = request.encoded();
         Some((
             Box::new(Attempts::new(proxy, call, *origin, route, bytes)),

@@ -332,8 +332,9 @@ pub(crate) async fn pin(
         Err(_) => return Err(Failure::invalid("ttl_seconds must be non-negative")),
     };
     let now_ms = proxy.clock.unix_ms();
+    let id = (proxy.catalog).allocate_ids_in(|it| it.group_of_id(meta.id.0), 0, 1);
     let pin = SnapshotPin {
-        id: proxy.catalog.allocate_ids(1).await?,
+        id: id.await?,
         expires_ms: now_ms + seconds * 1_000,
     };
     let pinned = proxy

@@ -5,10 +5,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_backup::Progress;
 use holdfast_jobs::{Claim, Executor, logged};
-use holdfast_meta::{FormatLevel, Job, Work, check_no_secret};
+use holdfast_meta::{
+    FormatLevel, Job, Work, check_no_secret,
+    topology::{Group, Topology},
+};
 use holdfast_types::{
     Code, Failure,
-    backup::{BackupJob, BackupJobRequest, BackupOutcome, BackupProgress, BackupTask},
+    backup::{
+        BackupJob, BackupJobRequest, BackupOutcome, BackupProgress, BackupTask, RestoreSnapshot,
+    },
 };
 
 use crate::{RestoreService, backups};
@@ -21,6 +26,15 @@ const READS_KEPT: usize = 16;
 const SAVE_PERIOD: Duration = Duration::from_millis(500);
 /// After this many periods it is saved anyway, to show that the task is alive.
 const PERIODS_UNSAVED_MAX: u32 = 120;
+
+/// The group whose primary is asked for the state of a restore: that of the new collection, which
+/// the asking site waits for, unless that would lead away from this site.
+fn group_to_ask<'t>(topology: &'t Topology, restore: &RestoreSnapshot) -> &'t Group {
+    match topology.group_of_database(&restore.to_database) {
+        group if topology.is_home(group) => group,
+        _ => topology.group_of_id(restore.collection.0),
+    }
+}
 
 impl RestoreService {
     /// Starts a task, unless the same one is unfinished. One that only reads is answered at once.
@@ -75,7 +89,14 @@ impl RestoreService {
             return Err(Failure::new(Code::RateLimited, full));
         }
         check_no_secret(&work.describe().1)?;
-        let id = catalog.allocate_ids(1).await?;
+        let id = match &work {
+            Work::Backup(BackupTask::RestoreSnapshot(restore), _) => {
+                catalog
+                    .allocate_ids_in(|it| group_to_ask(it, restore), 0, 1)
+                    .await?
+            }
+            _ => catalog.allocate_ids(1).await?,
+        };
         let job = Job::new(id, work, self.parts.clock.unix_ms());
         catalog.add_job(&job).await?;
         self.backup_job_of(id, Some(&job)).await

@@ -1,9 +1,15 @@
 //! Which calls need the primary, and that of which group.
 
-use holdfast_admission::{Target, audit::Class};
-use holdfast_meta::{CatalogSnapshot, DEFAULT_DATABASE};
+use std::any::Any;
 
-use crate::{past, session::Caller};
+use holdfast_admission::{Target, audit::Class};
+use holdfast_meta::{
+    CatalogSnapshot, DEFAULT_DATABASE,
+    topology::{Group, ID_CLASSES, Topology},
+};
+use holdfast_proto::milvus::milvus;
+
+use crate::{call::AnyRequest, past, session::Caller};
 
 /// Calls that are no reads for the audit log, and still run at any site. Every other such call
 /// needs the primary.
@@ -67,24 +73,51 @@ impl Route {
         catalog: &CatalogSnapshot,
         call: &str,
         caller: &Caller,
-        class: Class,
-        target: &Target<'_>,
+        request: &dyn AnyRequest,
     ) -> Option<Self> {
+        let ((class, _), target) = (request.kind(), request.subject());
         let needs_primary = match class {
             // The recovery window is the primary's.
-            Class::Read => READS_OF_THE_PRIMARY.contains(&call) || is_of_the_past(target),
+            Class::Read => READS_OF_THE_PRIMARY.contains(&call) || is_of_the_past(&target),
             Class::Write | Class::Definition | Class::Access => !LOCAL.contains(&call),
         };
         let topology = catalog.topology().filter(|_| needs_primary)?;
-        let database = database_of(target).filter(|_| class != Class::Access);
+        let request: &dyn Any = request;
+        let database = match request.downcast_ref::<milvus::PinSnapshotDataRequest>() {
+            // Only its privilege is about the whole server.
+            Some(pin) => Some(pin.db_name.as_str()),
+            None => database_of(&target).filter(|_| class != Class::Access),
+        };
         let database = database.map_or(DEFAULT_DATABASE, |name| caller.database(name));
+        let group =
+            group_by_id(topology, request).unwrap_or_else(|| topology.group_of_database(database));
         Some(Self {
-            group: topology.group_of_database(database).name.clone(),
+            group: group.name.clone(),
             needs_jobs: JOBS.contains(&call),
             changes_definitions: matches!(class, Class::Definition | Class::Access)
                 || call == "GetRestoreSnapshotState",
         })
     }
+}
+
+/// The group of the job or the pin that a request names by its id.
+fn group_by_id<'t>(topology: &'t Topology, request: &dyn Any) -> Option<&'t Group> {
+    let id = if let Some(it) = request.downcast_ref::<milvus::GetImportStateRequest>() {
+        it.task
+    } else if let Some(it) = request.downcast_ref::<milvus::GetCompactionStateRequest>() {
+        it.compaction_id
+    } else if let Some(it) = request.downcast_ref::<milvus::GetCompactionPlansRequest>() {
+        it.compaction_id
+    } else if let Some(it) = request.downcast_ref::<milvus::GetRestoreSnapshotStateRequest>() {
+        it.job_id
+    } else {
+        request
+            .downcast_ref::<milvus::UnpinSnapshotDataRequest>()?
+            .pin_id
+    };
+    let group = topology.group_of_id(id);
+    // An id from an earlier release may fit no group.
+    (id > 0 && id % i64::from(ID_CLASSES) == group.id_class()).then_some(group)
 }
 
 fn is_of_the_past(target: &Target<'_>) -> bool {
@@ -96,7 +129,7 @@ fn database_of<'r>(target: &Target<'r>) -> Option<&'r str> {
     match target {
         Target::Collection { database, .. } | Target::Database(database) => Some(database),
         Target::Each(targets) => database_of(targets.first()?),
-        // Jobs are asked for by their numbers.
+        // A job whose id tells no group.
         Target::Nothing => Some(""),
         Target::Cluster | Target::User(_) | Target::Role(_) | Target::Named(_) => None,
     }
