@@ -134,3 +134,28 @@ fn a_read_from_before_a_reset_gets_no_version() {
     assert_eq!(ahead(began).unwrap_err().code, Code::Conflict);
     assert_eq!(ahead(shard.generation()).unwrap().covers(), Lsn(20));
 }
+
+#[test]
+fn a_read_between_two_truncations_gets_the_first() {
+    let shard = shard();
+    shard.caught_up(Lsn(0), watch::Sender::new(Lsn(0)).subscribe());
+    let first = shard.new_view(manifest(&shard, 1, 10), 1);
+    shard.publish(Arc::clone(&first), SECOND);
+    for (version, ts) in [(2, 20), (3, 30)] {
+        shard.truncate(Timestamp(ts));
+        let mut emptied = manifest(&shard, version, ts).unwrap();
+        Arc::get_mut(&mut emptied).unwrap().truncated = Some(Timestamp(ts));
+        shard.publish(shard.new_view(Some(emptied), 1), SECOND);
+    }
+    let upto = |at| shard.truncated_upto(Timestamp(at)).map(|ts| ts.0);
+    shard.drop_expired(9 * SECOND, 3 * SECOND);
+    assert_eq!(
+        [19, 20, 29, 30].map(upto),
+        [None, Some(20), Some(20), Some(30)]
+    );
+    // It is forgotten with the last version that answers such a read.
+    drop(first);
+    shard.drop_expired(9 * SECOND, 3 * SECOND);
+    assert!(shard.newest().unwrap().check_read(Timestamp(29)).is_err());
+    assert_eq!([29, 30].map(upto), [None, Some(30)]);
+}
