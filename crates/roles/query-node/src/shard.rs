@@ -5,7 +5,7 @@
 //! deletes are kept for as long as a segment of an older manifest may still be opened.
 
 use std::{
-    collections::{HashMap, HashSet, VecDeque},
+    collections::{BTreeSet, HashMap, HashSet, VecDeque},
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering},
@@ -57,8 +57,9 @@ struct State {
     recent: VecDeque<Arc<Deletes>>,
     /// Number of records applied so far.
     applied: u64,
-    /// The last truncation: reads at or after this timestamp do not see rows up to it.
-    truncated: Option<Timestamp>,
+    /// Reads at or after one of these timestamps do not see rows up to it. The last is not enough:
+    /// a read between two may use a version from before both.
+    truncations: BTreeSet<Timestamp>,
     /// Bytes of `recent`.
     recent_bytes: u64,
     /// Every delete after this position, as far as the log is applied, has reached this shard.
@@ -97,13 +98,18 @@ impl State {
         self.open.retain(|id, _| named.contains(id));
     }
 
-    /// Forgets the deletes that all of these views cover.
+    /// Forgets the deletes that all of these views cover, and the truncations that matter only to
+    /// reads which all of them refuse.
     fn forget_covered(&mut self, views: &[Arc<View>]) {
         let Some(covers) = views.iter().map(|view| view.covers()).min() else {
             return;
         };
         while let Some(covered) = self.recent.pop_front_if(|d| d.lsn <= covers) {
             self.recent_bytes -= covered.bytes();
+        }
+        let truncated = views.iter().map(|view| view.manifest.as_ref()?.truncated);
+        if let Some(oldest) = truncated.min().flatten() {
+            self.truncations.retain(|&ts| ts >= oldest);
         }
     }
 }
@@ -165,7 +171,7 @@ impl ServedShard {
                 warm: None,
                 recent: VecDeque::new(),
                 applied: 0,
-                truncated: None,
+                truncations: BTreeSet::new(),
                 recent_bytes: 0,
                 deletes_after: None,
                 memory: budget.charge(MemoryKind::Sealed, 0),
@@ -213,9 +219,9 @@ impl ServedShard {
         state.recent.clear();
         state.recent_bytes = 0;
         state.deletes_after = None;
-        // If manifests do not cover the truncation, it comes from the log again, unless the log has
+        // If manifests do not cover a truncation, it comes from the log again, unless the log has
         // lost it.
-        state.truncated = None;
+        state.truncations.clear();
         state.account();
     }
 
@@ -253,13 +259,13 @@ impl ServedShard {
 
     /// Applies a truncation.
     pub(crate) fn truncate(&self, ts: Timestamp) {
-        let mut state = self.state.lock();
-        state.truncated = state.truncated.max(Some(ts));
+        self.state.lock().truncations.insert(ts);
     }
 
     /// The timestamp up to which rows are invisible to a read at `at`, because of a truncation.
     pub(crate) fn truncated_upto(&self, at: Timestamp) -> Option<Timestamp> {
-        self.state.lock().truncated.filter(|&ts| ts <= at)
+        let state = self.state.lock();
+        state.truncations.range(..=at).next_back().copied()
     }
 
     /// Creates a view whose segments may be opened from now on. The deletes that it does not cover
