@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_meta::topology::{Phase, Site, Topology};
 use holdfast_node_api::{
     coordinator::{CompactionProgress, Done, IndexProgress, MergeState},
     stream_node::FreshSegment,
@@ -35,6 +36,13 @@ impl World {
         let shutdown = Shutdown::new();
         let task = tokio::spawn(Arc::clone(&self.service).run(shutdown.clone()));
         Running { shutdown, task }
+    }
+
+    async fn enter(&self, phase: Phase) {
+        let mut topology = Topology::alone(Site::default());
+        topology.groups[0].phase = phase;
+        let storing = self.catalog.update_topology(|_| Ok(topology.clone()));
+        storing.await.unwrap();
     }
 
     async fn progress(&self) -> IndexProgress {
@@ -177,6 +185,36 @@ async fn a_collection_that_is_planned_in_batches_gets_each_index_once() {
     running.stop().await;
     let calls = w.calls.take();
     assert_eq!(calls.iter().filter(|c| c.starts_with("build")).count(), 3);
+}
+
+#[tokio::test]
+async fn no_build_starts_during_a_switchover() {
+    let w = World::with(long_periods()).await;
+    let meta = w.collection().await;
+    // They are too large for a merge.
+    w.store_segments(meta.partitions[0].id, &[1, 2], |s| s.bytes = 8 << 30)
+        .await;
+    w.index("vec", &[]).await.unwrap();
+    let builds = || {
+        let calls = w.calls.made.lock();
+        calls.iter().filter(|c| c.starts_with("build")).count()
+    };
+    let gate = w.worker.gate.lock().await;
+    let running = w.run();
+    eventually("the first build runs", async || builds() == 1).await;
+    w.enter(Phase::Draining).await;
+    drop(gate);
+    eventually("it has ended", async || w.segments().await[0].1 > 0).await;
+    assert_eq!(builds(), 1);
+
+    // The switchover is given up.
+    w.enter(Phase::Active).await;
+    w.service.announce_segments(meta.id);
+    eventually("each segment is indexed once", async || {
+        w.segments().await == [(1, 1), (2, 1)]
+    })
+    .await;
+    running.stop().await;
 }
 
 #[tokio::test]
