@@ -164,7 +164,11 @@ impl CoordinatorService {
                 }
             }
         }
-        missing.retain(|id, _| snapshot.collection(*id).is_some());
+        // No pass updates the entries of other collections, so their builds would repeat endlessly.
+        missing.retain(|id, _| {
+            let meta = snapshot.collection(*id);
+            meta.is_some_and(|meta| snapshot.maintains(meta))
+        });
         if complete {
             let wanted = missing.values().flatten();
             let wanted: HashSet<_> = wanted.map(|m| (m.job.segment, m.job.index)).collect();
