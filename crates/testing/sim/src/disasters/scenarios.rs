@@ -46,6 +46,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         layout.settings.set("recovery.window", "1day");
         layout
     }),
+    scenario!(a_standby_rejoins_with_a_flush_beyond_its_archive, || {
+        Layout::of(&[Folder, Folder])
+    }),
+    scenario!(a_standby_that_rejoins_without_records_skips_none, || {
+        Layout::of(&[Folder, Folder])
+    }),
     scenario!(a_command_ends_when_its_server_loses_power, || Layout::of(
         &[Folder]
     )),
@@ -166,6 +172,28 @@ async fn a_standby_that_rejoins_keeps_its_past(cx: Context) -> Done {
     let rows = cx.retry(PATIENCE, read).await?;
     cx.check_moment(&table, &moment, rows);
     Ok(())
+}
+
+/// The bootstrap fills the log up to that flush with empty records, where the primary has a write.
+async fn a_standby_rejoins_with_a_flush_beyond_its_archive(cx: Context) -> Done {
+    let (table, client) = (cx.table()?, cx.client_at(0)?);
+    let flushed = client.create_plain_table().await?;
+    cx.sleep(3000..3100).await;
+    // An idle channel archives this at once, and the rest half a second later.
+    client.write(&flushed).await?;
+    cx.sleep(50..60).await;
+    client.write(&table).await?;
+    client.flush(&flushed).await?;
+    cx.sleep(150..160).await;
+    super::regions::rejoin(cx.clone(), false).await?;
+    let read = async || cx.client_at(1)?.check_table(&table).await;
+    cx.retry(PATIENCE, read).await
+}
+
+/// No archived record is needed, so the log begins after the flush, and has none to compare.
+async fn a_standby_that_rejoins_without_records_skips_none(cx: Context) -> Done {
+    cx.client_at(0)?.flush(&cx.table()?).await?;
+    a_standby_rejoins_with_a_flush_beyond_its_archive(cx).await
 }
 
 /// Seeding deletes the pointer of that flush, which is no proof that its collection was dropped.
