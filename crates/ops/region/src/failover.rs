@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase};
+use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase, UNKNOWN_REVISION};
 use holdfast_types::{Failure, Timestamp};
 
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     terms::{
         machine::HOLD_MAX,
         no_other_site, require_group, store,
-        transitions::{UNKNOWN_REVISION, changed, forked, in_phase},
+        transitions::{changed, forked, in_phase},
         within,
     },
 };

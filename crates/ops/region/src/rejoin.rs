@@ -2,12 +2,12 @@
 
 use holdfast_meta::{
     origin::Origin,
-    topology::{Fork, Freshness, Pairing, Phase, Topology},
+    topology::{Pairing, Topology},
 };
 use holdfast_sites::Options;
 use holdfast_types::Failure;
 
-use crate::{Region, Seeder, SiteStatus, terms::transitions::UNKNOWN_REVISION};
+use crate::{Region, Seeder, SiteStatus};
 
 impl Seeder<'_> {
     /// Lets a bootstrapped server rejoin if `standby_of` says so. Otherwise it runs alone.
@@ -129,13 +129,7 @@ fn rejoin(origin: &mut Origin, alone: &mut Topology, options: &Options) -> Resul
         }
         if group.primary != me {
             // It has acted as a primary, so it returns like one: what only it has is salvaged.
-            (group.phase, group.freshness) = (Phase::Fenced, Freshness::Stale);
-            group.failover.diverged.get_or_insert_with(|| Fork {
-                term: group.term,
-                positions: origin.positions.clone(),
-                revision: UNKNOWN_REVISION,
-                ..Fork::default()
-            });
+            origin.fence(group);
         } else if matches!(
             group.failover.pairing,
             Pairing::CatchingUp | Pairing::Paired

@@ -10,7 +10,7 @@ use holdfast_types::{ChannelId, Failure, Lsn};
 
 use crate::{
     MetaError, codec, keys,
-    topology::{Failover, Freshness, Phase, Topology},
+    topology::{Failover, Fork, Freshness, Group, Phase, Topology, UNKNOWN_REVISION},
 };
 
 /// The value of [`keys::ORIGIN`].
@@ -18,7 +18,7 @@ use crate::{
 pub struct Origin {
     /// The topology of the source, for as long as this server can take its place there.
     pub topology: Option<Topology>,
-    /// Where the logs ended at the bootstrap.
+    /// Where the logs ended at the bootstrap, without the empty records that it added.
     pub positions: BTreeMap<ChannelId, Lsn>,
     /// Whether the server has run alone since, and so may have changes that no other site has.
     pub has_run: bool,
@@ -59,6 +59,18 @@ impl Origin {
         self.locations.extend(locations);
         self.locations.sort_unstable();
         self.locations.dedup();
+    }
+
+    /// Keeps the server from following this group of its source, until it has salvaged what it has
+    /// after [`Self::positions`] and was seeded.
+    pub fn fence(&self, group: &mut Group) {
+        (group.phase, group.freshness) = (Phase::Fenced, Freshness::Stale);
+        group.failover.diverged.get_or_insert_with(|| Fork {
+            term: group.term,
+            positions: self.positions.clone(),
+            revision: UNKNOWN_REVISION,
+            ..Fork::default()
+        });
     }
 
     pub(crate) fn check_may_write_to(&self, location: &str) -> Result<(), Failure> {

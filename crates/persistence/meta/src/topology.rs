@@ -108,6 +108,9 @@ pub enum Freshness {
     Stale,
 }
 
+/// Stands for the revision of a fork that was not in this site's metadata.
+pub const UNKNOWN_REVISION: u64 = u64::MAX;
+
 /// Where a term began.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fork {

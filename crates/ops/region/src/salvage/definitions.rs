@@ -5,14 +5,14 @@ use holdfast_backup::snapshots::salvaged_name;
 use holdfast_meta::{
     CatalogSnapshot, CollectionMeta, CollectionSnapshot, Txn, collection_from_bytes,
     collection_to_bytes, differences, keys,
-    topology::{Group, Topology, group_of_key},
+    topology::{Group, Topology, UNKNOWN_REVISION, group_of_key},
 };
 use holdfast_node_api::coordinator::DefinitionsRequest;
 use holdfast_proto::persisted::salvage::Summary;
 use holdfast_types::{Code, CollectionId, Failure};
 
 use super::{damaged, database_of, save::Saver};
-use crate::{Region, terms::transitions::UNKNOWN_REVISION};
+use crate::Region;
 
 /// What keys begin with, and what their definitions are called.
 pub(super) const KINDS: [(&str, &str); 6] = [

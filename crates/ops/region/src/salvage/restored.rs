@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use holdfast_meta::{
     CollectionMeta, keys,
-    topology::{Fork, Group, Topology},
+    topology::{Fork, Group, Topology, UNKNOWN_REVISION},
 };
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
-use crate::{Region, copy::Copier, seed::Base, terms::transitions::UNKNOWN_REVISION};
+use crate::{Region, copy::Copier, seed::Base};
 
 impl Region {
     /// The collections that must be saved with all their rows. It asks the new primary.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use holdfast_meta::{
     FormatLevel,
-    topology::{Fork, Group, Topology},
+    topology::{Fork, Group, Topology, UNKNOWN_REVISION},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
 use holdfast_runtime::Backoff;
@@ -14,14 +14,7 @@ use holdfast_sites::failure_of;
 use holdfast_storage::Digest;
 use holdfast_types::{ChannelId, Code, Failure, Lsn};
 
-use super::{
-    known_group,
-    machine::HOLD_MAX,
-    peer::Peer,
-    store,
-    transitions::{UNKNOWN_REVISION, changed},
-    within,
-};
+use super::{known_group, machine::HOLD_MAX, peer::Peer, store, transitions::changed, within};
 use crate::{Followed, Region, copy::client, watermark::Watermark};
 
 /// How long a comparison waits for the stream, and the pauses between two looks at it.

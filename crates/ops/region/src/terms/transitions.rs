@@ -2,16 +2,15 @@
 //!
 //! Each raises the generation, and is stored only over the generation that it was made from.
 
-use holdfast_meta::topology::{Failover, Fork, Freshness, Group, Pairing, Phase, SiteId};
+use holdfast_meta::topology::{
+    Failover, Fork, Freshness, Group, Pairing, Phase, SiteId, UNKNOWN_REVISION,
+};
 use holdfast_types::Timestamp;
 
 use super::{
     lease::Policy,
     rules::{Rule, kept},
 };
-
-/// Stands for the revision of a fork that was not in this site's metadata.
-pub(crate) const UNKNOWN_REVISION: u64 = u64::MAX;
 
 /// The next generation of a group.
 pub(crate) fn changed(group: &Group, change: impl FnOnce(&mut Group)) -> Group {

@@ -99,6 +99,7 @@ impl Replay {
                 last: run.last,
                 last_ts: known.fold(run.contents.last_ts, |ts, mark| ts.max(mark.ts)),
                 has_end: false,
+                is_padded: first_needed.is_some() && run.last < end,
                 undefined: run.contents.undefined,
                 connected: connected.map(|(shard, _)| shard).collect(),
                 gaps,

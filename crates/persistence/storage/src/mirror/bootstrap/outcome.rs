@@ -34,6 +34,8 @@ pub struct LogRemains {
     pub last_ts: Timestamp,
     /// Whether it is proven that no later record was acknowledged.
     pub has_end: bool,
+    /// Whether the new log has empty records after [`Self::last`], in place of lost ones.
+    pub is_padded: bool,
     /// The first write of each collection to a partition or a field that the definitions lack.
     pub undefined: BTreeMap<CollectionId, Timestamp>,
     /// Shards that are known to have no record between their last flush and [`Self::before`].
@@ -227,6 +229,11 @@ impl Recovered {
         Ok(damaged)
     }
 
+    /// Whether a log continues from the last flush of a shard.
+    pub(super) fn is_connected(&self, shard: ShardId, log: &LogRemains) -> bool {
+        log.before <= self.flushed(shard) || log.connected.contains(&shard)
+    }
+
     /// Whether a shard has files from a backup, and no manifest.
     fn lacks_restored(&self, shard: ShardId) -> bool {
         self.found.restored.contains(&shard) && !self.found.shards.contains_key(&shard)
@@ -251,7 +258,7 @@ impl Recovered {
                 has_earlier: false,
             };
         }
-        let is_connected = log.before <= flushed || log.connected.contains(&shard);
+        let is_connected = self.is_connected(shard, log);
         let mut lost = None;
         if let Some(found) = found
             && let Some(problem) = &found.problem

@@ -53,12 +53,26 @@ impl Recovered {
         };
         let mut origin = self.origin.clone();
         if topology.sites.len() > 1 && !origin.is_isolated() {
-            origin.topology = Some((**topology).clone());
             origin.has_run = false;
             for (channel, log) in logs {
-                let covered = self.covered.get(channel).map_or(Lsn(0), |it| it.lsn);
-                origin.positions.insert(*channel, log.last.max(covered));
+                let position = match log.is_padded {
+                    true => log.last,
+                    false => log.last.max(self.covered_lsn(*channel)),
+                };
+                origin.positions.insert(*channel, position);
             }
+            // A primary sends only what comes after the end of a log.
+            let mut former = (**topology).clone();
+            for (channel, log) in logs {
+                if let Some(group) = former.group_mut(&topology.group_of(*channel).name)
+                    && group.primary != topology.me
+                    && group.phase != Phase::Seeding
+                    && self.skips_records(*channel, log)
+                {
+                    origin.fence(group);
+                }
+            }
+            origin.topology = Some(former);
         }
         let alone = (keys::TOPOLOGY.to_owned(), topology.detached().to_bytes());
         outcome.keys.extend([origin.encode()?, alone]);
@@ -83,5 +97,22 @@ impl Recovered {
             }
         }
         Ok(())
+    }
+
+    fn covered_lsn(&self, channel: ChannelId) -> Lsn {
+        self.covered.get(&channel).map_or(Lsn(0), |it| it.lsn)
+    }
+
+    /// Whether a shard may need lost records that are before the end of the new log.
+    fn skips_records(&self, channel: ChannelId, log: &LogRemains) -> bool {
+        if log.has_end {
+            return false;
+        }
+        let catalog = self.catalog();
+        let lacks_start = catalog.collections().any(|collection| {
+            let mut placed = collection.shard_ids().zip(&collection.shards);
+            placed.any(|(shard, on)| *on == channel && !self.is_connected(shard, log))
+        });
+        lacks_start || log.is_padded || log.last < self.covered_lsn(channel)
     }
 }

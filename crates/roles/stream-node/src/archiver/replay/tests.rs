@@ -66,6 +66,7 @@ async fn a_flush_that_is_ahead_of_the_archive_covers_only_its_own_collection() {
     assert_eq!(records[..1], owner.archived(Lsn(2)).await);
     // No position that a manifest covers is used again.
     assert_eq!(records.len(), 3);
+    assert!(replay.remains.is_padded);
     for (_, empty) in &records[1..] {
         assert!(Record::decode(empty.clone()).unwrap().parts().is_empty());
     }
