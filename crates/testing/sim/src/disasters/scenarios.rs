@@ -22,6 +22,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         a_first_flush_that_a_failover_loses_drops_no_collection,
         || Layout::of(&[Folder, Folder])
     ),
+    scenario!(a_salvage_without_a_window_undoes_no_drop, || {
+        let mut layout = Layout::of(&[Folder, Folder]);
+        layout.settings.set("recovery.window", "0s");
+        layout
+    }),
     scenario!(a_branch_without_a_window_has_no_later_partition, || {
         let mut layout = Layout::of(&[Folder]);
         layout.settings.set("recovery.window", "0s");
@@ -214,6 +219,48 @@ async fn a_first_flush_that_a_failover_loses_drops_no_collection(cx: Context) ->
     super::objects::check_proofs_of_drops(&cx).await?;
     cx.run("switchover").await?;
     cx.client_at(0)?.flush(&table).await
+}
+
+async fn a_salvage_without_a_window_undoes_no_drop(cx: Context) -> Done {
+    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let with_field = east.create_plain_table().await?;
+    let with_partition = east.create_plain_table().await?;
+    let untouched = east.create_plain_table().await?;
+    east.add_field(&with_field).await?;
+    let shared = east.create_partition(&with_partition).await?;
+    cx.sleep(3000..3100).await;
+    let loss = cx.model.permit_loss(now());
+    let apart = async {
+        for table in [&with_field, &with_partition, &untouched] {
+            east.add_field(table).await?;
+        }
+        east.write_keys(&with_partition, &[keys_of(shared).start])
+            .await?;
+        east.create_partition(&untouched).await?;
+        cx.admin(1, &["region", "failover", "--assume-dead"])
+            .await?
+            .success()
+    };
+    cx.cut(
+        &cx.site(0).machines(),
+        &cx.site(1).machines(),
+        Box::pin(apart),
+    )
+    .await?;
+    cx.wait_for_sites().await?;
+    cx.model.end_loss(loss);
+    cx.sleep(1000..1100).await;
+    cx.on_table(&with_field).run("drop_field").await?;
+    west.drop_partition(&with_partition, shared).await?;
+    let done = cx
+        .admin(1, &["region", "salvage", "apply", "--json"])
+        .await?;
+    let count = |text: &str| done.stdout.matches(text).count();
+    ensure!(
+        ["may have been dropped", "is added", "is created"].map(count) == [2, 2, 1],
+        "{done:?}"
+    );
+    Ok(())
 }
 
 async fn a_branch_without_a_window_has_no_later_partition(cx: Context) -> Done {
