@@ -91,6 +91,10 @@ impl CoordinatorService {
                 }
                 let mut new = old.clone();
                 new.partitions.retain(|p| p.id != id);
+                // Salvages rely on the order, and another clock may have dated the creation.
+                if let Some(dropped) = old.partition_by_id(id) {
+                    self.hlc.observe(dropped.created);
+                }
                 new.redefined = old.redefined.max(self.hlc.next());
                 if let Some(load) = &mut new.load {
                     load.make_whole(&new.partitions);

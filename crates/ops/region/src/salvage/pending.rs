@@ -266,8 +266,12 @@ impl Pending {
             }
             let count = self.skip(|_, last| last.partition == Some(partition.id));
             if count > 0 {
+                let (was, remedy) = match self.target.uncertain.contains(&partition.id) {
+                    true => ("may have been", "apply the salvage again"),
+                    false => ("was", "use --overwrite"),
+                };
                 let problem = format!(
-                    "{count} rows belong to partition {}, which was dropped since: to get them, create it and use --overwrite",
+                    "{count} rows belong to partition {}, which {was} dropped since: to get them, create it and {remedy}",
                     partition.name
                 );
                 add_problem(&mut self.report, problem);

@@ -1,5 +1,6 @@
 //! Where salvaged rows go. After the fork each site has given ids of its own, so what is younger is
-//! matched by name. What only the former primary had is created; what was dropped since is not.
+//! matched by name. What only the former primary had is created; what was dropped since is not. A
+//! field or a partition that may be either is left to the operator.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -30,6 +31,8 @@ pub(super) struct Target {
     /// The partitions and the stored fields that still exist, with their ids of today.
     pub(super) partitions: HashMap<PartitionId, PartitionId>,
     pub(super) fields: HashMap<FieldId, FieldId>,
+    /// The missing partitions that may have been dropped, or may never have been here.
+    pub(super) uncertain: Vec<PartitionId>,
 }
 
 /// A target that is being made ready.
@@ -38,7 +41,7 @@ struct Fitting<'r> {
     name: CollectionName,
     old: &'r CollectionMeta,
     meta: Arc<CollectionMeta>,
-    /// The definition that both sites had. If it is unknown, nothing counts as dropped.
+    /// The definition that both sites had, if it is known.
     shared: Option<CollectionMeta>,
     overwrites: bool,
     report: &'r mut AppliedCollection,
@@ -114,8 +117,10 @@ impl Region {
             report,
         };
         fitting.check_fields()?;
+        // Before the fields, whose changes can't be told from the drop of a partition.
+        let uncertain = fitting.uncertain_partitions();
+        let partitions = fitting.fit_partitions(&uncertain).await?;
         let fields = fitting.fit_fields().await?;
-        let partitions = fitting.fit_partitions().await?;
         fitting.reserve_keys().await?;
         if fitting.meta.id != old.id && !was_dropped {
             fitting.add_indexes_and_aliases().await;
@@ -128,6 +133,7 @@ impl Region {
             old,
             partitions,
             fields,
+            uncertain,
         })
     }
 
@@ -194,6 +200,31 @@ impl<'r> Fitting<'r> {
             && self.meta.schema.field_by_id(field.id).is_none()
     }
 
+    /// The earliest known definition that the salvaged collection has had here since the fork.
+    fn earliest(&self) -> Option<&CollectionMeta> {
+        (self.meta.id == self.old.id).then_some(self.shared.as_ref().unwrap_or(&*self.meta))
+    }
+
+    /// Whether a field with its id was dropped. Each site may have given that id to another one.
+    fn may_be_dropped(&self, field: &FieldSchema) -> bool {
+        self.earliest().is_some_and(|it| {
+            field.id < it.next_field_id && it.schema.field_by_id(field.id).is_none()
+        })
+    }
+
+    /// The missing partitions that are older than a change which may have been their drop.
+    fn uncertain_partitions(&self) -> Vec<PartitionId> {
+        let Some(earliest) = self.earliest() else {
+            return Vec::new();
+        };
+        let uncertain = self.old.partitions.iter().filter(|it| {
+            it.created < earliest.redefined
+                && earliest.partition_by_id(it.id).is_none()
+                && self.meta.partition(&it.name).is_none()
+        });
+        uncertain.map(|it| it.id).collect()
+    }
+
     /// Refuses a collection that can't take the rows, before it is changed.
     fn check_fields(&self) -> Result<(), Failure> {
         for field in self.stored_fields() {
@@ -203,6 +234,13 @@ impl<'r> Fitting<'r> {
                     (&now.data_type, now.dim, now.is_primary)
                         == (&field.data_type, field.dim, field.is_primary)
                         && !self.meta.schema.is_computed(now.id)
+                }
+                // Rows that were written without its values would not be written a second time.
+                None if self.may_be_dropped(field) => {
+                    return Err(Failure::invalid(format!(
+                        "its field {} may have been dropped, and the recovery window does not tell: add it, apply the salvage again, and drop it if it is not wanted",
+                        field.top_name()
+                    )));
                 }
                 None => field.nullable || field.is_dynamic,
             };
@@ -307,7 +345,10 @@ impl<'r> Fitting<'r> {
         Ok(())
     }
 
-    async fn fit_partitions(&mut self) -> Result<HashMap<PartitionId, PartitionId>, Failure> {
+    async fn fit_partitions(
+        &mut self,
+        uncertain: &[PartitionId],
+    ) -> Result<HashMap<PartitionId, PartitionId>, Failure> {
         let mut partitions = HashMap::new();
         if self.old.num_partitions > 0 || self.meta.num_partitions > 0 {
             // No client has chosen them, or the values of the rows will.
@@ -321,6 +362,12 @@ impl<'r> Fitting<'r> {
         }
         for partition in &self.old.partitions {
             let (id, name) = (partition.id, &partition.name);
+            if uncertain.contains(&id) {
+                self.report
+                    .notes
+                    .push(format!("partition {name} is left out"));
+                continue;
+            }
             let is_new = self
                 .shared
                 .as_ref()
