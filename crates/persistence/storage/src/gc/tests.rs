@@ -389,6 +389,31 @@ async fn a_collector_that_restarts_waits_again() {
 }
 
 #[tokio::test]
+async fn objects_that_are_dated_ahead_age_by_monotonic_time() {
+    let world = World::new();
+    world.commit(vec![world.upload(1).await], 0).await;
+    world.upload(2).await; // never committed
+    let mut collector = world.collector();
+    // The first listing may have taken until the second pass.
+    for (seconds, expected) in [
+        (0, (0, 0)),
+        (500, (0, 0)),
+        (590, (0, 0)),
+        (610, (2, 0)),
+        (720, (0, 2)),
+    ] {
+        let mut now = world.now(seconds);
+        now.unix_ms -= 86_400_000;
+        let report = collector.run_once(now).await.unwrap();
+        assert_eq!(
+            (report.condemned, report.deleted),
+            expected,
+            "at {seconds} s"
+        );
+    }
+}
+
+#[tokio::test]
 async fn metadata_that_were_bootstrapped_elsewhere_delete_nothing() {
     let world = World::new();
     world.commit(vec![world.upload(1).await], 0).await;

@@ -102,6 +102,11 @@ pub(super) async fn record(cx: Context) {
 }
 
 impl Context {
+    /// Tells the checks that a script sets a clock, as the fault `wrong_clock` does.
+    pub(crate) fn expect_wrong_clock(&self) {
+        self.disasters.past.had_wrong_clock.set(true);
+    }
+
     pub(super) fn this_moment(&self) -> Rc<Moment> {
         // Also in the final checks, which can begin right after a take-over.
         let calm_since = now().saturating_sub(RECOVERY_TIME);

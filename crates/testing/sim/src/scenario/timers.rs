@@ -30,6 +30,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         moments_stay_whole_while_merges_and_garbage_collection_run,
         short_window
     ),
+    scenario!(
+        garbage_goes_after_a_boot_with_a_clock_that_is_behind,
+        no_window
+    ),
+    scenario!(merges_end_after_a_boot_with_a_clock_that_is_behind, || {
+        Layout::of(&[Shape::Bucket])
+    }),
 ];
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -47,6 +54,12 @@ fn short_window() -> Layout {
     layout
         .settings
         .set("stream_node.archive_cleanup_interval", "5s");
+    layout
+}
+
+fn no_window() -> Layout {
+    let mut layout = Layout::of(&[Shape::Bucket]);
+    layout.settings.set("recovery.window", "0s");
     layout
 }
 
@@ -167,5 +180,43 @@ async fn moments_stay_whole_while_merges_and_garbage_collection_run(cx: Context)
     }
     let is_gone = |file: &String| bucket.get(file).is_none();
     ensure!(first_files.iter().any(is_gone), "no garbage was collected");
+    Ok(())
+}
+
+/// Leaves the server's time an hour behind its timestamps, its machine and its bucket.
+async fn boot_an_hour_behind(cx: &Context) -> Done {
+    let node = cx.client()?.node;
+    cx.expect_wrong_clock();
+    node.machine.set_clock(-3_600_000, 0);
+    node.machine.lose_power();
+    node.hold(cx.sleep(100..200)).await;
+    cx.retry(MINUTE, async || node.ready().await).await?;
+    node.machine.set_clock(0, 0);
+    Ok(())
+}
+
+/// The last checks drop a collection, and wait for its files to go.
+async fn garbage_goes_after_a_boot_with_a_clock_that_is_behind(cx: Context) -> Done {
+    boot_an_hour_behind(&cx).await
+}
+
+/// The deletes are dated ahead, so no merge can drop their rows.
+async fn merges_end_after_a_boot_with_a_clock_that_is_behind(cx: Context) -> Done {
+    boot_an_hour_behind(&cx).await?;
+    let (client, table, site) = (cx.client()?, cx.table()?, cx.site(0));
+    let bucket = &site.bucket.as_ref().context("it has a bucket")?.mock;
+    let keys: Vec<i64> = (0..8).collect();
+    for _ in 0..4 {
+        cx.retry(MINUTE, async || client.write_keys(&table, &keys).await)
+            .await?;
+        client.delete_keys(&table, &keys[1..]).await?;
+        client.flush(&table).await?;
+    }
+    sleep(MINUTE / 2).await;
+    let merged = bucket.list("data/");
+    sleep(MINUTE / 2).await;
+    let mut added = bucket.list("data/");
+    added.retain(|file| !merged.contains(file));
+    ensure!(added.is_empty(), "merges go on, and write {added:?}");
     Ok(())
 }
