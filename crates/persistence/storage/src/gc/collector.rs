@@ -49,8 +49,8 @@ impl Default for Policy {
 pub struct Now {
     /// Unix time in milliseconds, for the age of objects.
     pub unix_ms: u64,
-    /// Monotonic time, for how long condemned objects have waited: a jump of the wall clock can't
-    /// shorten that.
+    /// Monotonic time, for how long objects have been listed or condemned: a jump of the wall clock
+    /// can't change that.
     pub monotonic: Duration,
 }
 
@@ -82,6 +82,9 @@ pub struct Collector {
     pins: Pins,
     policy: Policy,
     condemned: Condemned,
+    /// The objects that were young by their date in the last listing, with that date. Those of two
+    /// listings have a monotonic time at which they existed.
+    young: HashMap<(ObjectPath, u64), Option<Duration>>,
     window: Replays,
     /// Objects that were pinned, such as those of exports. No commit of them is still to come.
     released: HashSet<ObjectPath>,
@@ -98,6 +101,7 @@ impl Collector {
             pins,
             policy,
             condemned: Condemned::new(),
+            young: HashMap::new(),
             window: Replays::default(),
             sizes: None,
             released: HashSet::new(),
@@ -184,19 +188,30 @@ impl Collector {
         Ok(bytes)
     }
 
-    async fn list(&self, now: Now) -> Result<Vec<AgedObject>, LoadError> {
-        let mut objects = Vec::new();
+    /// All objects. Each is at least as old as listings have shown it, however far ahead it is dated.
+    async fn list(&mut self, now: Now) -> Result<Vec<AgedObject>, LoadError> {
+        let (mut objects, mut young) = (Vec::new(), HashMap::new());
         for folder in FOLDERS {
             let mut listed = std::pin::pin!(self.manifests.store().list(folder));
             while let Some(object) = listed.try_next().await? {
+                let mut age = Duration::from_millis(now.unix_ms.saturating_sub(object.modified_ms));
+                if age <= self.policy.grace {
+                    let key = (object.path.clone(), object.modified_ms);
+                    // What is listed for the first time may have been written after `now`.
+                    let since = self.young.get(&key).map(|it| it.unwrap_or(now.monotonic));
+                    if let Some(since) = since {
+                        age = age.max(now.monotonic.saturating_sub(since));
+                    }
+                    young.insert(key, since);
+                }
                 objects.push(AgedObject {
                     path: object.path,
                     size: object.size,
-                    // A date in the future means that the clocks differ. The object counts as new.
-                    age: Duration::from_millis(now.unix_ms.saturating_sub(object.modified_ms)),
+                    age,
                 });
             }
         }
+        self.young = young;
         Ok(objects)
     }
 
