@@ -16,7 +16,7 @@ use holdfast_segment::{Merge, RetiredSource, SealedSegment, SegmentFiles};
 use holdfast_storage::{
     Bounds, FileEntry, Manifest, NextManifest, SegmentEntry, Store, Uncommitted, paths,
 };
-use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, SegmentId, ShardId, Timestamp};
+use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, SegmentId, Timestamp};
 use metrics::{counter, histogram};
 
 use self::parts::{Merging, Part};
@@ -165,14 +165,7 @@ impl WorkerService {
         let mut targets = Vec::with_capacity(parts.len());
         let mut partitions = partitions.into_iter();
         for part in parts {
-            let storing = self.store_part(
-                &attempt,
-                &meta,
-                job.shard,
-                &sources,
-                manifest.covers_lsn,
-                part,
-            );
+            let storing = self.store_part(&attempt, &meta, &manifest, &sources, part);
             let target = SegmentEntry {
                 clustering_run,
                 ..storing.await?
@@ -302,11 +295,11 @@ impl WorkerService {
         &self,
         attempt: &Uncommitted,
         meta: &CollectionMeta,
-        shard: ShardId,
+        manifest: &Manifest,
         sources: &[SegmentEntry],
-        deletes_lsn: Lsn,
         part: Part,
     ) -> Result<SegmentEntry, Failure> {
+        let shard = manifest.shard;
         let (id, SegmentFiles { files, stats }) = (part.id, part.files);
         let stats = stats.ok_or_else(|| Failure::internal("a merged segment has no rows"))?;
         let mut stored = Vec::with_capacity(files.len());
@@ -341,13 +334,17 @@ impl WorkerService {
             min_ts: stats.min_ts,
             max_ts: stats.max_ts,
             bounds: self.parts.store.stored_bounds(&stored, bounds).await?,
-            deletes_lsn,
+            deletes_lsn: manifest.covers_lsn,
             deleted_rows: stats.deleted_rows,
             files: stored,
             indexes,
             level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
             clustering_run: None,
-            created: self.now(),
+            // Plans take its deletes to be no later than this, and timestamps may be ahead of the time.
+            created: match stats.deleted_rows {
+                0 => self.now(),
+                _ => self.now().max(manifest.covers_ts),
+            },
             retired_at: None,
         })
     }
