@@ -3,8 +3,10 @@
 use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
+use holdfast_mock_s3::Faults;
 use holdfast_proto::milvus::milvus::{
-    GetCompactionStateResponse, ListSnapshotsResponse, ManualCompactionResponse,
+    DescribeCollectionResponse, GetCompactionStateResponse, ListSnapshotsResponse,
+    ManualCompactionResponse,
 };
 use holdfast_sim_os::Disk;
 
@@ -86,6 +88,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             }
         }
     ),
+    scenario!(a_second_bucket_that_is_behind_is_scrubbed, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder])
+        }
+    }),
     scenario!(a_branch_that_never_reaches_a_standby_leaves_no_hole, || {
         Layout {
             second_bucket: true,
@@ -469,6 +477,32 @@ async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -
     };
     let second = cx.pick(&site.second_bucket)?.machine;
     cx.cut(&[site.nodes[0].machine], &[second], unseen).await
+}
+
+async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let second = &cx.pick(&site.second_bucket)?.mock;
+    // After the first base, so that none names the file.
+    cx.sleep(1000..1100).await;
+    let table = client.create_plain_table().await?;
+    let request = request!(DescribeCollectionRequest for table {});
+    let described: DescribeCollectionResponse = client.call("DescribeCollection", request).await?;
+    client.write_keys(&table, &[1]).await?;
+    client.flush(&table).await?;
+    cx.sleep(1000..1100).await;
+    let name = cx.pick(second.list(&format!("data/{}/", described.collection_id)))?;
+    let original = second.get(&name);
+    second.remove(&name);
+    second.set_faults(Faults {
+        write_delay: Duration::from_secs(2),
+        ..Faults::default()
+    });
+    client.write_keys(&table, &[2]).await?;
+    client.flush(&table).await?;
+    let done = cx.admin(0, &["store", "scrub", "--repair"]).await;
+    second.set_faults(Faults::default());
+    ensure!(second.get(&name) == original, "{name} is not repaired");
+    done?.success()
 }
 
 /// The last checks bootstrap the standby's second bucket.
