@@ -44,7 +44,7 @@ pub(crate) use self::{
     timelines::carry_over,
 };
 use crate::{
-    Manifest, Manifests, ObjectInfo, StorageError, envelope,
+    Manifest, Manifests, ObjectInfo, StorageError, decode_manifest, envelope,
     manifests::{self, LoadError},
     mirror::Position,
 };
@@ -271,6 +271,26 @@ impl History {
     /// It is missing or damaged, or the store is unreachable.
     pub async fn manifest(&self, object: &ObjectInfo) -> Result<Arc<Manifest>, LoadError> {
         self.manifests.manifest(object).await
+    }
+
+    /// The newest readable manifest that a second bucket has of a shard. In the first store, that one
+    /// may never have been committed.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn last_copied(&self, shard: ShardId) -> Result<Option<Manifest>, StorageError> {
+        let store = self.manifests.store();
+        let mut names = store.list_named(&format!("man/{shard}")).await?;
+        while let Some(name) = names.pop() {
+            let bytes = match store.get_named(&name).await {
+                Err(StorageError::NotFound { .. }) => continue,
+                read => read?,
+            };
+            if let Ok(manifest) = decode_manifest(&bytes) {
+                return Ok(Some(manifest));
+            }
+        }
+        Ok(None)
     }
 
     /// The key of a definition and its value, before its change at `ts`.

@@ -78,6 +78,16 @@ impl Pass<'_> {
         for base in &present {
             for (shard, manifest) in base.manifests() {
                 if is_live(shard.collection) {
+                    // Until that manifest arrives, a bootstrap would use an earlier one.
+                    if target.is_second
+                        && target.store.size(&manifest.path).await?.is_none()
+                        && let Some(earlier) = target.history.last_copied(*shard).await?
+                    {
+                        let user = self.name_of(shard.collection).into();
+                        for object in earlier.objects() {
+                            needs.add(object, &user, None);
+                        }
+                    }
                     let live = (!target.is_second).then_some(*shard);
                     self.add_manifest(
                         target,

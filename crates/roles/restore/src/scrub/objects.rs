@@ -50,7 +50,7 @@ impl Pass<'_> {
         }
         let mut seen = HashSet::new();
         loop {
-            // Later rounds have the files of repaired manifests, wherever the checkpoint is.
+            // Later rounds have the files of late or repaired manifests, wherever the checkpoint is.
             let is_first = seen.is_empty();
             needs.objects.retain(|path, _| seen.insert(path.clone()));
             let mut objects = Vec::from_iter(needs.objects.values().map(|it| &it.object));
@@ -66,13 +66,16 @@ impl Pass<'_> {
             needs = Box::pin(self.needs(target, imported)).await?;
             let mut has_more = false;
             for (object, _) in suspects {
+                let is_manifest = matches!(object.path.name(), ObjectName::Manifest { .. });
                 if let Some(needed) = needs.objects.get(&object.path)
                     && let Some(problem) =
                         problem(target.store.verify_throttled(&object, self).await)?
                 {
                     let is_repaired = self.handle(target, needed, &problem).await?;
-                    has_more |=
-                        is_repaired && matches!(object.path.name(), ObjectName::Manifest { .. });
+                    has_more |= is_repaired && is_manifest;
+                } else {
+                    // It has arrived or was replaced. Only once, because a busy shard always has another.
+                    has_more |= is_first && is_manifest;
                 }
             }
             if !has_more {
