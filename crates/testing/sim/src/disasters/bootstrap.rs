@@ -33,13 +33,13 @@ const FIRST_LAG_MAX: Duration = Duration::from_secs(1);
 const SECOND_LAG_MAX: Duration = Duration::from_secs(3);
 
 /// A server for a rehearsal. No fault reaches it.
-struct Trial {
+pub(super) struct Trial {
     cx: Context,
     node: Rc<Node>,
 }
 
 impl Trial {
-    fn new(cx: &Context) -> Self {
+    pub(super) fn new(cx: &Context) -> Self {
         let node = cx.add_node(&cx.new_name("trial"), STANDALONE, cx.settings());
         Self {
             cx: cx.clone(),
@@ -47,7 +47,7 @@ impl Trial {
         }
     }
 
-    async fn bootstrap(&self, from: &str) -> Output {
+    pub(super) async fn bootstrap(&self, from: &str) -> Output {
         // Otherwise it would go on with the schedule.
         let is_isolated = self.cx.disasters.has_schedule.get() || self.cx.chance(0.3);
         bootstrap(
@@ -59,7 +59,7 @@ impl Trial {
         .await
     }
 
-    async fn start(&self) -> anyhow::Result<Client> {
+    pub(super) async fn start(&self) -> anyhow::Result<Client> {
         self.node.start();
         let ready = self
             .cx

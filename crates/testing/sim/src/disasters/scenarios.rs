@@ -4,15 +4,16 @@ use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
 use holdfast_mock_s3::Faults;
+use holdfast_proto::milvus::common::ConsistencyLevel;
 use holdfast_proto::milvus::milvus::{
     DescribeCollectionResponse, GetCompactionStateResponse, ListSnapshotsResponse,
     ManualCompactionResponse,
 };
 use holdfast_sim_os::Disk;
 
-use super::{PATIENCE, objects::Objects};
+use super::{PATIENCE, bootstrap::Trial, objects::Objects};
 use crate::{
-    Context, Done, Layout, Scenario,
+    Client, Context, Done, Layout, Scenario,
     Shape::{Bucket, Combined, Folder},
     model::View,
     now,
@@ -104,6 +105,17 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         a_past_that_is_trimmed_before_it_arrives_is_no_damage,
         || Layout::of(&[Folder, Folder])
     ),
+    scenario!(a_copy_of_a_standby_has_the_past_of_a_late_branch, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
+    scenario!(a_late_branch_outlasts_its_first_base, || {
+        let mut layout = Layout::of(&[Folder, Folder]);
+        layout.settings.set("recovery.window", "20s");
+        layout
+    }),
     scenario!(a_drop_during_a_trim_keeps_its_past, || Layout::of(&[
         Bucket
     ])),
@@ -538,6 +550,65 @@ async fn a_past_that_is_trimmed_before_it_arrives_is_no_damage(cx: Context) -> D
     cx.cut(&[east], &[west], unseen).await?;
     cx.site(1).takes_clients.set(true);
     cx.wait_for_sites().await
+}
+
+/// Makes the branch `late`. The standby restarts before it hears of that, and so writes bases without it.
+/// Returns a moment after those.
+async fn branch_late(cx: &Context) -> anyhow::Result<String> {
+    let (client, standby) = (cx.client_at(0)?, cx.site(1));
+    let table = client.create_plain_table().await?;
+    client.write_keys(&table, &[1, 2, 3]).await?;
+    cx.sleep(5000..5100).await;
+    let name = table.name();
+    let unseen = Box::pin(async {
+        cx.admin(0, &["branch", &name, "late"]).await?.success()?;
+        standby.kill();
+        cx.sleep(1000..1100).await;
+        standby.start();
+        cx.sleep(5000..5100).await;
+        anyhow::Ok(cx.this_moment().text())
+    });
+    let (east, west) = (cx.site(0).nodes[0].machine, standby.nodes[0].machine);
+    let at = cx.cut(&[east], &[west], unseen).await?;
+    cx.wait_for_sites().await?;
+    Ok(at)
+}
+
+async fn check_late_branch(client: &Client, at: &str) -> Done {
+    // A moment before a change is replayed from a base.
+    let request = request!(CreatePartitionRequest {
+        collection_name: "late".to_owned(),
+        partition_name: "later".to_owned()
+    });
+    client.change("CreatePartition", request).await?;
+    let name = format!("late@{at}");
+    let rows = client.read_all("default", &name, ConsistencyLevel::Strong);
+    let count = rows.await?.len();
+    ensure!(count == 3, "{name} has {count} rows");
+    Ok(())
+}
+
+async fn a_copy_of_a_standby_has_the_past_of_a_late_branch(cx: Context) -> Done {
+    let at = branch_late(&cx).await?;
+    cx.sleep(5000..5100).await;
+    let folder = cx.path("copy");
+    let second = Objects::second(&cx.site(1)).expect("the layout has one");
+    second.copy_to(&Objects::Folder(folder.clone().into()))?;
+    let trial = Trial::new(&cx);
+    trial.bootstrap(&folder).await.success()?;
+    check_late_branch(&trial.start().await?, &at).await?;
+    cx.drop_copy("default", "late").await
+}
+
+async fn a_late_branch_outlasts_its_first_base(cx: Context) -> Done {
+    branch_late(&cx).await?;
+    // Longer than the window, and shorter than the time between two bases.
+    cx.sleep(30_000..30_100).await;
+    let at = cx.this_moment().text();
+    cx.sleep(100..200).await;
+    cx.run("switchover").await?;
+    check_late_branch(&cx.client_at(1)?, &at).await?;
+    cx.drop_copy("default", "late").await
 }
 
 async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
