@@ -15,8 +15,7 @@ use holdfast_types::{Code, Coded, CollectionId, Timestamp};
 use crate::RestoreService;
 
 impl RestoreService {
-    /// Gives restored collections a base of their own beside each base that lacks them. Returns since
-    /// when the history has every change that other sites have made.
+    /// Completes the bases, and returns since when the history has every change that other sites have made.
     pub(super) async fn complete_followed(
         &self,
         snapshot: &CatalogSnapshot,
@@ -26,11 +25,21 @@ impl RestoreService {
         };
         let now = self.wall_clock().max(snapshot.last_change().next());
         let since = history.complete_since(topology, now).await?;
-        if (topology.groups.iter()).all(|group| group.term == 1 && topology.is_home(group)) {
-            return Ok(since);
+        self.complete_restored(snapshot).await?;
+        Ok(since)
+    }
+
+    /// Gives restored collections a base of their own beside each base that lacks them.
+    pub(super) async fn complete_restored(
+        &self,
+        snapshot: &CatalogSnapshot,
+    ) -> Result<(), LoadError> {
+        // Even a primary in its first term may have been bootstrapped from a standby site.
+        if snapshot.topology().is_none() {
+            return Ok(());
         }
         let completed = &mut *self.window.completed.lock().await;
-        let listing = history.list().await?;
+        let listing = self.window.history.list().await?;
         let mut firsts: Vec<Entry> = listing.bases().collect();
         firsts.dedup_by_key(|base| base.kind);
         let firsts: BTreeSet<Entry> = firsts.into_iter().collect();
@@ -46,7 +55,7 @@ impl RestoreService {
                 }
             }
         }
-        Ok(since)
+        Ok(())
     }
 
     /// Returns whether no later base can lack the collection.

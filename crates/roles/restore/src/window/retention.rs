@@ -111,6 +111,11 @@ impl RestoreService {
     /// # Errors
     /// A store is unreachable. Then it is unknown what is needed, and nothing may be deleted.
     pub(crate) async fn keep_window(&self, cut: Timestamp) -> Result<Retention, Failure> {
+        // While the first bases are still there. A full disk must not stop garbage collection.
+        let snapshot = self.parts.catalog.snapshot();
+        if let Err(error) = Box::pin(self.complete_restored(&snapshot)).await {
+            tracing::warn!(%error, "the bases of restored collections could not be completed");
+        }
         let mut kept = self.horizons(cut).await?;
         let horizons = kept.collections.values().filter_map(|it| it.horizon);
         let horizons: Vec<Timestamp> = horizons.chain(kept.default).collect();
