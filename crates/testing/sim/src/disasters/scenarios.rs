@@ -505,8 +505,9 @@ async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
     let name = cx.pick(second.list(&format!("data/{}/", described.collection_id)))?;
     let original = second.get(&name);
     second.remove(&name);
+    // Longer than the scrub waits for a second look, and shorter than the timeout of its repair.
     second.set_faults(Faults {
-        write_delay: Duration::from_secs(2),
+        write_delay: Duration::from_millis(700),
         ..Faults::default()
     });
     client.write_keys(&table, &[2]).await?;
