@@ -377,8 +377,11 @@ async fn restore_rows(cx: Context) -> Done {
         &moment.text(),
     ];
     let done = cx.admin(cx.home_of(&table.database), &args).await?;
+    // A restore in place can take back a raise of `max_length`, and then the rows may not fit.
+    let is_narrowed = past.replaced.overlap(&table, from, now())
+        && done.stderr.contains("another type for field text since");
     cx.require_if(
-        target.is_restorable(&cx, &moment),
+        target.is_restorable(&cx, &moment) && !is_narrowed,
         Invariant::Copies,
         done.success(),
     )?;
