@@ -363,6 +363,7 @@ impl Process<'_> {
             cluster: self.site.cluster.clone(),
             address: self.site.address.clone(),
             fence: Arc::clone(&self.fence),
+            candidate: cluster.map(Cluster::candidate),
             meta: self.fence.unfenced(),
             catalog,
             channels: channels.clone(),

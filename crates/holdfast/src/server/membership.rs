@@ -100,6 +100,14 @@ impl Cluster {
         Arc::new(CoordinatorRouter::new(members, active, reach, retry))
     }
 
+    /// This process in the election of the coordinator.
+    pub(crate) fn candidate(&self) -> ActiveCoordinator {
+        ActiveCoordinator {
+            node: Arc::clone(&self.me.node),
+            incarnation: self.me.incarnation,
+        }
+    }
+
     /// Takes part in the election of the coordinator until this process leaves.
     pub(crate) fn campaign(
         &self,
@@ -110,10 +118,7 @@ impl Cluster {
         let election = ElectionParticipant {
             store: Arc::clone(&self.metadata.etcd),
             ttl: self.session_ttl,
-            me: ActiveCoordinator {
-                node: Arc::clone(&self.me.node),
-                incarnation: self.me.incarnation,
-            },
+            me: self.candidate(),
             active: self.active.clone(),
             members: self.members.clone(),
             reach: self.clients(local),

@@ -102,6 +102,7 @@ impl Region {
                 // It fails only if the topology has changed again.
                 if let Ok(copier) = Copier::new(group, link, &self.meta, &self.catalog, &self.store)
                 {
+                    let copier = copier.while_elected(self.candidate.clone());
                     followers.spawn(Arc::new(Follower::new(self, copier, *term)).run());
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_members::ActiveCoordinator;
 use holdfast_meta::{
     Catalog, Channels, MetaStore,
     topology::{Freshness, Group, Topology},
@@ -51,6 +52,8 @@ pub struct Region {
     pub streams: Arc<dyn StreamNode>,
     /// The active coordinator.
     pub coordinator: Arc<dyn Coordinator>,
+    /// This process in the election of the coordinator, if there is one.
+    pub candidate: Option<ActiveCoordinator>,
     /// Admits callers, and records their calls.
     pub proxy: Proxy,
     /// Ends the streams that this process serves.

@@ -6,8 +6,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_members::active::COORDINATOR;
 use holdfast_meta::{
-    Definition, Txn, TxnOutcome,
+    Definition, Expect, Txn, TxnOutcome,
     catalog::{inventory::RecordedChange, recording::decode_timestamp},
     channels, keyring, keys,
     topology::{Group, Phase, Topology, for_this_site, group_of_key, is_followed},
@@ -76,6 +77,10 @@ impl Copier {
             .get(keys::LAST_CHANGE)
             .map(|ts| decode_timestamp(ts.as_ref()));
         let changed_at = changed_at.transpose()?;
+        if changed_at.is_some() {
+            // The history is written ahead of the transaction.
+            self.check_elected().await?;
+        }
         let history = self.history();
         let copied = Timestamp(self.history_copied.load(Ordering::Relaxed));
         let is_seeding = (topology(&self.catalog)?.group(&self.group))
@@ -121,7 +126,7 @@ impl Copier {
                 }
             };
         }
-        for batch in in_batches(txn) {
+        for batch in in_batches(self.if_elected(txn)) {
             self.commit(batch, allows).await?;
         }
         // Garbage collection needs the proof.
@@ -139,7 +144,7 @@ impl Copier {
         Ok(())
     }
 
-    /// Commits a transaction, unless the topology no longer allows it by then.
+    /// Commits a transaction, if the topology and the election still allow it.
     async fn commit(
         &self,
         txn: Txn,
@@ -163,21 +168,41 @@ impl Copier {
                 let problem = format!("this site no longer follows {}", self.address);
                 return Err(Failure::new(Code::Conflict, problem));
             }
-            let guarded = txn
-                .clone()
+            let guarded = self
+                .if_elected(txn.clone())
                 .expect_unchanged(keys::TOPOLOGY, stored.as_ref());
             match self.meta.txn(guarded).await? {
                 TxnOutcome::Done { revision } if is_in_catalog => {
                     return self.catalog.wait_for_revision(revision).await;
                 }
                 TxnOutcome::Done { .. } => return Ok(()),
-                TxnOutcome::Failed => {}
+                TxnOutcome::Failed => self.check_elected().await?,
             }
         }
     }
+
+    fn if_elected(&self, txn: Txn) -> Txn {
+        match &self.coordinator {
+            Some(me) => txn.expect(COORDINATOR, Expect::Value(me.value())),
+            None => txn,
+        }
+    }
+
+    async fn check_elected(&self) -> Result<(), Failure> {
+        let Some(me) = &self.coordinator else {
+            return Ok(());
+        };
+        let elected = self.meta.get(COORDINATOR).await?;
+        if elected.is_some_and(|found| found.value == me.value()) {
+            return Ok(());
+        }
+        // `Conflict` would discard a manifest that the successor may have installed.
+        let problem = "this coordinator is not the active one";
+        Err(Failure::new(Code::Unavailable, problem))
+    }
 }
 
-/// Splits a transaction so that each part has room for one condition.
+/// Splits a transaction so that each part has room for its conditions and one more, and removes them.
 fn in_batches(txn: Txn) -> Vec<Txn> {
     let mut batches = txn.expect_unchanged(keys::TOPOLOGY, None).into_batches();
     for batch in &mut batches {
