@@ -23,6 +23,7 @@ mod backups;
 mod bootstrap;
 mod damage;
 mod failovers;
+mod history_scenarios;
 mod keys;
 mod maintenance;
 mod moments;
@@ -56,6 +57,7 @@ use crate::{
     rows,
 };
 
+pub(crate) use history_scenarios::SCENARIOS as HISTORY_SCENARIOS;
 pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;

@@ -40,6 +40,7 @@ impl Scenario {
             found::SCENARIOS,
             drops::SCENARIOS,
             disasters::SCENARIOS,
+            disasters::HISTORY_SCENARIOS,
             disasters::READ_SCENARIOS,
             disasters::KEY_SCENARIOS,
         ]

@@ -1,0 +1,289 @@
+//! Scripts for a history that is copied late, trimmed or purged, and for its scrub.
+
+use std::{cell::Cell, time::Duration};
+
+use anyhow::ensure;
+use holdfast_mock_s3::Faults;
+use holdfast_proto::milvus::common::ConsistencyLevel;
+use holdfast_proto::milvus::milvus::DescribeCollectionResponse;
+
+use super::{bootstrap::Trial, objects::Objects};
+use crate::{
+    Client, Context, Done, Layout, Scenario,
+    Shape::{Bucket, Folder},
+};
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    scenario!(a_standbys_second_bucket_has_the_history_of_branches, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
+    scenario!(
+        a_branch_that_is_purged_before_it_is_copied_is_no_damage,
+        || {
+            Layout {
+                second_bucket: true,
+                ..Layout::of(&[Folder])
+            }
+        }
+    ),
+    scenario!(a_second_bucket_that_is_behind_is_scrubbed, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder])
+        }
+    }),
+    scenario!(a_branch_that_never_reaches_a_standby_leaves_no_hole, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
+    scenario!(
+        a_past_that_is_trimmed_before_it_arrives_is_no_damage,
+        || Layout::of(&[Folder, Folder])
+    ),
+    scenario!(a_copy_of_a_standby_has_the_past_of_a_late_branch, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
+    scenario!(a_late_branch_outlasts_its_first_base, || {
+        let mut layout = Layout::of(&[Folder, Folder]);
+        layout.settings.set("recovery.window", "20s");
+        layout
+    }),
+    scenario!(a_drop_during_a_trim_keeps_its_past, || Layout::of(&[
+        Bucket
+    ])),
+    scenario!(imported_files_that_a_trim_frees_are_no_damage, || {
+        let mut layout = Layout::of(&[Folder]);
+        layout.settings.set("import.direct_bytes_min", 1);
+        layout
+    }),
+    scenario!(an_expired_past_is_no_damage_after_a_restart, || {
+        Layout::of(&[Folder])
+    }),
+];
+
+/// The last checks bootstrap that bucket.
+async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Done {
+    cx.sleep(1000..1100).await;
+    cx.run("branch").await?;
+    cx.sleep(1000..1100).await;
+    let (table, east) = (cx.table()?, cx.client_at(0)?);
+    cx.site(1).kill();
+    cx.admin(0, &["branch", &table.name(), "missed"])
+        .await?
+        .success()?;
+    east.add_field(&table).await?;
+    cx.site(1).start();
+    cx.wait_for_sites().await
+}
+
+/// The last checks scrub the second bucket, and bootstrap it.
+async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -> Done {
+    let (site, name) = (cx.site(0), cx.table()?.name());
+    cx.sleep(1000..1100).await;
+    let unseen = async {
+        cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
+        cx.drop_copy("default", "brief").await?;
+        cx.admin(0, &["store", "purge", "brief"]).await?.success()
+    };
+    let second = cx.pick(&site.second_bucket)?.machine;
+    cx.cut(&[site.nodes[0].machine], &[second], unseen).await
+}
+
+async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let second = &cx.pick(&site.second_bucket)?.mock;
+    // After the first base, so that none names the file.
+    cx.sleep(1000..1100).await;
+    let table = client.create_plain_table().await?;
+    let request = request!(DescribeCollectionRequest for table {});
+    let described: DescribeCollectionResponse = client.call("DescribeCollection", request).await?;
+    client.write_keys(&table, &[1]).await?;
+    client.flush(&table).await?;
+    cx.sleep(1000..1100).await;
+    let name = cx.pick(second.list(&format!("data/{}/", described.collection_id)))?;
+    let original = second.get(&name);
+    second.remove(&name);
+    // Longer than the scrub waits for a second look, and shorter than the timeout of its repair.
+    second.set_faults(Faults {
+        write_delay: Duration::from_millis(700),
+        ..Faults::default()
+    });
+    client.write_keys(&table, &[2]).await?;
+    client.flush(&table).await?;
+    let done = cx.admin(0, &["store", "scrub", "--repair"]).await;
+    second.set_faults(Faults::default());
+    ensure!(second.get(&name) == original, "{name} is not repaired");
+    done?.success()
+}
+
+/// The last checks bootstrap the standby's second bucket.
+async fn a_branch_that_never_reaches_a_standby_leaves_no_hole(cx: Context) -> Done {
+    let name = cx.table()?.name();
+    cx.sleep(1000..1100).await;
+    let unseen = async {
+        cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
+        cx.drop_copy("default", "brief").await?;
+        cx.admin(0, &["store", "purge", "brief"]).await?.success()
+    };
+    let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    cx.site(1).takes_clients.set(false);
+    cx.cut(&[east], &[west], unseen).await?;
+    cx.site(1).takes_clients.set(true);
+    cx.wait_for_sites().await
+}
+
+/// The last checks scrub both sites. Unlike a purge, a trim leaves no note at the primary.
+async fn a_past_that_is_trimmed_before_it_arrives_is_no_damage(cx: Context) -> Done {
+    let name = cx.table()?.name();
+    cx.disasters.was_trimmed.set(true);
+    cx.disasters.past.is_shortened.set(true);
+    cx.sleep(1000..1100).await;
+    let unseen = async {
+        cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
+        cx.drop_copy("default", "brief").await?;
+        let trim = ["store", "trim", "--keep", "0s"];
+        cx.admin(0, &trim).await?.success()
+    };
+    let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    cx.site(1).takes_clients.set(false);
+    cx.cut(&[east], &[west], unseen).await?;
+    cx.site(1).takes_clients.set(true);
+    cx.wait_for_sites().await
+}
+
+/// Makes the branch `late`. The standby restarts before it hears of that, and so writes bases without it.
+/// Returns a moment after those.
+async fn branch_late(cx: &Context) -> anyhow::Result<String> {
+    let (client, standby) = (cx.client_at(0)?, cx.site(1));
+    let table = client.create_plain_table().await?;
+    client.write_keys(&table, &[1, 2, 3]).await?;
+    cx.sleep(5000..5100).await;
+    let name = table.name();
+    let unseen = Box::pin(async {
+        cx.admin(0, &["branch", &name, "late"]).await?.success()?;
+        standby.kill();
+        cx.sleep(1000..1100).await;
+        standby.start();
+        cx.sleep(5000..5100).await;
+        anyhow::Ok(cx.this_moment().text())
+    });
+    let (east, west) = (cx.site(0).nodes[0].machine, standby.nodes[0].machine);
+    let at = cx.cut(&[east], &[west], unseen).await?;
+    cx.wait_for_sites().await?;
+    Ok(at)
+}
+
+async fn check_late_branch(client: &Client, at: &str) -> Done {
+    // A moment before a change is replayed from a base.
+    let request = request!(CreatePartitionRequest {
+        collection_name: "late".to_owned(),
+        partition_name: "later".to_owned()
+    });
+    client.change("CreatePartition", request).await?;
+    let name = format!("late@{at}");
+    let rows = client.read_all("default", &name, ConsistencyLevel::Strong);
+    let count = rows.await?.len();
+    ensure!(count == 3, "{name} has {count} rows");
+    Ok(())
+}
+
+async fn a_copy_of_a_standby_has_the_past_of_a_late_branch(cx: Context) -> Done {
+    let at = branch_late(&cx).await?;
+    cx.sleep(5000..5100).await;
+    let folder = cx.path("copy");
+    let second = Objects::second(&cx.site(1)).expect("the layout has one");
+    second.copy_to(&Objects::Folder(folder.clone().into()))?;
+    let trial = Trial::new(&cx);
+    trial.bootstrap(&folder).await.success()?;
+    check_late_branch(&trial.start().await?, &at).await?;
+    cx.drop_copy("default", "late").await
+}
+
+async fn a_late_branch_outlasts_its_first_base(cx: Context) -> Done {
+    branch_late(&cx).await?;
+    // Longer than the window, and shorter than the time between two bases.
+    cx.sleep(30_000..30_100).await;
+    let at = cx.this_moment().text();
+    cx.sleep(100..200).await;
+    cx.run("switchover").await?;
+    check_late_branch(&cx.client_at(1)?, &at).await?;
+    cx.drop_copy("default", "late").await
+}
+
+async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let mut tables = Vec::new();
+    for _ in 0..8 {
+        let table = client.create_plain_table().await?;
+        client.write(&table).await?;
+        // Only the base of the drop will name these files.
+        client.flush(&table).await?;
+        tables.push(table);
+    }
+    let drops = async {
+        for table in &tables {
+            cx.sleep(50..150).await;
+            client.drop_table(table).await?;
+        }
+        anyhow::Ok(())
+    };
+    let both = Box::pin(async {
+        let trim = ["store", "trim", "--keep", "1h"];
+        tokio::join!(cx.admin(0, &trim), drops)
+    });
+    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let (trimmed, dropped) = cx.delay(&from, &to, Duration::from_millis(30), both).await;
+    trimmed?.success()?;
+    dropped?;
+    cx.admin(0, &["store", "scrub"]).await?.success()
+}
+
+async fn imported_files_that_a_trim_frees_are_no_damage(cx: Context) -> Done {
+    let (client, unflushed) = (cx.client()?, cx.table()?);
+    let table = client.create_plain_table().await?;
+    cx.disasters.was_trimmed.set(true);
+    cx.disasters.past.is_shortened.set(true);
+    let is_trimmed = Cell::new(false);
+    let trim = Box::pin(async {
+        let done = cx.admin(0, &["store", "trim", "--keep", "0s"]).await;
+        is_trimmed.set(true);
+        done?.success()
+    });
+    let imports = Box::pin(async {
+        while !is_trimmed.get() {
+            // It holds the checkpoint back, so the archive keeps the records of merged imports.
+            client.write(&unflushed).await?;
+            client.import(&table).await?;
+            cx.sleep(500..700).await;
+        }
+        anyhow::Ok(())
+    });
+    tokio::try_join!(trim, imports)?;
+    cx.admin(0, &["store", "scrub"]).await?.success()
+}
+
+async fn an_expired_past_is_no_damage_after_a_restart(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let table = client.create_plain_table().await?;
+    cx.disasters.past.is_shortened.set(true);
+    let properties = vec![holdfast_proto::kv::pair("recovery.window", "20s")];
+    let shorten = request!(AlterCollectionRequest for table { properties });
+    client.change("AlterCollection", shorten).await?;
+    client.write(&table).await?;
+    client.flush(&table).await?;
+    client.drop_table(&table).await?;
+    // Its files go, while the server's window keeps the base of the drop.
+    cx.sleep(60_000..61_000).await;
+    site.nodes[0].machine.lose_power();
+    site.start();
+    cx.sleep(2000..2100).await;
+    cx.admin(0, &["store", "scrub"]).await?.success()
+}
