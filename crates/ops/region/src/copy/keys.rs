@@ -252,3 +252,6 @@ fn collection_of(key: &str, value: Option<&Bytes>) -> Option<CollectionId> {
     let pointer = || Some(replica::pointer(key, value?).ok()?.0.collection);
     keys::collection_id(key).or_else(pointer)
 }
+
+#[cfg(test)]
+mod tests;
