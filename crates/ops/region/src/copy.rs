@@ -16,7 +16,6 @@ use std::{
 };
 
 use futures::{StreamExt, stream::BoxStream};
-use holdfast_members::ActiveCoordinator;
 use holdfast_meta::{
     Catalog, FormatLevel, MetaStore,
     topology::{Site, Topology},
@@ -52,8 +51,6 @@ pub(crate) struct Copier {
     pub(crate) catalog: Arc<Catalog>,
     /// Over `meta`, which takes the keys of other primaries.
     pub(crate) manifests: Arc<Manifests>,
-    /// Keys are stored only while it is elected: a replaced one would put old values back.
-    coordinator: Option<ActiveCoordinator>,
     limit: Arc<Limit>,
     /// The connection for objects, which records never wait for.
     for_objects: parking_lot::Mutex<Option<Connection>>,
@@ -115,7 +112,6 @@ impl Copier {
             meta: Arc::clone(meta),
             catalog: Arc::clone(catalog),
             manifests: Arc::new(Manifests::new(Arc::clone(meta), Arc::clone(store))),
-            coordinator: None,
             limit: Arc::new(Limit::new(options.bandwidth_max.clone())),
             for_objects: parking_lot::Mutex::default(),
             transfers: Semaphore::new(OBJECTS),
@@ -124,12 +120,6 @@ impl Copier {
             history_missed: AtomicU64::new(0),
             history_copied: AtomicU64::new(0),
         }
-    }
-
-    /// Makes it store keys only while this coordinator is the active one.
-    pub(crate) fn while_elected(mut self, coordinator: Option<ActiveCoordinator>) -> Self {
-        self.coordinator = coordinator;
-        self
     }
 
     pub(crate) fn store(&self) -> &Arc<Store> {

@@ -102,7 +102,6 @@ impl Region {
                 // It fails only if the topology has changed again.
                 if let Ok(copier) = Copier::new(group, link, &self.meta, &self.catalog, &self.store)
                 {
-                    let copier = copier.while_elected(self.candidate.clone());
                     followers.spawn(Arc::new(Follower::new(self, copier, *term)).run());
                 }
             }
@@ -153,7 +152,8 @@ impl Follower {
     /// Changes the entry of the group, and the rest of the topology, while this follows it.
     async fn update(&self, change: impl Fn(&mut Topology) + Send + Sync) -> Result<(), Failure> {
         let known = self.region.topology()?;
-        let updating = self.region.catalog.update_topology(|now| {
+        let Region { catalog, meta, .. } = &self.region;
+        let updating = catalog.update_topology_in(&**meta, |now| {
             let mut now = now.unwrap_or(&known).clone();
             if now
                 .group(&self.copier.group)

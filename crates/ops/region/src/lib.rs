@@ -11,6 +11,7 @@
 //! | `copy`     | keys and objects of the primary into the stores here    |
 //! | `seed`     | makes this site a copy of its primary                   |
 //! | `follow`   | keeps it one                                            |
+//! | `elected`  | keeps a replaced process from doing either              |
 //! | `past`     | the recovery window and snapshots at a standby site     |
 //! | `followed` | how far a standby site is                               |
 //! | `watermark` | notices that a primary has lost definitions            |
@@ -33,6 +34,7 @@
 //! | `verify`   | compares the sites                                      |
 
 mod copy;
+mod elected;
 mod failover;
 mod fence;
 mod follow;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_members::ActiveCoordinator;
+use holdfast_members::{ActiveCoordinator, active::COORDINATOR};
 use holdfast_meta::{
     Catalog, Channels, MetaStore,
     topology::{Freshness, Group, Topology},
@@ -15,7 +15,7 @@ use holdfast_storage::{Manifests, Store, history::History};
 use holdfast_types::{ChannelId, Failure, Lsn};
 use holdfast_wal::Wal;
 
-use crate::Fence;
+use crate::{Fence, elected::while_elected};
 
 /// This site, as one of its processes sees it.
 #[derive(Clone)]
@@ -63,17 +63,20 @@ pub struct Region {
 impl Region {
     /// Starts what the process with the active coordinator does, until `term` ends.
     pub fn start(&self, term: &Shutdown) {
-        let region = self.clone();
+        let mut elected = self.clone();
+        if let Some(me) = &self.candidate {
+            elected.meta = while_elected(&self.meta, COORDINATOR, me.value());
+        }
+        let region = elected.clone();
         let following = async move { region.follow_primaries().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(following)));
         let region = self.clone();
         let driving = async move { region.drive_terms().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(driving)));
-        let region = self.clone();
+        let region = elected.clone();
         let seeding = async move { region.reseed_groups().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(seeding)));
-        let region = self.clone();
-        let completing = async move { region.complete_pasts().await };
+        let completing = async move { elected.complete_pasts().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(completing)));
         drop(term.spawn(self.clone().report(term.clone())));
     }

@@ -41,6 +41,7 @@ pub(crate) use self::stage::Base;
 use self::stage::{Seed, is_damage, stage};
 use crate::{
     copy::{Copier, client, topology},
+    elected::while_elected,
     upgrade::sent_level,
 };
 
@@ -200,7 +201,13 @@ impl Seeder<'_> {
             if let Some(stored) = self.meta.get(keys::TOPOLOGY).await? {
                 self.catalog.wait_for_revision(stored.mod_revision).await?;
             }
-            self.step().await
+            let meta = while_elected(self.meta, SEEDING, node);
+            let elected = Seeder {
+                meta: &meta,
+                sessions: self.sessions.clone(),
+                ..*self
+            };
+            elected.step().await
         };
         let seeded = tokio::select! {
             seeded = seeded => seeded,
@@ -263,7 +270,9 @@ impl Seeder<'_> {
         let level = FormatLevel::from_number(sent_level(reply.format_level))?;
         self.catalog.adopt_format_level(level).await?;
         self.catalog.skip_ids_of_primary(reply.next_id).await?;
-        self.catalog.update_topology(|_| Ok(ours.clone())).await?;
+        self.catalog
+            .update_topology_in(&**self.meta, |_| Ok(ours.clone()))
+            .await?;
         // Ids that this process has taken before are not of this site's stripe.
         self.catalog.discard_ids();
         tracing::info!(

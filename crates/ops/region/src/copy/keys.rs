@@ -6,7 +6,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_members::active::COORDINATOR;
 use holdfast_meta::{
     Definition, Expect, Txn, TxnOutcome,
     catalog::{inventory::RecordedChange, recording::decode_timestamp},
@@ -78,8 +77,8 @@ impl Copier {
             .map(|ts| decode_timestamp(ts.as_ref()));
         let changed_at = changed_at.transpose()?;
         if changed_at.is_some() {
-            // The history is written ahead of the transaction.
-            self.check_elected().await?;
+            // The history is written ahead of the keys, so a replaced process has to fail here.
+            self.meta.txn(Txn::new()).await.map(drop)?;
         }
         let history = self.history();
         let copied = Timestamp(self.history_copied.load(Ordering::Relaxed));
@@ -126,7 +125,7 @@ impl Copier {
                 }
             };
         }
-        for batch in in_batches(self.if_elected(txn)) {
+        for batch in in_batches(txn) {
             self.commit(batch, allows).await?;
         }
         // Garbage collection needs the proof.
@@ -144,7 +143,7 @@ impl Copier {
         Ok(())
     }
 
-    /// Commits a transaction, if the topology and the election still allow it.
+    /// Commits a transaction, if the topology still allows it.
     async fn commit(
         &self,
         txn: Txn,
@@ -168,42 +167,23 @@ impl Copier {
                 let problem = format!("this site no longer follows {}", self.address);
                 return Err(Failure::new(Code::Conflict, problem));
             }
-            let guarded = self
-                .if_elected(txn.clone())
+            let guarded = txn
+                .clone()
                 .expect_unchanged(keys::TOPOLOGY, stored.as_ref());
             match self.meta.txn(guarded).await? {
                 TxnOutcome::Done { revision } if is_in_catalog => {
                     return self.catalog.wait_for_revision(revision).await;
                 }
                 TxnOutcome::Done { .. } => return Ok(()),
-                TxnOutcome::Failed => self.check_elected().await?,
+                TxnOutcome::Failed => {}
             }
         }
     }
-
-    fn if_elected(&self, txn: Txn) -> Txn {
-        match &self.coordinator {
-            Some(me) => txn.expect(COORDINATOR, Expect::Value(me.value())),
-            None => txn,
-        }
-    }
-
-    async fn check_elected(&self) -> Result<(), Failure> {
-        let Some(me) = &self.coordinator else {
-            return Ok(());
-        };
-        let elected = self.meta.get(COORDINATOR).await?;
-        if elected.is_some_and(|found| found.value == me.value()) {
-            return Ok(());
-        }
-        // `Conflict` would discard a manifest that the successor may have installed.
-        let problem = "this coordinator is not the active one";
-        Err(Failure::new(Code::Unavailable, problem))
-    }
 }
 
-/// Splits a transaction so that each part has room for its conditions and one more, and removes them.
+/// Splits a transaction so that each part has room for the conditions on the topology and the election.
 fn in_batches(txn: Txn) -> Vec<Txn> {
+    let txn = txn.expect("election", Expect::Value(Bytes::from_static(&[0; 1_024])));
     let mut batches = txn.expect_unchanged(keys::TOPOLOGY, None).into_batches();
     for batch in &mut batches {
         batch.compares.clear();

@@ -163,7 +163,7 @@ impl Follower {
     }
 
     async fn copy_window(&self, copied: &mut Copied) -> Result<(), Failure> {
-        let history = self.region.history();
+        let history = self.copier.history();
         // A base is written before the definition that goes with it.
         let listing = {
             let _in_turn = self.pending.storing.lock().await;
@@ -237,7 +237,7 @@ impl Follower {
         lacking: &[(ShardId, ObjectInfo)],
         is_all: bool,
     ) -> Result<(), Failure> {
-        let history = self.region.history();
+        let history = self.copier.history();
         let (mut noted, mut added) = (history.unreceived().await?, Vec::new());
         for (_, object) in lacking {
             if !noted.remove(&object.path) {
@@ -350,7 +350,7 @@ impl Follower {
         self.note_if_dropped(first.path.name().collection()).await?;
         let copying = self.copier.copy_imported(payload, &self.backfill.missing);
         unless_lost(copying.await)?;
-        let (history, mut lacking) = (self.region.history(), Vec::new());
+        let (history, mut lacking) = (self.copier.history(), Vec::new());
         for file in &files {
             if self.lacks(file).await? {
                 lacking.push(file.path.clone());

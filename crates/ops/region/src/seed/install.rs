@@ -170,7 +170,7 @@ impl Seeder<'_> {
         forget_arriving(&**self.meta, name).await?;
         followed.store(&**self.meta, name).await?;
         let known = topology(self.catalog)?;
-        let finishing = self.catalog.update_topology(|now| {
+        let finishing = self.catalog.update_topology_in(&**self.meta, |now| {
             let mut now = now.unwrap_or(&known).clone();
             let replaced = now.incomplete_in(name);
             now.incomplete.retain(|id| !replaced.contains(id));

@@ -35,7 +35,7 @@ impl Region {
     /// Has this site seeded again by the primary of a term, unless that term has ended. What only this
     /// site has must be salvaged.
     pub(crate) async fn begin_seeding(&self, name: &str, term: u64) -> Result<(), Failure> {
-        let beginning = self.catalog.update_topology(|topology| {
+        let beginning = self.catalog.update_topology_in(&*self.meta, |topology| {
             let mut topology = topology.ok_or_else(no_other_site)?.clone();
             if let Some(group) = topology.group_mut(name)
                 && group.term == term

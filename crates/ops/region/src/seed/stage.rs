@@ -263,7 +263,7 @@ async fn adopt(copier: &Copier, theirs: &Topology) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    let adopting = copier.catalog.update_topology(|now| {
+    let adopting = copier.catalog.update_topology_in(&*copier.meta, |now| {
         let mut now = now.unwrap_or(&known).clone();
         now.learn(theirs);
         let me = now.me;

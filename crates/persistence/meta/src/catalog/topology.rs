@@ -6,7 +6,7 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
-    CatalogSnapshot, CollectionMeta, DatabaseMeta, Expect, FormatLevel, Txn, TxnOutcome,
+    CatalogSnapshot, CollectionMeta, DatabaseMeta, Expect, FormatLevel, MetaStore, Txn, TxnOutcome,
     channels::{self, CHANNELS_MAX},
     keys,
     topology::{Freshness, Group, Phase, SiteId, Topology},
@@ -108,6 +108,19 @@ impl Catalog {
         &self,
         change: impl Fn(Option<&Topology>) -> Result<Topology, Failure> + Send + Sync,
     ) -> Result<Arc<Topology>, Failure> {
+        self.update_topology_in(&*self.store, change).await
+    }
+
+    /// Like [`Self::update_topology`], but writes through `store`: this catalog's store with
+    /// conditions of its own.
+    ///
+    /// # Errors
+    /// As [`Self::update_topology`].
+    pub async fn update_topology_in(
+        &self,
+        store: &dyn MetaStore,
+        change: impl Fn(Option<&Topology>) -> Result<Topology, Failure> + Send + Sync,
+    ) -> Result<Arc<Topology>, Failure> {
         self.snapshot()
             .require_level(FormatLevel::V2, "a second region")?;
         for _ in 0..ATTEMPTS_MAX {
@@ -118,7 +131,7 @@ impl Catalog {
                 _ => {
                     let version = read.as_ref().map(|(_, version)| version);
                     let txn = Txn::new().expect_unchanged(keys::TOPOLOGY, version);
-                    match self.store.txn(put(txn, keys::TOPOLOGY, &new)?).await? {
+                    match store.txn(put(txn, keys::TOPOLOGY, &new)?).await? {
                         TxnOutcome::Done { revision } => revision,
                         TxnOutcome::Failed => continue,
                     }

@@ -12,6 +12,7 @@ use holdfast_types::ShardId;
 use object_store::memory::InMemory;
 
 use super::*;
+use crate::{Followed, elected::while_elected};
 
 /// The copiers of the replaced coordinator and of its successor.
 async fn copiers() -> [Copier; 2] {
@@ -30,9 +31,9 @@ async fn copiers() -> [Copier; 2] {
     let election = Txn::new().put(COORDINATOR, candidates[1].value());
     meta.txn(election).await.map(drop).unwrap();
     candidates.map(|me| {
+        let meta = while_elected(&meta, COORDINATOR, me.value());
         let link = (&options, &link);
         Copier::from_site(&Site::default(), &group, link, &meta, &catalog, &store)
-            .while_elected(Some(me))
     })
 }
 
@@ -85,4 +86,25 @@ async fn a_replaced_coordinator_changes_neither_a_definition_nor_its_history() {
     assert_eq!(store(&new, dropped).await, Ok(()));
     assert!(new.meta.get(&key).await.unwrap().is_none());
     assert_eq!(history.list().await.unwrap().newest(), ts);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_coordinator_stores_nothing_else_either() {
+    let [old, new] = copiers().await;
+    let mut marked = Topology::alone(Site::default());
+    marked.incomplete.push(CollectionId(7));
+    let full = pointers("").into_keys().fold(Txn::new(), Txn::delete);
+    let unmet = Txn::new().expect(keys::TOPOLOGY, Expect::Absent);
+    for (copier, is_elected) in [(&old, false), (&new, true)] {
+        let meta = &*copier.meta;
+        let reported = Followed::default().store(meta, &copier.group).await;
+        assert_eq!(reported.is_ok(), is_elected);
+        let marking = copier
+            .catalog
+            .update_topology_in(meta, |_| Ok(marked.clone()));
+        assert_eq!(marking.await.is_ok(), is_elected);
+        assert_eq!(meta.txn(full.clone()).await.is_ok(), is_elected);
+        let outcome = meta.txn(unmet.clone()).await.ok();
+        assert_eq!(outcome, is_elected.then_some(TxnOutcome::Failed));
+    }
 }
