@@ -10,4 +10,5 @@ mod moves;
 mod property_ddl;
 mod roles;
 mod scale;
+mod space;
 mod world;

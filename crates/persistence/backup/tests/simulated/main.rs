@@ -9,7 +9,10 @@ mod world;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_backup::{Location, Progress};
+use holdfast_backup::{
+    Location, Progress,
+    snapshots::{SnapshotBackups, backup_of},
+};
 use holdfast_meta::CollectionMeta;
 use holdfast_types::{Code, Failure};
 use proptest::{
@@ -99,6 +102,39 @@ async fn copies_are_not_made_among_the_backups_of_the_own_store() {
     let folder = process.target.manifests.store().folder("own-backups");
     let refused = Location::open_or_create(folder, "x").await.unwrap_err();
     assert_eq!(refused.code, Code::InvalidArgument);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prompt_pass_spares_the_files_of_a_snapshot_that_is_arriving() {
+    let mut world = World::new(0);
+    let (old, mut new) = (world.start(0).await, world.start(0).await);
+    let (books, name, now) = (old.create("books").await, backup_of(1), world.now(&old));
+    // Three files each: garbage, those of the snapshot, and the present ones.
+    old.write(&books, 2, true, now).await.unwrap();
+    old.write(&books, 3, true, now).await.unwrap();
+    old.back_up(&name, &books).await.unwrap();
+    old.write(&books, 5, true, now).await.unwrap();
+    let snapshots = SnapshotBackups::new(Arc::clone(new.target.manifests.store()));
+    let (backup, manifests) = snapshots.read(1).await.unwrap();
+    let location = old.own.place().await.unwrap();
+    location.delete(&name, &Progress::new(None)).await.unwrap();
+    world.wait(Duration::from_secs(60));
+
+    new.own.keep().await.unwrap();
+    let has_files = tokio::sync::Notify::new();
+    let fetch = async {
+        has_files.notify_one();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Ok(())
+    };
+    let pass = async {
+        has_files.notified().await;
+        world.collect_promptly(&mut new).await;
+    };
+    let (written, ()) = tokio::join!(snapshots.write_after(fetch, &backup, manifests), pass);
+    written.unwrap();
+    assert_eq!(new.whole_backups().await, BTreeMap::from([(name, 3)]));
+    assert_eq!(world.bucket.count("data").await, 6);
 }
 
 #[derive(Clone, Debug)]

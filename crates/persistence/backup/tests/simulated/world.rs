@@ -125,6 +125,20 @@ impl World {
         process.collector.run_once(now).await?;
         Ok(())
     }
+
+    /// What a pass without a grace time does after [`OwnBackups::keep`].
+    pub(crate) async fn collect_promptly(&self, process: &mut Process) {
+        let now = Now {
+            unix_ms: self.now_ms(process),
+            monotonic: self.elapsed,
+        };
+        let dropped = process.collector.proven_drops().await.unwrap();
+        let _none_arrives = process.own.keep_arrived().await.unwrap();
+        let pass = process
+            .collector
+            .run_promptly(now, &dropped, Duration::ZERO);
+        pass.await.unwrap();
+    }
 }
 
 pub(crate) fn shard(meta: &CollectionMeta) -> ShardId {

@@ -21,7 +21,7 @@ use crate::{Components, CoordinatorService, Options, RecoveryOptions};
 
 pub(super) struct World {
     folder: tempfile::TempDir,
-    meta: Arc<dyn MetaStore>,
+    pub(super) meta: Arc<dyn MetaStore>,
     pub(super) catalog: Arc<Catalog>,
     pub(super) manifests: Arc<Manifests>,
     store: Arc<Store>,
