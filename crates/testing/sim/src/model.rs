@@ -82,6 +82,11 @@ pub struct Model {
     tables: RefCell<Vec<Table>>,
     /// The added fields that the rows of each serial number have a value for.
     fields: RefCell<BTreeMap<i64, Vec<i64>>>,
+    /// The added fields whose drop was sent.
+    dropped: RefCell<BTreeSet<i64>>,
+    /// Those of them that a salvage has reported rows without.
+    emptied: RefCell<BTreeSet<i64>>,
+    is_salvaging: Cell<bool>,
     /// Writes of which a reader sees all rows in a shard, or none.
     atomic: RefCell<BTreeSet<WriteId>>,
     serial: Cell<i64>,
@@ -97,6 +102,9 @@ impl Model {
             registers: registers.into(),
             tables: RefCell::default(),
             fields: RefCell::default(),
+            dropped: RefCell::default(),
+            emptied: RefCell::default(),
+            is_salvaging: Cell::new(false),
             atomic: RefCell::default(),
             serial: Cell::new(0),
         }
@@ -167,6 +175,9 @@ impl Model {
         let mut registers = self.registers.borrow_mut();
         let write = registers.begin((self.clock)());
         for (item, value) in changes {
+            if let (Item::Field(number), None) = (&item, value) {
+                self.dropped.borrow_mut().insert(*number);
+            }
             registers.set(write, scope(table), item, value);
         }
         write
@@ -250,6 +261,19 @@ impl Model {
     /// Lets the changes that may be lost come back even over later ones.
     pub fn permit_repeats(&self) {
         self.registers.borrow_mut().permit_repeats();
+    }
+
+    /// Lets rows lack the values of dropped fields, because the drop may be lost.
+    pub fn begin_salvage(&self) {
+        self.is_salvaging.set(true);
+    }
+
+    /// Takes that back, except for the fields of which the salvage has reported it.
+    pub fn end_salvage(&self, is_reported: impl Fn(i64) -> bool) {
+        self.is_salvaging.set(false);
+        let dropped = self.dropped.borrow();
+        let reported = dropped.iter().filter(|field| is_reported(**field));
+        self.emptied.borrow_mut().extend(reported);
     }
 
     /// Whether a change between these times may be lost.
@@ -390,6 +414,14 @@ impl Model {
         if !fields.contains_key(&row.note) {
             expected.note = row.note;
         }
+        let excused = if self.is_salvaging.get() {
+            self.dropped.borrow()
+        } else {
+            self.emptied.borrow()
+        };
+        expected
+            .added
+            .retain(|field, _| !excused.contains(field) || row.added.get(field) != Some(&None));
         let value = |field: &i64| (*field, expected.added.get(field).copied().flatten());
         expected.added = row.added.keys().map(value).collect();
         if *row == expected {

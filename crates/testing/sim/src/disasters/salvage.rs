@@ -10,7 +10,7 @@ use crate::{
     Context, Done, Invariant,
     model::{Contents, Item, LossId, Table, View},
     now,
-    rows::partition_of,
+    rows::{field_name, partition_of},
 };
 
 /// The witness lets no site take over sooner after the beginning of a fault.
@@ -121,6 +121,7 @@ pub(super) async fn recover(cx: &Context) -> Done {
         }
     }
     cx.model.permit_repeats();
+    cx.model.begin_salvage();
     let apply = async || {
         let done = cx
             .admin(cx.primary(), &["region", "salvage", "apply", "--json"])
@@ -131,6 +132,10 @@ pub(super) async fn recover(cx: &Context) -> Done {
     let done = cx.retry(PATIENCE, apply).await?;
     let report = done.report();
     cx.note(&report);
+    cx.model.end_salvage(|field| {
+        let note = format!("no value for field {}\"", field_name(field));
+        done.stdout.contains(&note)
+    });
     let mut reported = BTreeSet::new();
     for line in elements(&report) {
         if line["rows"] != 0 {
