@@ -27,6 +27,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         layout.settings.set("recovery.window", "0s");
         layout
     }),
+    scenario!(a_salvage_fills_a_field_whose_drop_is_lost, || {
+        let mut layout = Layout::of(&[Folder, Folder]);
+        layout.settings.set("recovery.window", "1day");
+        layout
+    }),
     scenario!(a_branch_without_a_window_has_no_later_partition, || {
         let mut layout = Layout::of(&[Folder]);
         layout.settings.set("recovery.window", "0s");
@@ -225,6 +230,38 @@ async fn a_salvage_without_a_window_undoes_no_drop(cx: Context) -> Done {
         "{done:?}"
     );
     Ok(())
+}
+
+/// A partial upsert after the drop logs its row without the value, which the report has to say.
+async fn a_salvage_fills_a_field_whose_drop_is_lost(cx: Context) -> Done {
+    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let table = east.create_plain_table().await?;
+    east.add_field(&table).await?;
+    cx.sleep(5000..5100).await;
+    let loss = cx.model.permit_loss(now());
+    let apart = async {
+        east.write_keys(&table, &[1, 2]).await?;
+        cx.on_table(&table).at_site(0).run("drop_field").await?;
+        east.write_notes(&table, &[2]).await?;
+        cx.admin(1, &["region", "failover", "--assume-dead"])
+            .await?
+            .success()
+    };
+    cx.cut(
+        &cx.site(0).machines(),
+        &cx.site(1).machines(),
+        Box::pin(apart),
+    )
+    .await?;
+    cx.wait_for_sites().await?;
+    cx.model.end_loss(loss);
+    Box::pin(super::salvage::recover(&cx)).await?;
+    let rows = super::restores::load_and_read(&west, &table.database, &table.name()).await?;
+    let filled = rows
+        .iter()
+        .filter(|row| row.added.values().any(Option::is_some));
+    ensure!(filled.map(|row| row.key).eq([1]), "{rows:?}");
+    west.check_table(&table).await
 }
 
 async fn a_branch_without_a_window_has_no_later_partition(cx: Context) -> Done {
