@@ -7,7 +7,9 @@ use arrow_array::BooleanArray;
 use arrow_select::filter::filter;
 use holdfast_history::{Change, Rows};
 use holdfast_proto::admin::AppliedCollection;
-use holdfast_types::{ChannelId, Failure, PartitionId, Pk, PkList, Timestamp, columns};
+use holdfast_types::{
+    ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns,
+};
 use holdfast_wal::record::{WritePart, WriteRecord};
 
 use super::{
@@ -15,7 +17,7 @@ use super::{
     imports::Imports,
     requests::{first_made, salvage_request},
     rows::{Pages, keys_of},
-    target::Target,
+    target::{Target, fields_only_here},
 };
 use crate::Region;
 
@@ -36,6 +38,8 @@ pub(super) struct Pending {
     pub(super) report: AppliedCollection,
     imports: Imports,
     keys: HashMap<Pk, Last>,
+    /// The fields that only the primary has, until the report says that rows lack their values.
+    only_here: Vec<FieldSchema>,
     /// The channels on which a truncate or a restore has removed all rows from before the fork, and when.
     pub(super) emptied: BTreeMap<ChannelId, Timestamp>,
 }
@@ -43,6 +47,7 @@ pub(super) struct Pending {
 impl Pending {
     pub(super) fn new(target: Target, imports: Imports, report: AppliedCollection) -> Self {
         Self {
+            only_here: fields_only_here(&target.old, &target.meta),
             target,
             report,
             imports,
@@ -109,6 +114,13 @@ impl Pending {
             // replaced the one before.
             let partition = old.partition_by_id(part.partition).map(|it| it.id);
             if let Some(Rows::Logged(rows)) = part.rows {
+                let lacking = self.only_here.extract_if(.., |it| {
+                    self.target.fields.get(&it.id) != Some(&it.id)
+                        || columns::column(rows, it.id).is_none()
+                });
+                self.report.notes.extend(
+                    lacking.map(|it| format!("some rows bring no value for field {}", it.name)),
+                );
                 for key in keys_of(old, rows)? {
                     self.keys
                         .insert(self.imports.key_here(key), last(partition));

@@ -120,7 +120,10 @@ impl Region {
         // Before the fields, whose changes can't be told from the drop of a partition.
         let uncertain = fitting.uncertain_partitions();
         let partitions = fitting.fit_partitions(&uncertain).await?;
-        let fields = fitting.fit_fields().await?;
+        let mut fields = fitting.fit_fields().await?;
+        // Records from before the drop have their values.
+        let kept = fitting.fields_with_lost_drops(summary);
+        fields.extend(kept.into_iter().map(|id| (id, id)));
         fitting.reserve_keys().await?;
         if fitting.meta.id != old.id && !was_dropped {
             fitting.add_indexes_and_aliases().await;
@@ -192,12 +195,25 @@ impl<'r> Fitting<'r> {
         found.filter(|it| it.name == field.name)
     }
 
+    /// Only a nullable field can have been added.
+    fn is_original(&self, field: &FieldSchema) -> bool {
+        self.meta.id == self.old.id && !field.nullable && !field.is_dynamic
+    }
+
     /// Also true if another field has got its name since.
     fn was_dropped(&self, field: &FieldSchema) -> bool {
-        // Only a nullable field can have been added.
-        let is_original = self.meta.id == self.old.id && !field.nullable && !field.is_dynamic;
-        (is_original || self.shared_field(field).is_some())
+        (self.is_original(field) || self.shared_field(field).is_some())
             && self.meta.schema.field_by_id(field.id).is_none()
+    }
+
+    /// The fields that both sites certainly had, and that only the former primary has dropped.
+    fn fields_with_lost_drops(&self, summary: &Summary) -> Vec<FieldId> {
+        let mut fields = fields_only_here(self.old, &self.meta);
+        fields.retain(|it| {
+            let was_shared = summary.is_fork_dated && self.shared_field(it).is_some();
+            (was_shared || self.is_original(it)) && self.old.schema.field_by_id(it.id).is_none()
+        });
+        fields.iter().map(|it| it.id).collect()
     }
 
     /// The earliest known definition that the salvaged collection has had here since the fork.
@@ -449,6 +465,15 @@ impl<'r> Fitting<'r> {
             }
         }
     }
+}
+
+/// The stored fields whose names the former primary did not have in the end.
+pub(super) fn fields_only_here(old: &CollectionMeta, here: &CollectionMeta) -> Vec<FieldSchema> {
+    let fields = here.schema.fields.iter();
+    fields
+        .filter(|it| !here.schema.is_computed(it.id) && old.schema.field(&it.name).is_none())
+        .cloned()
+        .collect()
 }
 
 /// Whether a salvaged collection is a restore in place of the one that has its name here. The former
