@@ -137,15 +137,25 @@ impl Context {
         contents: Contents,
         args: &[&str],
     ) -> anyhow::Result<String> {
+        let client = self.client_at(self.home_of(&target.table.database))?;
+        self.replace_at(&client, target, contents, args).await
+    }
+
+    /// The same through the proxy of this client.
+    pub(super) async fn replace_at(
+        &self,
+        client: &Client,
+        target: &Target,
+        contents: Contents,
+        args: &[&str],
+    ) -> anyhow::Result<String> {
         let (table, replaced) = (&target.table, &self.disasters.past.replaced);
         let (period, write) = (
             replaced.open(table, now()),
             self.model.begin_replace(table, contents),
         );
-        let report = self
-            .admin(self.home_of(&table.database), &[args, &["--json"]].concat())
-            .await?
-            .json();
+        let args = [args, &["--json"]].concat();
+        let report = Box::pin(self.command(&client.node, &args)).await.json();
         if !target.has_name(self) {
             // Either collection may have got the new name.
             table.is_retired.set(true);

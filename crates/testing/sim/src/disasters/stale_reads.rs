@@ -1,17 +1,18 @@
-//! Scripts in which a site could answer a read without the writes of another.
+//! Scripts in which a site or a proxy could answer without the changes made at another.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::ensure;
 use holdfast_proto::milvus::milvus::QueryResults;
-use holdfast_sim_os::Disk;
+use holdfast_sim_os::{Disk, Machine};
 use holdfast_types::Timestamp;
 
 use super::PATIENCE;
 use crate::{
+    Client,
     ConsistencyLevel::{Bounded, Eventually, Session, Strong},
     Context, Done, Layout, Scenario,
-    Shape::Folder,
+    Shape::{Folder, Separate},
     model::View,
     now,
 };
@@ -46,7 +47,15 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_strong_read_at_a_standby_sees_a_restore_in_place, || {
         Layout::of(&[Folder, Folder])
     }),
+    scenario!(a_lagging_proxy_reads_no_replaced_collection, separate),
+    scenario!(a_lagging_proxy_loses_no_write_to_a_restore, separate),
+    scenario!(a_proxy_without_etcd_loses_no_write_to_a_restore, separate),
+    scenario!(an_owner_without_etcd_loses_no_write_to_a_restore, separate),
 ];
+
+fn separate() -> Layout {
+    Layout::of(&[Separate])
+}
 
 async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> Done {
     let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
@@ -224,4 +233,74 @@ async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done
         .await;
     west.node.machine.set_disk(Disk::Healthy);
     read
+}
+
+/// Restores three deleted rows in place and then runs `after`, while these machines lack etcd.
+async fn restore_unnoticed(cx: &Context, by: &[Machine], after: impl Future) -> Done {
+    let (table, site) = (cx.table()?, cx.site(0));
+    let client = Client::new(cx, &site.nodes[0]);
+    cx.admin(0, &["backup", "create", "first"])
+        .await?
+        .success()?;
+    let contents = cx.model.contents(&table, &View::between(now(), now()));
+    client.delete_keys(&table, &[1, 2, 3]).await?;
+    let target = cx.replaceable(&table)?;
+    let apart = async {
+        let args = ["restore", "collection", &target.name, "--from", "first"];
+        cx.replace_at(&client, &target, contents, &args).await?;
+        after.await;
+        anyhow::Ok(())
+    };
+    let etcd = cx.pick(&site.etcd)?.machine;
+    cx.cut(&[etcd], by, Box::pin(apart)).await
+}
+
+/// Makes a call at a proxy that hears of an earlier restore only during that call.
+async fn call_while_lagging(
+    cx: &Context,
+    call: impl AsyncFnOnce(&Client) -> Done,
+) -> anyhow::Result<Done> {
+    let lagging = Client::new(cx, &cx.site(0).nodes[1]);
+    let mut call = Box::pin(call(&lagging));
+    let mut early = None;
+    let begin = async {
+        early = tokio::time::timeout(Duration::from_millis(200), &mut call)
+            .await
+            .ok();
+    };
+    Box::pin(restore_unnoticed(cx, &[lagging.node.machine], begin)).await?;
+    ensure!(early.is_none(), "the call has not waited: {early:?}");
+    Ok(call.await)
+}
+
+async fn a_lagging_proxy_reads_no_replaced_collection(cx: Context) -> Done {
+    let table = cx.table()?;
+    call_while_lagging(&cx, async |client| client.check_table(&table).await).await?
+}
+
+async fn a_lagging_proxy_loses_no_write_to_a_restore(cx: Context) -> Done {
+    let table = cx.table()?;
+    let written =
+        call_while_lagging(&cx, async |client| client.write_keys(&table, &[1]).await).await?;
+    cx.note(format_args!("{written:?}"));
+    cx.client()?.check_table(&table).await
+}
+
+async fn a_proxy_without_etcd_loses_no_write_to_a_restore(cx: Context) -> Done {
+    write_without_etcd(&cx, Vec::new()).await
+}
+
+async fn an_owner_without_etcd_loses_no_write_to_a_restore(cx: Context) -> Done {
+    let owners = cx.site(0).owners();
+    write_without_etcd(&cx, owners.iter().map(|it| it.machine).collect()).await
+}
+
+/// Writes after a restore of which neither the proxy nor these machines hear. The write may fail.
+async fn write_without_etcd(cx: &Context, mut cut_off: Vec<Machine>) -> Done {
+    let (table, client) = (cx.table()?, Client::new(cx, &cx.site(0).nodes[1]));
+    cut_off.push(client.node.machine);
+    let write = client.write_keys(&table, &[1]);
+    Box::pin(restore_unnoticed(cx, &cut_off, write)).await?;
+    cx.retry(PATIENCE, async || client.check_table(&table).await)
+        .await
 }
