@@ -270,9 +270,13 @@ impl Peer {
             Err(status) => status.metadata(),
         };
         if let Err(behind) = catalog_sync.wait_for(handshake::revision(metadata)).await {
-            // A read that follows an outdated definition may leave out a partition.
-            if only_reads && only.is_some() && answer.is_ok() {
-                return Err(behind);
+            // A read that follows an outdated definition may leave out a partition, and a write may
+            // have gone to a collection that has lost its name.
+            if only.is_some() && answer.is_ok() {
+                return Err(match only_reads {
+                    true => behind,
+                    false => Failure::new(Code::OutcomeUnknown, behind.message),
+                });
             }
             // Any other call was executed, so its answer counts.
             tracing::debug!(node = &*self.address, %behind, "using an answer although this node's catalog is behind");

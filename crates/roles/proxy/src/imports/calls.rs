@@ -67,6 +67,12 @@ pub(crate) async fn start(
     check_level(proxy.snapshot().format_level(), &request.files, &options)?;
     let database = caller.database(&request.db_name);
     open(proxy, database, &request.files[0]).await?;
+    // This process may not have heard of a restore in place or a changed alias.
+    proxy.catalog.latest(meta.id).await?;
+    if resolve::collection(proxy, caller, database, &request.collection_name)?.id != meta.id {
+        let problem = "the name went to another collection: start the import again";
+        return Err(Failure::new(Code::Unavailable, problem));
+    }
     let mut jobs = proxy.catalog.jobs().await?;
     jobs.retain(|job| {
         !job.has_ended() && import_of(&job.work).is_some_and(|it| it.database == database)

@@ -1,39 +1,41 @@
 //! Reads whose name goes to another collection while they run.
 
 use holdfast_admission::Needs;
-use holdfast_types::{Code, CollectionId, Failure};
+use holdfast_types::{Code, Failure};
 
 use crate::{Proxy, resolve, session::Caller};
 
-/// Runs a read. A standby site runs it once more if its name has moved meanwhile: a Strong read waits
-/// for the primary's definitions, which may bring a restore in place or a changed alias.
+/// How often a read is run before it fails.
+const TRIES: usize = 3;
+
+/// Runs a read, and again if its name has moved meanwhile. The read waits for the definitions that its
+/// nodes or the primary site have, which may bring an earlier restore in place or change of an alias.
 pub(super) async fn read_again<Q: Clone + Needs, A, F: Future<Output = Result<A, Failure>>>(
     proxy: &Proxy,
     caller: &Caller,
-    mut request: Q,
+    request: Q,
     names: fn(&Q) -> (&str, &str),
     read: impl Fn(Q) -> F,
 ) -> Result<A, Failure> {
-    let mut first =
-        is_standby(proxy).then(|| (id_of(proxy, caller, names(&request)), request.clone()));
-    loop {
-        let answer = Box::pin(read(request)).await;
-        let Some((before, again)) = first.take() else {
-            return answer;
-        };
-        let now = id_of(proxy, caller, names(&again));
-        if now.is_none() || now == before {
+    if proxy.replicas.is_none() && !is_standby(proxy) {
+        return Box::pin(read(request)).await;
+    }
+    for _ in 0..TRIES {
+        let before = resolve::id(proxy, caller, names(&request));
+        let reading = Box::pin(read(request.clone()));
+        let answer = reading.await;
+        if resolve::id(proxy, caller, names(&request)) == before {
             return answer;
         }
         // The call was admitted for the collection that had the name then.
         if Q::PRIVILEGE
-            .is_some_and(|needed| !proxy.admission.allows(caller, needed, &again.target()))
+            .is_some_and(|needed| !proxy.admission.allows(caller, needed, &request.target()))
         {
-            let problem = "the name went to another collection during the read: send it again";
-            return Err(Failure::new(Code::Unavailable, problem));
+            break;
         }
-        request = again;
     }
+    let problem = "the name went to another collection during the read: send it again";
+    Err(Failure::new(Code::Unavailable, problem))
 }
 
 fn is_standby(proxy: &Proxy) -> bool {
@@ -41,9 +43,4 @@ fn is_standby(proxy: &Proxy) -> bool {
     snapshot
         .topology()
         .is_some_and(|it| it.groups.iter().any(|group| !it.is_home(group)))
-}
-
-fn id_of(proxy: &Proxy, caller: &Caller, (database, name): (&str, &str)) -> Option<CollectionId> {
-    let found = resolve::collection(proxy, caller, database, name);
-    found.ok().map(|meta| meta.id)
 }

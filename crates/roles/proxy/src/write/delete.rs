@@ -31,7 +31,7 @@ use crate::{
     session::Caller,
     write::{
         idempotency::{Writer, Written},
-        request::{check_all_loaded, check_namespace},
+        request::{check_all_loaded, check_namespace, check_still_named},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
         send::{is_refusal, send},
@@ -120,6 +120,8 @@ pub(crate) async fn delete(
             delete.run_once(&writer).await?
         }
     };
+    let names = (&*request.db_name, &*request.collection_name);
+    check_still_named(proxy, caller, &meta, names)?;
     Ok(milvus::MutationResult {
         status: Some(status::ok()),
         i_ds: Some(ids::none(meta.schema.primary())),

@@ -21,7 +21,7 @@ use crate::{
         embedding::{self, Extent, Paid},
         functions, given_keys,
         idempotency::Writer,
-        request::{check_namespace, check_schema},
+        request::{check_namespace, check_schema, check_still_named},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
         visibility::check_stays_visible,
@@ -63,6 +63,8 @@ pub(crate) async fn insert(
         _memory,
     } = prepare_for(proxy, &meta, &writer, router, new).await?;
     let (ts, _) = writer.send(parts, None, 0).await?;
+    let names = (&*request.db_name, &*request.collection_name);
+    check_still_named(proxy, caller, &meta, names)?;
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
         ..mutation_result(writer.stored_keys(keys), rows, ts)

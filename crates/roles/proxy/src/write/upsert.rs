@@ -29,7 +29,7 @@ use crate::{
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        request::{check_namespace, check_schema},
+        request::{check_namespace, check_schema, check_still_named},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
         visibility::check_stays_visible,
@@ -85,6 +85,7 @@ pub(crate) async fn upsert(
     } else {
         None
     };
+    let names = (&*request.db_name, &*request.collection_name);
     if is_partial {
         let names_partition = !request.partition_name.is_empty();
         let partial = PartialUpsert {
@@ -96,7 +97,9 @@ pub(crate) async fn upsert(
             names_partition,
             only_updates,
         };
-        return partial::upsert(proxy, &meta, &writer, partial).await;
+        let result = partial::upsert(proxy, &meta, &writer, partial).await?;
+        check_still_named(proxy, caller, &meta, names)?;
+        return Ok(result);
     }
     check_stays_visible(proxy, &meta, &router, &keys).await?;
     let bytes = given.batch_bytes(&meta.schema);
@@ -112,6 +115,7 @@ pub(crate) async fn upsert(
     let work = move || replacement.parts(&owned_meta, &cancel);
     let (parts, keys) = proxy.pool.run_sized(bytes, work).await??;
     let (ts, _) = writer.send(parts, None, 0).await?;
+    check_still_named(proxy, caller, &meta, names)?;
     let count = i64::from(rows);
     Ok(milvus::MutationResult {
         insert_cnt: count,
