@@ -279,7 +279,23 @@ impl CoordinatorService {
             &to.collection,
             self.hlc.next(),
         );
-        renamed.await.map(drop)
+        self.take_name(&name.database, &name.collection, Box::pin(renamed))
+            .await
+    }
+
+    /// Makes a change that takes a name or an alias from its collection.
+    async fn take_name<T>(
+        &self,
+        database: &str,
+        name: &str,
+        change: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<(), Failure> {
+        let before = self.parts.catalog.snapshot();
+        change.await?;
+        if let Ok(meta) = before.resolve(database, name) {
+            self.restore.announce_lost_name(meta.id).await;
+        }
+        Ok(())
     }
 
     pub(crate) async fn create_alias(
@@ -299,15 +315,16 @@ impl CoordinatorService {
         alias: &str,
     ) -> Result<(), Failure> {
         let catalog = &self.parts.catalog;
-        catalog
-            .alter_alias_if(&name.database, alias, &name.collection, |id| {
-                known_id::check(id.0, Code::CollectionNotFound)
-            })
+        let altered = catalog.alter_alias_if(&name.database, alias, &name.collection, |id| {
+            known_id::check(id.0, Code::CollectionNotFound)
+        });
+        self.take_name(&name.database, alias, Box::pin(altered))
             .await
     }
 
     pub(crate) async fn drop_alias(&self, database: &str, alias: &str) -> Result<(), Failure> {
-        self.parts.catalog.drop_alias(database, alias).await
+        let dropped = self.parts.catalog.drop_alias(database, alias);
+        self.take_name(database, alias, Box::pin(dropped)).await
     }
 
     pub(crate) async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {

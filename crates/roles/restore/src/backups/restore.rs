@@ -13,7 +13,7 @@ use holdfast_meta::{
     AliasChanges, CollectionMeta, FormatLevel, LoadSpec, NameOf, RestoredCollection as Unpublished,
     check_name, property,
 };
-use holdfast_node_api::coordinator::CollectionName;
+use holdfast_node_api::{coordinator::CollectionName, read::Guarantee};
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
     backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},
@@ -199,6 +199,16 @@ impl RestoreService {
         }
     }
 
+    /// Waits until the owners of a collection know that it has lost a name. Their answers then tell
+    /// any proxy that still sends them the calls for that name.
+    pub async fn announce_lost_name(&self, id: CollectionId) {
+        // Any call brings the definitions along. This one needs no log, and no standby answers it.
+        let any = Guarantee::Issued(Timestamp::ZERO);
+        if let Err(failure) = self.parts.streams.read_point(id.into(), any).await {
+            tracing::info!(collection = %id, error = %failure, "a stream-node was not notified that a collection has lost a name; it will learn it from the catalog");
+        }
+    }
+
     /// Undoes the restore of a collection, which is then called `kept`.
     pub(super) async fn undo_restore(
         &self,
@@ -225,6 +235,10 @@ impl RestoreService {
         kept: String,
         mut notes: Vec<String>,
     ) -> BackupReport {
+        let snapshot = self.parts.catalog.snapshot();
+        if let Ok(undone) = snapshot.resolve(&name.database, &kept) {
+            self.announce_lost_name(undone.id).await;
+        }
         let counting = async { self.coordinator()?.row_count(&name).await };
         let rows = match counting.await {
             Ok(rows) => rows,
@@ -419,6 +433,9 @@ impl RestoreService {
         let published = catalog.publish_restored(&unpublished, now).await?;
         let id = published.meta.id;
         tracing::info!(collection = %id, name = collection, database, rows, "collection restored");
+        if let Some(previous) = &published.previous {
+            self.announce_lost_name(previous.id).await;
+        }
         report.notes.extend(about_aliases(to, &published.aliases));
         report.restored.push(RestoredCollection {
             database,
