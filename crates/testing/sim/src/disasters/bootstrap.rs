@@ -145,7 +145,7 @@ pub(super) async fn check_second_buckets(cx: &Context) -> Done {
 }
 
 /// Bootstraps a copy of a store, and checks that the new server has what the report says.
-async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) -> Done {
+pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_damaged: bool) -> Done {
     let folder = cx.path(&cx.new_name("copy"));
     let copy = Objects::Folder(folder.clone().into());
     Objects::second(site)

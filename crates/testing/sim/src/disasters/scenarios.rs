@@ -8,10 +8,10 @@ use holdfast_proto::milvus::milvus::{
 };
 use holdfast_sim_os::Disk;
 
-use super::{PATIENCE, objects::Objects};
+use super::{PATIENCE, bootstrap::rehearse, objects::Objects};
 use crate::{
-    Context, Done, Layout, Scenario,
-    Shape::{Bucket, Combined, Folder},
+    Client, Context, Done, Layout, Scenario,
+    Shape::{Bucket, Combined, Folder, Separate},
     model::View,
     now,
     rows::keys_of,
@@ -81,7 +81,42 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         layout.settings.set("import.direct_bytes_min", 1);
         layout
     }),
+    scenario!(a_copy_with_too_few_nodes_for_its_groups_is_loaded, || {
+        Layout::of(&[Combined])
+    }),
+    scenario!(a_backup_has_the_name_that_a_proxy_has_missed, || {
+        Layout::of(&[Separate])
+    }),
 ];
+
+/// The first collection stays loaded.
+async fn a_copy_with_too_few_nodes_for_its_groups_is_loaded(cx: Context) -> Done {
+    let client = cx.client()?;
+    let table = client.create_plain_table().await?;
+    client.write(&table).await?;
+    let request = request!(ReleaseCollectionRequest for table {});
+    client.change("ReleaseCollection", request).await?;
+    client.create_group("search").await?;
+    cx.sleep(2000..2100).await;
+    rehearse(&cx, &cx.site(0), false, false).await
+}
+
+async fn a_backup_has_the_name_that_a_proxy_has_missed(cx: Context) -> Done {
+    let (site, table) = (cx.site(0), cx.table()?);
+    let [current, cut_off] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
+    let script = async {
+        current.rename(&table).await?;
+        // It may refuse.
+        cx.note(format_args!("{:?}", cut_off.write(&table).await));
+        Done::Ok(())
+    };
+    let etcd = cx.pick(&site.etcd)?.machine;
+    cx.cut(&[etcd], &[cut_off.node.machine], script).await?;
+    cx.sleep(5000..5100).await;
+    let backup = cx.backup().await?;
+    ensure!(backup.tables.len() == 1, "the name of {table} is in doubt");
+    Ok(())
+}
 
 async fn a_switchover_ends_the_jobs_of_the_former_primary(cx: Context) -> Done {
     let backup = [

@@ -44,20 +44,7 @@ async fn rename_collection(cx: Context) -> Done {
     let (client, table) = (cx.client()?, cx.table()?);
     // That would leave two collections, and the model can't tell which of them a call has reached.
     ensure!(!cx.is_being_replaced(&table), "it is being restored");
-    let name = format!("renamed_{}", cx.model.serial());
-    client.note(format_args!("{table} to {name}"));
-    table.names.borrow_mut().insert(0, name.clone());
-    let request = request!(RenameCollectionRequest {
-        db_name: table.database.clone(),
-        old_name: table.name(),
-        new_name: name.clone(),
-        new_db_name: table.database.clone(),
-    });
-    table.renamed.set(Some(std::time::Duration::MAX));
-    client.change("RenameCollection", request).await?;
-    table.renamed.set(Some(now()));
-    table.names.borrow_mut().sort_by_key(|other| *other == name);
-    Ok(())
+    client.rename(&table).await
 }
 
 async fn move_alias(cx: Context) -> Done {
@@ -176,6 +163,24 @@ impl Client {
         table.publish();
         self.load(database, &name).await?;
         Ok(table)
+    }
+
+    /// Gives a collection a new name.
+    pub(crate) async fn rename(&self, table: &Table) -> Done {
+        let name = format!("renamed_{}", self.cx.model.serial());
+        self.note(format_args!("{table} to {name}"));
+        table.names.borrow_mut().insert(0, name.clone());
+        let request = request!(RenameCollectionRequest {
+            db_name: table.database.clone(),
+            old_name: table.name(),
+            new_name: name.clone(),
+            new_db_name: table.database.clone(),
+        });
+        table.renamed.set(Some(std::time::Duration::MAX));
+        self.change("RenameCollection", request).await?;
+        table.renamed.set(Some(now()));
+        table.names.borrow_mut().sort_by_key(|other| *other == name);
+        Ok(())
     }
 
     /// Drops a collection.

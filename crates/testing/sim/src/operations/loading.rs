@@ -164,33 +164,11 @@ async fn use_resource_group(cx: Context) -> Done {
         });
         client.change("TransferReplica", request)
     };
-    client
-        .change(
-            "CreateResourceGroup",
-            request!(CreateResourceGroupRequest {
-                resource_group: group.clone()
-            }),
-        )
-        .await?;
-    let request = request!(TransferNodeRequest {
-        source_resource_group: DEFAULT_GROUP.to_owned(),
-        target_resource_group: group.clone(),
-        num_node: 1,
-    });
-    client.change("TransferNode", request).await?;
+    client.create_group(&group).await?;
     transfer_replica(DEFAULT_GROUP, &group).await?;
     cx.sleep(0..4000).await;
     transfer_replica(&group, DEFAULT_GROUP).await?;
-    let none = Some(ResourceGroupLimit { node_num: 0 });
-    let empty = ResourceGroupConfig {
-        requests: none,
-        limits: none,
-        ..ResourceGroupConfig::default()
-    };
-    let request = request!(UpdateResourceGroupsRequest {
-        resource_groups: [(group.clone(), empty)].into()
-    });
-    client.change("UpdateResourceGroups", request).await?;
+    client.empty_group(&group).await?;
     cx.operations.has_resource_group.set(false);
     Ok(client
         .change(
@@ -203,6 +181,38 @@ async fn use_resource_group(cx: Context) -> Done {
 }
 
 impl Client {
+    /// Creates a resource group with one node.
+    pub(crate) async fn create_group(&self, group: &str) -> Done {
+        self.change(
+            "CreateResourceGroup",
+            request!(CreateResourceGroupRequest {
+                resource_group: group.to_owned()
+            }),
+        )
+        .await?;
+        let request = request!(TransferNodeRequest {
+            source_resource_group: DEFAULT_GROUP.to_owned(),
+            target_resource_group: group.to_owned(),
+            num_node: 1,
+        });
+        self.change("TransferNode", request).await?;
+        Ok(())
+    }
+
+    async fn empty_group(&self, group: &str) -> Done {
+        let none = Some(ResourceGroupLimit { node_num: 0 });
+        let empty = ResourceGroupConfig {
+            requests: none,
+            limits: none,
+            ..ResourceGroupConfig::default()
+        };
+        let request = request!(UpdateResourceGroupsRequest {
+            resource_groups: [(group.to_owned(), empty)].into()
+        });
+        self.change("UpdateResourceGroups", request).await?;
+        Ok(())
+    }
+
     /// Loads all partitions of a collection, and gives it a vector index first if it has none.
     pub async fn load(&self, database: &str, name: &str) -> Done {
         let load = request!(LoadCollectionRequest {
