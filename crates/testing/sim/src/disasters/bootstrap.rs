@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     Client, Context, Done, Invariant, Node, Operation, Output, STANDALONE, Site,
+    client::CallError,
     model::{Table, View},
     now,
 };
@@ -31,6 +32,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
 /// What the first store and the second bucket of a healthy primary may lack.
 const FIRST_LAG_MAX: Duration = Duration::from_secs(1);
 const SECOND_LAG_MAX: Duration = Duration::from_secs(3);
+/// Milvus's code for a load into a resource group with too few nodes.
+const GROUP_LACKS_NODES: i32 = 304;
 
 /// A server for a rehearsal. No fault reaches it.
 pub(super) struct Trial {
@@ -73,7 +76,16 @@ impl Trial {
         let (cx, client) = (&self.cx, Client::new(&self.cx, &self.node));
         let rows = cx
             .retry(RECOVERY_TIME, async || {
-                load_and_read(&client, &table.database, name).await
+                let rows = load_and_read(&client, &table.database, name).await;
+                let refusal = rows
+                    .as_ref()
+                    .err()
+                    .and_then(anyhow::Error::downcast_ref::<CallError>);
+                // A resource group of the source has taken the only node.
+                if refusal.is_some_and(|it| it.code == GROUP_LACKS_NODES) {
+                    client.empty_groups().await?;
+                }
+                rows
             })
             .await;
         cx.verify(

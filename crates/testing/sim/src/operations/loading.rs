@@ -4,7 +4,7 @@ use anyhow::ensure;
 use holdfast_proto::{
     kv::pair,
     milvus::{
-        milvus::GetQuerySegmentInfoResponse,
+        milvus::{GetQuerySegmentInfoResponse, ListResourceGroupsResponse},
         rg::{ResourceGroupConfig, ResourceGroupLimit},
     },
 };
@@ -196,6 +196,17 @@ impl Client {
             num_node: 1,
         });
         self.change("TransferNode", request).await?;
+        Ok(())
+    }
+
+    /// Gives all nodes to the default resource group.
+    pub(crate) async fn empty_groups(&self) -> Done {
+        let listed: ListResourceGroupsResponse = self.call("ListResourceGroups", ()).await?;
+        for group in listed.resource_groups {
+            if group != DEFAULT_GROUP {
+                self.empty_group(&group).await?;
+            }
+        }
         Ok(())
     }
 
