@@ -281,6 +281,12 @@ impl Model {
         self.registers.borrow().has_loss(from, to)
     }
 
+    /// Whether the last rename of a collection, if any, was acknowledged and can't be lost.
+    pub(crate) fn knows_name(&self, table: &Table) -> bool {
+        let is_certain = |at| at != Duration::MAX && !self.has_loss(at, at);
+        table.renamed.get().is_none_or(is_certain)
+    }
+
     /// Checks the value that a read has returned for a register.
     pub fn check(
         &self,

@@ -223,7 +223,8 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
             .lines()
             .find_map(|line| line.strip_prefix(&prefix))
         else {
-            if !may_be_partial && table.published.get() < Some(due) {
+            let named = table.published.get().max(table.renamed.get());
+            if !may_be_partial && named < Some(due) {
                 cx.violation(
                     Invariant::Bootstrap,
                     format_args!("{full_name} is missing:\n{}", done.stdout),

@@ -218,11 +218,10 @@ impl Target {
 
     /// Whether it has had the name all the time.
     pub(super) fn has_name(&self, cx: &Context) -> bool {
-        let is_known = |renamed| {
-            renamed < self.began.saturating_sub(Duration::from_secs(1))
-                && !cx.model.has_loss(renamed, renamed)
-        };
-        self.table.renamed.get().is_none_or(is_known) && !self.table.is_retired.get()
+        let due = self.began.saturating_sub(Duration::from_secs(1));
+        self.table.renamed.get() < Some(due)
+            && cx.model.knows_name(&self.table)
+            && !self.table.is_retired.get()
     }
 
     /// Whether nothing excuses a refusal to read its present.

@@ -177,9 +177,13 @@ impl Client {
             new_db_name: table.database.clone(),
         });
         table.renamed.set(Some(std::time::Duration::MAX));
+        let count = table.names.borrow().len();
         self.change("RenameCollection", request).await?;
-        table.renamed.set(Some(now()));
-        table.names.borrow_mut().sort_by_key(|other| *other == name);
+        // A rename that began meanwhile may have replaced this name.
+        if table.names.borrow().len() == count {
+            table.renamed.set(Some(now()));
+            table.names.borrow_mut().sort_by_key(|other| *other == name);
+        }
         Ok(())
     }
 
@@ -209,6 +213,10 @@ impl Client {
             });
             match self.call::<BoolResponse>("HasCollection", request).await {
                 Ok(answer) if answer.value => {
+                    // The proxy may be behind.
+                    if *name != table.name() {
+                        table.renamed.set(Some(std::time::Duration::MAX));
+                    }
                     table.names.borrow_mut().sort_by_key(|other| other == name);
                     return Ok(true);
                 }

@@ -213,6 +213,7 @@ impl Client {
         if result
             .as_ref()
             .is_err_and(|error| error.code == super::NOT_FOUND)
+            && !self.cx.model.knows_name(table)
         {
             self.locate(table).await?;
         }
