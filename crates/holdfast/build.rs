@@ -34,6 +34,7 @@ fn head_commit() -> Option<String> {
     git(&["rev-parse", "--short", "HEAD"])
 }
 
+#[expect(clippy::disallowed_methods, reason = "part of the build")]
 fn git(words: &[&str]) -> Option<String> {
     let output = Command::new("git").args(words).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;

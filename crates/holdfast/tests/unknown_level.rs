@@ -34,6 +34,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Option<(SystemTime, Vec<u8>)>> {
 }
 
 #[track_caller]
+#[expect(clippy::disallowed_methods, reason = "a test with real programs")]
 fn check_refused(root: &Path, words: &str) {
     let before = contents(root);
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
@@ -59,6 +60,7 @@ fn check_refused(root: &Path, words: &str) {
 }
 
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "a test with real programs")]
 async fn an_unknown_level_is_refused_in_a_data_directory_and_in_its_objects() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");

@@ -75,6 +75,7 @@ impl Drop for PublicAddress {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "simulated servers use ports")]
 fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
     let bytes = path.as_os_str().len();
     ensure!(
@@ -86,6 +87,7 @@ fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
 }
 
 /// Removes a socket that nobody listens on. Any other file at the path stays, and is an error.
+#[expect(clippy::disallowed_methods, reason = "simulated servers use ports")]
 fn remove_abandoned(path: &Path) -> anyhow::Result<()> {
     let found = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

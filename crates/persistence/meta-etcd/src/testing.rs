@@ -182,6 +182,7 @@ impl EtcdCluster {
         }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a test with real programs")]
     fn spawn(&mut self, at: usize) {
         let peers: Vec<String> = self
             .members

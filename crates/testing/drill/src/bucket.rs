@@ -47,7 +47,6 @@ impl Delays {
 ///
 /// # Errors
 /// The folder, the address or a signal handler cannot be used.
-#[expect(clippy::disallowed_methods, reason = "drills are not simulated")]
 pub async fn serve(dir: &Path, address: SocketAddr, delays: Delays) -> anyhow::Result<()> {
     let mut busy = signal(SignalKind::user_defined1())?;
     let mut well = signal(SignalKind::user_defined2())?;

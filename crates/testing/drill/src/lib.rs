@@ -46,6 +46,8 @@
 //! [`quorum_log`] has the tests and the benchmark of the quorum log. Both kinds use [`violations`],
 //! which counts what must never happen, and [`latency`].
 
+#![expect(clippy::disallowed_methods, reason = "drills are not simulated")]
+
 pub mod bucket;
 pub mod checker;
 pub mod client;

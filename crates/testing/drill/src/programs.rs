@@ -13,7 +13,6 @@ const CTL_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// It does not exist.
-#[expect(clippy::disallowed_methods, reason = "settings of tests")]
 pub fn holdfast_binary() -> anyhow::Result<PathBuf> {
     match std::env::var_os("HOLDFAST_BIN") {
         Some(named) => Ok(named.into()),
@@ -32,7 +31,6 @@ pub(crate) fn holdfast_command() -> anyhow::Result<Command> {
 }
 
 /// Keeps settings of `holdfast` in this program's own environment from a command.
-#[expect(clippy::disallowed_methods, reason = "settings of tests")]
 pub(crate) fn remove_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("HOLDFAST_") {

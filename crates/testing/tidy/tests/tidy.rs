@@ -29,6 +29,7 @@ fn is_ours(path: &str) -> bool {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a test with real programs")]
 fn crates_use_only_allowed_dependencies() {
     let done = Command::new(env!("CARGO"))
         .args([

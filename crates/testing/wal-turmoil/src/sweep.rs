@@ -77,6 +77,7 @@ pub fn seeds(program: &Path, seeds: Range<u64>, jobs: u64, arguments: &[String])
 
 /// Runs one seed in its own process.
 #[must_use]
+#[expect(clippy::disallowed_methods, reason = "it starts the simulations")]
 pub fn one(program: &Path, seed: u64, arguments: &[String]) -> Run {
     let ran = Command::new(program)
         .args(["--seed", &seed.to_string()])

@@ -112,6 +112,7 @@ pub(crate) async fn a_password_is_asked_for() {
 
 /// Makes a CA, and one certificate for members and clients, with the openssl
 /// program.
+#[expect(clippy::disallowed_methods, reason = "a test with real programs")]
 fn certificates(dir: &Path) -> Certificates {
     let certificates = Certificates {
         ca: dir.join("ca.pem"),
