@@ -6,8 +6,9 @@ use anyhow::ensure;
 use holdfast_mock_s3::Faults;
 use holdfast_proto::milvus::common::ConsistencyLevel;
 use holdfast_proto::milvus::milvus::DescribeCollectionResponse;
+use holdfast_sim_os::Disk;
 
-use super::{bootstrap::Trial, objects::Objects};
+use super::{bootstrap::Trial, objects::Objects, past::read_at};
 use crate::{
     Client, Context, Done, Layout, Scenario,
     Shape::{Bucket, Folder},
@@ -67,7 +68,18 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(an_expired_past_is_no_damage_after_a_restart, || {
         Layout::of(&[Folder])
     }),
+    scenario!(a_moment_keeps_a_partition_that_is_released, with_dead_rows),
+    scenario!(a_moment_is_read_throughout_a_truncate, with_dead_rows),
 ];
+
+/// Collections answer for their moments themselves.
+fn with_dead_rows() -> Layout {
+    let mut layout = Layout::of(&[Bucket]);
+    layout
+        .settings
+        .set("coordinator.dead_rows_retention", "10m");
+    layout
+}
 
 /// The last checks bootstrap that bucket.
 async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Done {
@@ -286,4 +298,53 @@ async fn an_expired_past_is_no_damage_after_a_restart(cx: Context) -> Done {
     site.start();
     cx.sleep(2000..2100).await;
     cx.admin(0, &["store", "scrub"]).await?.success()
+}
+
+async fn a_moment_keeps_a_partition_that_is_released(cx: Context) -> Done {
+    let (machine, client) = (cx.site(0).nodes[0].machine, cx.client()?);
+    let table = client.create_plain_table().await?;
+    let partition = client.create_partition(&table).await?;
+    let key = crate::rows::keys_of(partition).start;
+    client.write_keys(&table, &[key]).await?;
+    cx.sleep(5000..5100).await;
+    let moment = cx.this_moment();
+    cx.sleep(100..200).await;
+    // The read protects its timestamp, and so waits for the commit of the release.
+    machine.set_disk(Disk::Slow(Duration::from_millis(150)));
+    let read = Box::pin(async {
+        cx.sleep(30..40).await;
+        read_at(&client, &table, &moment).await
+    });
+    let release = Box::pin(client.release_partition(&table, partition));
+    let (released, rows) = tokio::join!(release, read);
+    machine.set_disk(Disk::Healthy);
+    ensure!(rows?.len() == 1, "the moment lacks the partition");
+    released
+}
+
+async fn a_moment_is_read_throughout_a_truncate(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let table = client.create_plain_table().await?;
+    client.write_keys(&table, &[1, 2, 3]).await?;
+    cx.sleep(5000..5100).await;
+    let moment = cx.this_moment();
+    cx.sleep(100..200).await;
+    let is_truncated = Cell::new(false);
+    let truncate = Box::pin(async {
+        let done = client.truncate(&table).await;
+        is_truncated.set(true);
+        done
+    });
+    let reads = Box::pin(async {
+        while !is_truncated.get() {
+            cx.check_moment(&table, &moment, read_at(&client, &table, &moment).await?);
+            cx.sleep(10..20).await;
+        }
+        anyhow::Ok(())
+    });
+    // The catalog learns of the truncate one put later than the shard.
+    let both = async { tokio::join!(truncate, reads) };
+    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let (done, seen) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
+    done.and(seen)
 }
