@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 pub(crate) use holdfast_admission::past::{refuse, split};
-use holdfast_meta::{CollectionMeta, FormatLevel, collection_from_bytes};
+use holdfast_meta::{CollectionMeta, FormatLevel, LoadSpec, collection_from_bytes};
 use holdfast_node_api::{
     coordinator::{CollectionName, DefinitionsRequest, OpenMomentRequest},
     read::Guarantee,
@@ -64,9 +64,62 @@ pub(crate) async fn collection(
         name: target,
         at: at.0,
     };
-    let id = CollectionId(proxy.coordinator.open_moment(&request).await?);
+    Ok((open(proxy, &request).await?, at.0))
+}
+
+async fn open(proxy: &Proxy, request: &OpenMomentRequest) -> Result<Arc<CollectionMeta>, Failure> {
+    let id = CollectionId(proxy.coordinator.open_moment(request).await?);
     let meta = proxy.snapshot().collection(id).cloned();
-    Ok((meta.ok_or_else(|| closed(name, at))?, at.0))
+    meta.ok_or_else(|| closed(&request.name.collection, Timestamp(request.at)))
+}
+
+/// Runs a read on what [`collection`] finds for the database, name and `travel_timestamp` of a request.
+///
+/// A collection that answers for a moment itself may lose rows or fields of it during the read. A
+/// hidden branch, which never changes, then answers instead.
+pub(crate) async fn read<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: Q,
+    names: fn(&Q) -> (&str, &str, u64),
+    run: impl Fn(Q, Arc<CollectionMeta>, u64) -> F,
+) -> Result<A, Failure> {
+    let (database, dated, travel_timestamp) = names(&request);
+    let (meta, at) = collection(proxy, caller, database, dated, travel_timestamp).await?;
+    let (name, time) = split(dated);
+    if time.is_none() || meta.moment.is_some() {
+        return run(request, meta, at).await;
+    }
+    let reading = Box::pin(run(request.clone(), Arc::clone(&meta), at));
+    let answer = reading.await;
+    // The coordinator is asked, because the nodes may know of a change before this process does.
+    let (mut source, _) = collection(proxy, caller, database, dated, 0).await?;
+    if source.id == meta.id {
+        // Shards are truncated before the catalog says so, if it ever does.
+        let is_refused = answer.as_ref().is_err_and(|failure| {
+            matches!(
+                failure.code,
+                Code::SnapshotTooOld | Code::CollectionNotLoaded
+            )
+        });
+        let is_whole = |load: &LoadSpec| load.fields.is_empty() && load.partitions.is_empty();
+        if !is_refused && meta.load.as_ref().is_some_and(is_whole) {
+            return answer;
+        }
+        // Without an id, the answer is always a branch.
+        let branch = OpenMomentRequest {
+            collection: 0,
+            name: resolve::target(caller, database, name)?,
+            at,
+        };
+        source = open(proxy, &branch).await?;
+    }
+    drop(answer);
+    // The call was admitted for this collection only.
+    if source.public_id() != meta.id {
+        return Err(closed(name, Timestamp(at)));
+    }
+    Box::pin(run(request, source, at)).await
 }
 
 /// Checks that a caller who may read a collection may read it as it was at `at`.

@@ -52,19 +52,31 @@ pub(crate) async fn hybrid_search(
         caller,
         request,
         |it| (it.db_name.as_str(), it.collection_name.as_str()),
-        |request| hybrid_search_once(proxy, caller, request),
+        |request| {
+            past::read(
+                proxy,
+                caller,
+                request,
+                |it| {
+                    (
+                        it.db_name.as_str(),
+                        it.collection_name.as_str(),
+                        it.travel_timestamp,
+                    )
+                },
+                move |request, meta, at| hybrid_search_once(proxy, request, meta, at),
+            )
+        },
     )
     .await
 }
 
 async fn hybrid_search_once(
     proxy: &Proxy,
-    caller: &Caller,
     mut request: milvus::HybridSearchRequest,
+    meta: Arc<CollectionMeta>,
+    travel_timestamp: u64,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
-    let (database, name) = (&request.db_name, &request.collection_name);
-    let (meta, travel_timestamp) =
-        past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
     check_namespace(request.namespace.as_deref())?;
@@ -125,7 +137,7 @@ async fn hybrid_search_once(
         }
     }
     vector_arrays::plan_hybrid(&mut searches, &meta.schema)?;
-    let scope = Scope::of(&meta, partitions)?;
+    let scope = Scope::of(&meta, partitions, travel_timestamp)?;
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,

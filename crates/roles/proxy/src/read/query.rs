@@ -87,7 +87,21 @@ pub(crate) async fn query(
         caller,
         request,
         |it| (it.db_name.as_str(), it.collection_name.as_str()),
-        |request| query_once(proxy, caller, request),
+        |request| {
+            past::read(
+                proxy,
+                caller,
+                request,
+                |it| {
+                    (
+                        it.db_name.as_str(),
+                        it.collection_name.as_str(),
+                        it.travel_timestamp,
+                    )
+                },
+                move |request, meta, at| query_once(proxy, caller, request, meta, at),
+            )
+        },
     )
     .await
 }
@@ -96,10 +110,9 @@ async fn query_once(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::QueryRequest,
+    meta: Arc<CollectionMeta>,
+    travel_timestamp: u64,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
-    let (database, name) = (&request.db_name, &request.collection_name);
-    let (meta, travel_timestamp) =
-        past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     proxy.admission.limiter.admit_read(&meta, Limit::Query, 1)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     check_namespace(request.namespace.as_deref())?;
@@ -144,7 +157,7 @@ async fn query_once(
         elements: ElementQuery::of(filter.as_deref(), &params, &meta.schema)?,
         ..plan(&meta, &params, filter, &request.expr, aggregates)?
     };
-    let scope = Scope::of(&meta, partitions)?;
+    let scope = Scope::of(&meta, partitions, travel_timestamp)?;
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,

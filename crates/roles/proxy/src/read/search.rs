@@ -121,7 +121,21 @@ pub(crate) async fn search(
         caller,
         request,
         |it| (it.db_name.as_str(), it.collection_name.as_str()),
-        |request| search_once(proxy, caller, request),
+        |request| {
+            past::read(
+                proxy,
+                caller,
+                request,
+                |it| {
+                    (
+                        it.db_name.as_str(),
+                        it.collection_name.as_str(),
+                        it.travel_timestamp,
+                    )
+                },
+                move |request, meta, at| search_once(proxy, caller, request, meta, at),
+            )
+        },
     )
     .await
 }
@@ -130,10 +144,9 @@ async fn search_once(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::SearchRequest,
+    meta: Arc<CollectionMeta>,
+    travel_timestamp: u64,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
-    let (database, name) = (&request.db_name, &request.collection_name);
-    let (meta, travel_timestamp) =
-        past::collection(proxy, caller, database, name, request.travel_timestamp).await?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let times = super::times::format_of_search(&meta, &request.search_params)?;
     let output = Output::resolve(&meta, &request.output_fields)?.with_times(times);
@@ -156,7 +169,7 @@ async fn search_once(
         is_iterator: search.plan.is_iterator,
         ..requested
     };
-    let scope = Scope::of(&meta, partitions)?;
+    let scope = Scope::of(&meta, partitions, travel_timestamp)?;
     let _memory = match search.input {
         Input::Texts(_) => Box::pin(search.embed_texts(proxy, &meta)).await?,
         Input::Vectors(_) | Input::Keys(_) => None,

@@ -64,8 +64,18 @@ impl Scope {
     pub(crate) fn of(
         meta: &CollectionMeta,
         partitions: Option<Arc<[PartitionId]>>,
+        travel_timestamp: u64,
     ) -> Result<Self, Failure> {
-        Ok(loaded(meta, partitions)?.map_or(Self::Loaded, Self::In))
+        let has_all = meta
+            .load
+            .as_ref()
+            .is_some_and(|it| it.partitions.is_empty());
+        Ok(match loaded(meta, partitions)? {
+            Some(named) => Self::In(named),
+            // A release during the read takes no rows from the past.
+            None if has_all && travel_timestamp != 0 => Self::Everywhere,
+            None => Self::Loaded,
+        })
     }
 
     /// The partitions to read; `None` for all.
