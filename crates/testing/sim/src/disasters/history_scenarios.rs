@@ -52,6 +52,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             ..Layout::of(&[Folder, Folder])
         }
     }),
+    scenario!(a_late_branch_without_its_bases_is_not_empty, || {
+        Layout {
+            second_bucket: true,
+            ..Layout::of(&[Folder, Folder])
+        }
+    }),
     scenario!(a_late_branch_outlasts_its_first_base, || {
         let mut layout = Layout::of(&[Folder, Folder]);
         layout.settings.set("recovery.window", "20s");
@@ -216,6 +222,24 @@ async fn a_copy_of_a_standby_has_the_past_of_a_late_branch(cx: Context) -> Done 
     let trial = Trial::new(&cx);
     trial.bootstrap(&folder).await.success()?;
     check_late_branch(&trial.start().await?, &at).await?;
+    cx.drop_copy("default", "late").await
+}
+
+async fn a_late_branch_without_its_bases_is_not_empty(cx: Context) -> Done {
+    let at = branch_late(&cx).await?;
+    cx.sleep(5000..5100).await;
+    let folder = cx.path("copy");
+    let copy = Objects::Folder(folder.clone().into());
+    let second = Objects::second(&cx.site(1)).expect("the layout has one");
+    second.copy_to(&copy)?;
+    for name in copy.list().iter().filter(|name| name.contains(".base.")) {
+        copy.set(name, None)?;
+    }
+    let trial = Trial::new(&cx);
+    cx.note(trial.bootstrap(&folder).await.stdout.trim());
+    let read = check_late_branch(&trial.start().await?, &at).await;
+    let outcome = format!("{read:?}");
+    ensure!(outcome.contains("that it began with"), "{outcome}");
     cx.drop_copy("default", "late").await
 }
 
