@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_meta::CatalogSnapshot;
+use holdfast_meta::{CatalogSnapshot, CollectionMeta};
 use holdfast_storage::{
-    history::{Entry, Kind, Listing, Subject},
+    history::{Base, Entry, Kind, Listing, Subject},
     manifests::LoadError,
 };
-use holdfast_types::{Code, Coded, CollectionId, Timestamp};
+use holdfast_types::{Code, Coded, CollectionId, Failure, ShardId, Timestamp};
 
 use crate::RestoreService;
 
@@ -83,12 +83,95 @@ impl RestoreService {
             return Ok(false);
         }
         let earlier = history.base(first).await?;
+        // A damaged base is looked at again, because it may be repaired.
+        let mut is_intact = true;
         for entry in later.into_iter().rev() {
-            match history.base(entry).await?.completed(id, &earlier)? {
+            let Some(base) = if_intact(history.base(entry).await)? else {
+                is_intact = false;
+                continue;
+            };
+            match base.completed(id, &earlier)? {
                 Some(own) => history.write_base(entry.ts, Some(id), &own).await?,
-                None => return Ok(true),
+                None => return Ok(is_intact),
             }
         }
         Ok(false)
+    }
+
+    /// Refuses a base that could not be completed, because the first base of a restored collection is
+    /// damaged or has never arrived.
+    pub(super) async fn check_first_rows(
+        &self,
+        listing: &Listing,
+        meta: &CollectionMeta,
+        entry: Entry,
+        base: &Base,
+    ) -> Result<(), Failure> {
+        let mut absent: Vec<ShardId> = meta.shard_ids().collect();
+        absent.retain(|shard| !base.manifests().contains_key(shard));
+        let may_have_followed = self.parts.catalog.snapshot().topology().is_some();
+        if absent.is_empty() || !meta.is_restored() || !may_have_followed {
+            return Ok(());
+        }
+        let mut bases = listing.bases_of(meta.id, Timestamp::MAX);
+        bases.reverse();
+        let (earlier, later) = bases.split_at(bases.partition_point(|it| it.ts <= entry.ts));
+        if self.began_with_rows(meta, absent, later).await? {
+            let problem = format!(
+                "its base of {} lacks the rows that it began with: choose a later time, or restore a backup",
+                entry.ts.to_utc()
+            );
+            return Err(Failure::new(Code::SnapshotTooOld, problem));
+        }
+        // If those rows were removed before the next base, only the first one tells of them.
+        let (own, purged) = (Kind::Base(Some(meta.id)), listing.purged(meta.id));
+        let first = earlier.iter().find(|it| it.kind == own && it.ts >= purged);
+        if let Some(first) = first {
+            self.window.history.base(*first).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the next manifest of one of these shards, in the `later` bases or at present, has rows
+    /// that are older than their collection. No log has those.
+    async fn began_with_rows(
+        &self,
+        meta: &CollectionMeta,
+        mut shards: Vec<ShardId>,
+        later: &[Entry],
+    ) -> Result<bool, LoadError> {
+        let history = &self.window.history;
+        for place in 0..=later.len() {
+            let read = match later.get(place) {
+                Some(entry) => history.base(*entry).await,
+                None => history.present_base(Some(meta.id)).await,
+            };
+            let base = if_intact(read)?.unwrap_or_default();
+            for shard in std::mem::take(&mut shards) {
+                let manifest = match base.manifests().get(&shard) {
+                    Some(object) => if_intact(history.manifest(object).await)?,
+                    None => None,
+                };
+                match manifest {
+                    Some(it) if it.segments.iter().any(|s| s.min_ts < meta.created) => {
+                        return Ok(true);
+                    }
+                    Some(_) => {}
+                    None => shards.push(shard),
+                }
+            }
+            if shards.is_empty() {
+                break;
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// `None` for an object that is missing or damaged.
+fn if_intact<T>(read: Result<T, LoadError>) -> Result<Option<T>, LoadError> {
+    match read {
+        Err(error) if error.code() == Code::Corrupt => Ok(None),
+        read => read.map(Some),
     }
 }

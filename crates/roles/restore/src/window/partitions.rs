@@ -88,6 +88,7 @@ impl RestoreService {
                 let meta = Arc::new(CollectionMeta {
                     id,
                     shards,
+                    created: it.meta.created,
                     ..present.clone()
                 });
                 Ok::<_, Failure>(Target {

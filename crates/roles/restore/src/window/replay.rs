@@ -125,6 +125,7 @@ impl RestoreService {
             if manifests.iter().flatten().any(|m| m.covers_ts > target.at) {
                 continue;
             }
+            Box::pin(self.check_first_rows(listing, meta, entry, &base)).await?;
             let mut shards = Vec::new();
             for (id, manifest) in meta.shard_ids().zip(manifests) {
                 if let Some(manifest) = &manifest {

@@ -87,6 +87,7 @@ impl RestoreService {
     ) -> Result<(), Failure> {
         let (history, store) = (&self.window.history, &self.parts.store);
         let base = history.base(entry).await?;
+        Box::pin(self.check_first_rows(&past.listing, &it.meta, entry, &base)).await?;
         let shards: Vec<_> = it.meta.shard_ids().zip(it.meta.shards.clone()).collect();
         for (shard, channel) in shards {
             let mut after = base.checkpoint(channel);
