@@ -189,9 +189,8 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
         .map(|table| (Target::new(table), table.name(), moments_of(table)))
         .collect();
     targets.retain(|(target, ..)| target.has_name(cx));
-    if is_damaged {
-        damage(cx, &copy)?;
-    }
+    let has_rows = !is_damaged || damage(cx, &copy)?.0.starts_with("history/");
+    let surely_until = (has_rows && cx.is_undisturbed_since(copied)).then_some(due);
 
     let trial = Trial::new(cx);
     let done = trial.bootstrap(&folder).await;
@@ -243,7 +242,12 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
             from = from.max(due);
         }
         for moment in moments.iter().filter(|moment| moment.view.to < from) {
-            if let Ok(rows) = read_at(&client, table, moment).await {
+            // Before a restore in place, the name means a collection that this line is not about.
+            let is_of_another =
+                (cx.disasters.past.replaced).overlap(table, moment.view.from, copied);
+            if (!is_of_another || Some(moment.view.to) < surely_until)
+                && let Ok(rows) = read_at(&client, table, moment).await
+            {
                 cx.check_moment(table, moment, rows);
             }
         }
