@@ -79,6 +79,12 @@ impl Plan {
         steps.sort_by_key(|step| step.at);
         Self { layout, steps }
     }
+
+    /// How many steps write large rows.
+    pub(crate) fn large_writes(&self) -> usize {
+        let names = self.steps.iter().map(|step| step.operation.name);
+        names.filter(|name| name.ends_with("_large_rows")).count()
+    }
 }
 
 /// One fault that needs an operator or a witness. It comes late, when there is something to lose.

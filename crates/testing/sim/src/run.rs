@@ -70,11 +70,12 @@ pub(crate) fn runtime() -> Runtime {
 
 async fn drive(case: &Case, scenario: Option<&Scenario>) -> Report {
     let plan = Plan::draw(case.seed);
+    let large_writes = scenario.map_or(plan.large_writes(), |_| 0);
     let layout = scenario.map_or(plan.layout, |scenario| (scenario.layout)());
     if case.verbose {
         eprint!("{layout}\n{}", layout.settings);
     }
-    let world = Rc::new(World::new(layout));
+    let world = Rc::new(World::new(layout, large_writes));
     world.history.echo.set(case.verbose);
     let context = |label| Context::new(&world, label, case.seed);
     let phases = async {

@@ -36,6 +36,8 @@ pub struct World {
     /// Steps that read or change rows or definitions share this lock, and are skipped while another
     /// has it or waits for it alone.
     pub clients: RwLock<()>,
+    /// How many steps of the plan write large rows, up to 2 MB each.
+    pub(crate) large_writes: usize,
     pub(crate) connections: Connections,
     pub(crate) operations: operations::State,
     pub(crate) disasters: disasters::State,
@@ -46,7 +48,7 @@ pub struct World {
 }
 
 impl World {
-    pub(crate) fn new(layout: Layout) -> Self {
+    pub(crate) fn new(layout: Layout, large_writes: usize) -> Self {
         let world = Self {
             model: Model::new(crate::now),
             history: History::default(),
@@ -54,6 +56,7 @@ impl World {
             operator: Machine::new("operator"),
             layout,
             clients: RwLock::default(),
+            large_writes,
             connections: Connections::default(),
             operations: operations::State::default(),
             disasters: disasters::State::default(),

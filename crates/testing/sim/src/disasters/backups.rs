@@ -88,7 +88,10 @@ impl Context {
 async fn create_backup(cx: Context) -> Done {
     let (name, site, began, folder) = (cx.new_name("backup"), cx.primary(), now(), folder(&cx));
     let targets: Vec<Target> = cx.model.tables().iter().map(Target::new).collect();
-    let place = &["--to", &folder, "--rate", "20kB"][..cx.pick([0, 2, 4])?];
+    // Slow enough to meet other steps, but within the time of a command even if restores have copied
+    // the rows many times. Later writes count too: a job that is resumed reads the state again.
+    let rate = format!("{}kB", 20 + 500 * cx.large_writes);
+    let place = &["--to", &folder, "--rate", &rate][..cx.pick([0, 2, 4])?];
     let done = cx
         .admin(
             site,
