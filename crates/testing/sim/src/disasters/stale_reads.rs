@@ -1,8 +1,12 @@
 //! Scripts in which a site or a proxy could answer without the changes made at another.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    cell::Cell,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use anyhow::ensure;
+use futures::future::{try_join, try_join_all};
 use holdfast_proto::milvus::milvus::QueryResults;
 use holdfast_sim_os::{Disk, Machine};
 use holdfast_types::Timestamp;
@@ -15,6 +19,7 @@ use crate::{
     Shape::{Folder, Separate},
     model::View,
     now,
+    rows::{self, Row},
 };
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -51,6 +56,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_lagging_proxy_loses_no_write_to_a_restore, separate),
     scenario!(a_proxy_without_etcd_loses_no_write_to_a_restore, separate),
     scenario!(an_owner_without_etcd_loses_no_write_to_a_restore, separate),
+    scenario!(a_moving_alias_fails_no_write, separate),
+    scenario!(a_restore_in_place_fails_no_write, separate),
 ];
 
 fn separate() -> Layout {
@@ -303,4 +310,76 @@ async fn write_without_etcd(cx: &Context, mut cut_off: Vec<Machine>) -> Done {
     Box::pin(restore_unnoticed(cx, &cut_off, write)).await?;
     cx.retry(PATIENCE, async || client.check_table(&table).await)
         .await
+}
+
+/// Two clients of each proxy write without a pause until `moves` ends. No write may fail.
+async fn write_during(
+    cx: &Context,
+    moves: impl Future<Output = Done>,
+    write: impl AsyncFn(&Client) -> Done,
+) -> Done {
+    let has_ended = Cell::new(false);
+    let keep_writing = async |node: usize| -> Done {
+        let client = Client::new(cx, &cx.site(0).nodes[node]);
+        while !has_ended.get() {
+            Box::pin(write(&client)).await?;
+        }
+        Ok(())
+    };
+    let writers = try_join_all((0..4).map(|writer| keep_writing(writer % 2)));
+    let moves = async { moves.await.map(|()| has_ended.set(true)) };
+    try_join(writers, moves).await.map(drop)
+}
+
+/// Each row is in exactly one of the two collections.
+async fn a_moving_alias_fails_no_write(cx: Context) -> Done {
+    let (client, alias) = (cx.client()?, "current");
+    let first = client.create_plain_table().await?;
+    let second = client.create_plain_table().await?;
+    // The model does not follow writes through an alias.
+    first.is_retired.set(true);
+    second.is_retired.set(true);
+    let request = request!(CreateAliasRequest for first { alias: alias.to_owned() });
+    client.change("CreateAlias", request).await?;
+    cx.sleep(200..300).await;
+    let moves = async {
+        for table in [&second, &first, &second] {
+            let request = request!(AlterAliasRequest for table { alias: alias.to_owned() });
+            client.change("AlterAlias", request).await?;
+        }
+        anyhow::Ok(())
+    };
+    let sent = Cell::new(0);
+    let write = async |client: &Client| -> Done {
+        let row = Row::new(sent.replace(sent.get() + 1), 1, &[]);
+        let request = request!(InsertRequest {
+            collection_name: alias.to_owned(),
+            fields_data: rows::to_columns(&[row], first.spec),
+            num_rows: 1,
+        });
+        Ok(client.call::<()>("Insert", request).await?)
+    };
+    write_during(&cx, Box::pin(moves), write).await?;
+    let mut keys = Vec::new();
+    for name in [first.name(), second.name()] {
+        let found = client.read_all("default", &name, Strong).await?;
+        keys.extend(found.iter().map(|row| row.key));
+    }
+    keys.sort_unstable();
+    ensure!(keys.iter().copied().eq(0..sent.get()), "they have {keys:?}");
+    Ok(())
+}
+
+async fn a_restore_in_place_fails_no_write(cx: Context) -> Done {
+    let table = cx.table()?;
+    cx.admin(0, &["backup", "create", "first"])
+        .await?
+        .success()?;
+    let contents = cx.model.contents(&table, &View::between(now(), now()));
+    let target = cx.replaceable(&table)?;
+    let args = ["restore", "collection", &target.name, "--from", "first"];
+    let restore = async { cx.replace(&target, contents, &args).await.map(drop) };
+    let write = async |client: &Client| client.write(&table).await;
+    write_during(&cx, Box::pin(restore), write).await?;
+    cx.client()?.check_table(&table).await
 }
