@@ -59,7 +59,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Routers to the nodes of all processes.
+    /// Routers to the nodes of all processes. The catalog begins to follow their warnings.
     pub(crate) fn route(
         &self,
         local: &Services,
@@ -67,6 +67,13 @@ impl Cluster {
         clock: Arc<dyn Clock>,
         shutdown: &Shutdown,
     ) -> Nodes {
+        let (warned, stopping) = (Arc::clone(catalog), shutdown.clone());
+        drop(shutdown.spawn(async move {
+            tokio::select! {
+                () = stopping.triggered() => {}
+                () = warned.follow_warnings() => {}
+            }
+        }));
         let (members, owners) = (|| self.members.clone(), self.owners.clone());
         let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
         let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry, clock);

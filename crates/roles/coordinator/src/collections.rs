@@ -272,13 +272,16 @@ impl CoordinatorService {
         name: &CollectionName,
         to: &CollectionName,
     ) -> Result<(), Failure> {
-        let renamed = self.parts.catalog.rename_collection(
-            &name.database,
-            &name.collection,
-            &to.database,
-            &to.collection,
-            self.hlc.next(),
-        );
+        let renamed = async {
+            let renamed = self.parts.catalog.rename_collection(
+                &name.database,
+                &name.collection,
+                &to.database,
+                &to.collection,
+                self.hlc.next(),
+            );
+            renamed.await
+        };
         self.take_name(&name.database, &name.collection, Box::pin(renamed))
             .await
     }
@@ -290,6 +293,7 @@ impl CoordinatorService {
         name: &str,
         change: impl Future<Output = Result<T, Failure>>,
     ) -> Result<(), Failure> {
+        self.parts.catalog.warn_of_move(database, name).await;
         let before = self.parts.catalog.snapshot();
         change.await?;
         if let Ok(meta) = before.resolve(database, name) {

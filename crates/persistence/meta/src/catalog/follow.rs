@@ -18,7 +18,7 @@ use super::CatalogSnapshot;
 use crate::{MetaError, MetaStore, keys};
 
 /// Pause before another attempt to list an unreachable store.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The newest snapshot, and the revision that it has reached.
 pub(super) struct NewestSnapshot {

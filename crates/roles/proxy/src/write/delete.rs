@@ -31,7 +31,8 @@ use crate::{
     session::Caller,
     write::{
         idempotency::{Writer, Written},
-        request::{check_all_loaded, check_namespace, check_still_named},
+        renamed::write_by_name,
+        request::{check_all_loaded, check_namespace},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
         send::{is_refusal, send},
@@ -47,7 +48,17 @@ pub(crate) async fn delete(
     caller: &Caller,
     request: milvus::DeleteRequest,
 ) -> Result<milvus::MutationResult, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let names = (request.db_name.clone(), request.collection_name.clone());
+    let write = |meta, request| delete_from(proxy, caller, meta, request);
+    write_by_name(proxy, caller, request, names, write).await
+}
+
+async fn delete_from(
+    proxy: &Proxy,
+    caller: &Caller,
+    meta: Arc<CollectionMeta>,
+    request: milvus::DeleteRequest,
+) -> Result<milvus::MutationResult, Failure> {
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
     let verdict = proxy.admission.limiter.admit_write(
@@ -120,8 +131,6 @@ pub(crate) async fn delete(
             delete.run_once(&writer).await?
         }
     };
-    let names = (&*request.db_name, &*request.collection_name);
-    check_still_named(proxy, caller, &meta, names)?;
     Ok(milvus::MutationResult {
         status: Some(status::ok()),
         i_ds: Some(ids::none(meta.schema.primary())),

@@ -15,13 +15,14 @@ use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, PkList, Timestamp};
 
 use crate::{
-    Proxy, resolve,
+    Proxy,
     session::Caller,
     write::{
         embedding::{self, Extent, Paid},
         functions, given_keys,
         idempotency::Writer,
-        request::{check_namespace, check_schema, check_still_named},
+        renamed::write_by_name,
+        request::{check_namespace, check_schema},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
         visibility::check_stays_visible,
@@ -37,7 +38,17 @@ pub(crate) async fn insert(
     caller: &Caller,
     request: milvus::InsertRequest,
 ) -> Result<milvus::MutationResult, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let names = (request.db_name.clone(), request.collection_name.clone());
+    let write = |meta, request| insert_into(proxy, caller, meta, request);
+    write_by_name(proxy, caller, request, names, write).await
+}
+
+async fn insert_into(
+    proxy: &Proxy,
+    caller: &Caller,
+    meta: Arc<CollectionMeta>,
+    request: milvus::InsertRequest,
+) -> Result<milvus::MutationResult, Failure> {
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
@@ -63,8 +74,6 @@ pub(crate) async fn insert(
         _memory,
     } = prepare_for(proxy, &meta, &writer, router, new).await?;
     let (ts, _) = writer.send(parts, None, 0).await?;
-    let names = (&*request.db_name, &*request.collection_name);
-    check_still_named(proxy, caller, &meta, names)?;
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
         ..mutation_result(writer.stored_keys(keys), rows, ts)

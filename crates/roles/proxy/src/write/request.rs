@@ -3,7 +3,7 @@
 use holdfast_meta::{CollectionMeta, collection_not_loaded};
 use holdfast_types::{Code, Failure, PkList};
 
-use crate::{Proxy, read::plan::unsupported, resolve, session::Caller};
+use crate::{Proxy, read::plan::unsupported};
 
 /// Refuses columns that were built for another version of the schema. 0 skips the check.
 pub(crate) fn check_schema(meta: &CollectionMeta, timestamp: u64) -> Result<(), Failure> {
@@ -15,26 +15,6 @@ pub(crate) fn check_schema(meta: &CollectionMeta, timestamp: u64) -> Result<(), 
         format!(
             "collection schema mismatch[collection={}][expected={}][actual={timestamp}]: describe the collection again",
             meta.name, meta.updated
-        ),
-    ))
-}
-
-/// Fails a stored write whose name has left its collection. That may have happened before the call:
-/// a proxy of a cluster is sure to know it only once the owners have answered.
-pub(super) fn check_still_named(
-    proxy: &Proxy,
-    caller: &Caller,
-    meta: &CollectionMeta,
-    names: (&str, &str),
-) -> Result<(), Failure> {
-    if proxy.replicas.is_none() || resolve::id(proxy, caller, names) == Some(meta.id) {
-        return Ok(());
-    }
-    Err(Failure::new(
-        Code::OutcomeUnknown,
-        format!(
-            "the write went to a collection that has lost the name {}: send it again if another one has that name",
-            names.1
         ),
     ))
 }

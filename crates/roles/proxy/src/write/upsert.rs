@@ -20,7 +20,6 @@ use holdfast_types::{Failure, FieldId, PkList};
 use crate::{
     Proxy,
     read::plan::unsupported,
-    resolve,
     session::Caller,
     write::{
         arrays::{self, ArrayOp},
@@ -29,7 +28,8 @@ use crate::{
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        request::{check_namespace, check_schema, check_still_named},
+        renamed::write_by_name,
+        request::{check_namespace, check_schema},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
         visibility::check_stays_visible,
@@ -44,7 +44,17 @@ pub(crate) async fn upsert(
     caller: &Caller,
     request: milvus::UpsertRequest,
 ) -> Result<milvus::MutationResult, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let names = (request.db_name.clone(), request.collection_name.clone());
+    let write = |meta, request| upsert_into(proxy, caller, meta, request);
+    write_by_name(proxy, caller, request, names, write).await
+}
+
+async fn upsert_into(
+    proxy: &Proxy,
+    caller: &Caller,
+    meta: Arc<CollectionMeta>,
+    request: milvus::UpsertRequest,
+) -> Result<milvus::MutationResult, Failure> {
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
@@ -85,7 +95,6 @@ pub(crate) async fn upsert(
     } else {
         None
     };
-    let names = (&*request.db_name, &*request.collection_name);
     if is_partial {
         let names_partition = !request.partition_name.is_empty();
         let partial = PartialUpsert {
@@ -97,9 +106,7 @@ pub(crate) async fn upsert(
             names_partition,
             only_updates,
         };
-        let result = partial::upsert(proxy, &meta, &writer, partial).await?;
-        check_still_named(proxy, caller, &meta, names)?;
-        return Ok(result);
+        return partial::upsert(proxy, &meta, &writer, partial).await;
     }
     check_stays_visible(proxy, &meta, &router, &keys).await?;
     let bytes = given.batch_bytes(&meta.schema);
@@ -115,7 +122,6 @@ pub(crate) async fn upsert(
     let work = move || replacement.parts(&owned_meta, &cancel);
     let (parts, keys) = proxy.pool.run_sized(bytes, work).await??;
     let (ts, _) = writer.send(parts, None, 0).await?;
-    check_still_named(proxy, caller, &meta, names)?;
     let count = i64::from(rows);
     Ok(milvus::MutationResult {
         insert_cnt: count,

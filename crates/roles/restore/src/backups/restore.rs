@@ -216,6 +216,7 @@ impl RestoreService {
         collection: &str,
         kept: &str,
     ) -> Result<BackupReport, Failure> {
+        self.parts.catalog.warn_of_move(database, collection).await;
         let (catalog, now) = (&self.parts.catalog, self.hlc.next());
         let undone = catalog
             .undo_restore(database, collection, kept, now)
@@ -415,6 +416,10 @@ impl RestoreService {
         rows: u64,
         report: &mut BackupReport,
     ) -> Result<(), Failure> {
+        let catalog = &self.parts.catalog;
+        if matches!(naming, Naming::Replace) {
+            catalog.warn_of_move(&to.database, &to.collection).await;
+        }
         let now = self.hlc.next();
         let CollectionName {
             database,
@@ -429,7 +434,6 @@ impl RestoreService {
             database: database.clone(),
             meta: meta.published_at(now),
         };
-        let catalog = &self.parts.catalog;
         let published = catalog.publish_restored(&unpublished, now).await?;
         let id = published.meta.id;
         tracing::info!(collection = %id, name = collection, database, rows, "collection restored");
