@@ -224,7 +224,7 @@ async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
     etcd.txn(began).await.map(drop).context("etcd")
 }
 
-async fn delete(etcd: &EtcdStore, keys: impl Iterator<Item = String>) -> anyhow::Result<()> {
+async fn delete(etcd: &dyn MetaStore, keys: impl Iterator<Item = String>) -> anyhow::Result<()> {
     let keys: Vec<String> = keys.collect();
     for some in keys.chunks(MAX_TXN_OPERATIONS) {
         let txn = some.iter().fold(Txn::new(), |txn, key| txn.delete(key));
@@ -298,7 +298,7 @@ fn advice(inventory: &DiskInventory, answered: usize, assume_dead: bool) -> Stri
 }
 
 /// Lets all processes continue.
-async fn finish(etcd: &EtcdStore) -> anyhow::Result<()> {
+async fn finish(etcd: &dyn MetaStore) -> anyhow::Result<()> {
     let reports = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
     let reports = reports.into_iter().map(|item| item.key);
     delete(etcd, reports.filter(|key| key != BOOTSTRAP)).await?;
@@ -310,5 +310,25 @@ fn list<'n>(names: impl Iterator<Item = &'n Arc<str>>) -> String {
     match names.is_empty() {
         true => "none".to_owned(),
         false => Vec::from_iter(names).join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_meta::{
+        MemoryStore,
+        testing::{FaultyMetaStore, MetaCall, MetaFault},
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_bootstrap_succeeds_if_only_its_last_answer_is_lost() {
+        let etcd = FaultyMetaStore::new(Arc::new(MemoryStore::new()));
+        let begin = Txn::new().put(BOOTSTRAP, "running".into());
+        etcd.txn(begin).await.map(drop).unwrap();
+        etcd.fail(|call| matches!(call, MetaCall::Txn(_)).then_some(MetaFault::AnswerLost));
+        finish(&*etcd).await.unwrap();
+        assert_eq!(etcd.get(BOOTSTRAP).await.unwrap(), None);
     }
 }

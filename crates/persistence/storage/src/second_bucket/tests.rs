@@ -1,5 +1,7 @@
 //! A second bucket beside a first one, in virtual time: what arrives, what stays, and what is refused.
 
+mod seeded;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -157,6 +159,26 @@ impl World {
 
     fn second(&self) -> Arc<Store> {
         Arc::new(Store::without_cache(self.server.second.clone()))
+    }
+
+    fn history(&self) -> History {
+        let manifests = Manifests::new(Arc::clone(&self.parts.meta), self.second());
+        History::new(Arc::new(manifests))
+    }
+
+    /// A session whose lanes do not run.
+    fn session(&self, state: State) -> Session<'_> {
+        Session {
+            parts: &self.parts,
+            second: self.second(),
+            mirror: Mirror::new(self.second()),
+            history: self.history(),
+            cluster: "ours".to_owned(),
+            timeline: 0,
+            state: Mutex::new(state),
+            records: parking_lot::Mutex::default(),
+            copied_keys: parking_lot::Mutex::default(),
+        }
     }
 
     async fn has(&self, path: &ObjectPath) -> bool {
@@ -421,8 +443,7 @@ async fn changes_that_nobody_watched_leave_a_gap_in_the_history() {
     sleep(A_WHILE).await;
     world.create("missed").await;
     world.restart().await;
-    let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
-    let listing = History::new(Arc::new(manifests)).list().await.unwrap();
+    let listing = world.history().list().await.unwrap();
     assert!(listing.gap_at(within).is_some());
     assert_eq!(listing.gap_at(before), None);
     assert_eq!(listing.gap_at(world.parts.now()), None);
@@ -524,8 +545,7 @@ async fn the_past_begins_later_if_the_first_state_is_deleted_before_its_turn() {
     wipe(&world.first, "data").await;
     sleep(Duration::from_secs(2)).await;
     assert_eq!(world.status(), Status::default());
-    let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
-    let listing = History::new(Arc::new(manifests)).list().await.unwrap();
+    let listing = world.history().list().await.unwrap();
     let bases = listing.bases_of(brief.collection, Timestamp::MAX);
     assert_eq!(bases[0].kind, Kind::Base(None));
     assert_eq!(listing.purged(brief.collection), bases[0].ts);
@@ -555,18 +575,7 @@ async fn a_standby_awaits_no_first_rows_that_were_purged_or_trimmed() {
         let mirror = Mirror::new(world.second());
         let mut state = State::new(mirror.read().await.unwrap().map(|it| it.keys));
         state.awaited.insert(id, ts);
-        let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
-        let session = Session {
-            parts: &world.parts,
-            second: world.second(),
-            mirror,
-            history: History::new(Arc::new(manifests)),
-            cluster: "ours".to_owned(),
-            timeline: 0,
-            state: Mutex::new(state),
-            records: parking_lot::Mutex::default(),
-            copied_keys: parking_lot::Mutex::default(),
-        };
+        let session = world.session(state);
         let mut files = Files::default();
         if is_purged {
             // The files may still be on their way from the primary.
@@ -624,8 +633,7 @@ async fn the_past_at_a_standby_begins_later_while_first_rows_are_missing() {
 
         // Before the next regular base.
         sleep(Duration::from_secs(2)).await;
-        let manifests = Manifests::new(Arc::clone(&world.parts.meta), world.second());
-        let second = History::new(Arc::new(manifests));
+        let second = world.history();
         let listing = second.list().await.unwrap();
         assert!(listing.purged(id) > ts, "{is_dropped}");
         assert_eq!(listing.bases_of(id, ts)[0].kind, Kind::Base(Some(id)));
