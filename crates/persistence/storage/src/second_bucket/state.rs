@@ -115,9 +115,11 @@ impl State {
         let events = values.into_iter().map(|(key, value)| Event { key, value });
         let events: Vec<Event> = events.collect();
         self.changed = newest;
-        let ts = now.max(newest.next()).max(last_change.unwrap_or_default());
-        let mut puts = Puts::default();
         let mut missed = self.newly_recorded(&events);
+        // Changes may be dated ahead of the clock, and a seed brings their dates only in the inventory.
+        let dates = missed.iter().map(|change| change.ts).chain(last_change);
+        let ts = dates.fold(now.max(newest.next()), Ord::max);
+        let mut puts = Puts::default();
         self.apply_at(&events, present.revision, ts, Some(newest), &mut puts);
         if self.is_site() {
             // A site that catches up has the inventory before the definitions, which make the gap.
