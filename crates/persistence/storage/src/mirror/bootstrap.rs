@@ -22,7 +22,9 @@ use holdfast_meta::{
     origin::Origin,
     store::{MAX_TXN_BYTES, MAX_TXN_OPERATIONS},
 };
-use holdfast_types::{ChannelId, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp};
+use holdfast_types::{
+    ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp,
+};
 
 use super::{LOG_NODES, Mirror, Position};
 use crate::{
@@ -34,7 +36,7 @@ use crate::{
         LoadError,
         found::{self, FoundManifests},
     },
-    second_bucket,
+    paths, second_bucket,
 };
 
 use definitions::Definitions;
@@ -121,10 +123,50 @@ impl Recovered {
         archive.fork(self.timeline, last).await
     }
 
+    /// The history as it was left.
+    fn history(&self) -> History {
+        let manifests = crate::Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
+        History::of_timeline(Arc::new(manifests), self.mirrored.timeline)
+    }
+
+    /// Expects no manifest of a restored shard whose first rows were lost in a failover. Some of its
+    /// files may be left, but it began again empty, and a salvage writes to the log.
+    async fn forget_lost_restores(&mut self) -> Result<(), Failure> {
+        let catalog = self.catalog();
+        let Some(topology) = catalog.topology() else {
+            return Ok(());
+        };
+        for shard in self.found.restored.clone() {
+            let until = topology.lost_until(shard.collection);
+            if until > Timestamp::ZERO
+                && !self.found.shards.contains_key(&shard)
+                && !self.had_manifest_since(shard, until).await?
+            {
+                self.found.restored.remove(&shard);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a second bucket's note or a base says so. A failover may spare some shards of a collection.
+    async fn had_manifest_since(&self, shard: ShardId, since: Timestamp) -> Result<bool, Failure> {
+        let (id, history) = (shard.collection, self.history());
+        if self.store.exists(&paths::ancestor(shard, id)).await? {
+            return Ok(true);
+        }
+        let bases = history.list().await?.bases_of(id, Timestamp::MAX);
+        let Some(newest) = bases.first().filter(|base| base.ts >= since) else {
+            return Ok(false);
+        };
+        match history.base(*newest).await {
+            Err(error) if error.code() == Code::Corrupt => Ok(true),
+            base => Ok(base?.manifests().contains_key(&shard)),
+        }
+    }
+
     /// Compares the history with the changes that the definitions have gone through.
     async fn check_history(&self, outcome: &mut Outcome) -> Result<(), LoadError> {
-        let manifests = crate::Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
-        let history = History::of_timeline(Arc::new(manifests), self.mirrored.timeline);
+        let history = self.history();
         let holes = history.check().await?;
         outcome.holes = holes.into_iter().map(|hole| hole.problem).collect();
         let (listing, inventory) = history.list_expected().await?;
@@ -265,7 +307,7 @@ impl Mirror {
             let groups = topology.groups.iter();
             groups.map(|group| topology.first_epoch(group)).min()
         });
-        Ok(Some(Recovered {
+        let mut recovered = Recovered {
             origin: Origin::decode(all.get(keys::ORIGIN))?,
             keys: all.into_iter().collect(),
             log_nodes,
@@ -282,7 +324,9 @@ impl Mirror {
             meta,
             catalog,
             store: Arc::clone(&self.store),
-        }))
+        };
+        Box::pin(recovered.forget_lost_restores()).await?;
+        Ok(Some(recovered))
     }
 }
 

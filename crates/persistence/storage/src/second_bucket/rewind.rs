@@ -19,7 +19,12 @@ use holdfast_meta::{
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ShardId, Timestamp};
 
 use super::{Session, state::State};
-use crate::{ObjectPath, archive::Archive, manifests, paths::ObjectName};
+use crate::{
+    ObjectPath,
+    archive::Archive,
+    manifests,
+    paths::{self, ObjectName},
+};
 
 /// For each channel whose history was replaced, a record that both histories have.
 type Forks = BTreeMap<ChannelId, Lsn>;
@@ -139,7 +144,18 @@ impl Session<'_> {
             manifests = diverged.len(),
             "this site was seeded: the second bucket continues from where the histories have parted"
         );
-        self.delete_all(diverged.into_iter().collect()).await
+        self.delete_all(diverged.into_iter().collect()).await?;
+        // With its note, a shard would be refused until its first flush in the present history.
+        let mut notes = Vec::new();
+        for (&collection, channels) in &shards.channels {
+            for (index, channel) in (0..).zip(channels) {
+                let shard = ShardId { collection, index };
+                if forks.contains_key(channel) && !pointers.contains_key(&shard) {
+                    notes.push(paths::ancestor(shard, collection));
+                }
+            }
+        }
+        self.delete_all(notes).await
     }
 
     /// Deletes the bases from which a replay would skip records of the present history.
