@@ -53,6 +53,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A running log-node restarts and answers within this time, even if it first has to finish its
 /// requests. Until then it is not presumed dead.
 const RESTART_MAX: Duration = Duration::from_secs(45);
+/// How long the last write is tried.
+const FINISH_MAX: Duration = Duration::from_secs(30);
 
 /// The result of [`in_etcd`].
 #[derive(Clone, Debug)]
@@ -302,7 +304,20 @@ async fn finish(etcd: &dyn MetaStore) -> anyhow::Result<()> {
     let reports = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
     let reports = reports.into_iter().map(|item| item.key);
     delete(etcd, reports.filter(|key| key != BOOTSTRAP)).await?;
-    delete(etcd, std::iter::once(BOOTSTRAP.to_owned())).await
+    // Without the marker another run is refused, so only this one can report what is missing.
+    let began = Instant::now();
+    loop {
+        let deleted = delete(etcd, std::iter::once(BOOTSTRAP.to_owned())).await;
+        if deleted.is_ok() || matches!(etcd.get(BOOTSTRAP).await, Ok(None)) {
+            return Ok(());
+        }
+        if began.elapsed() >= FINISH_MAX {
+            return deleted.context(
+                "the last step is not confirmed: run this again, unless the processes of the cluster go on",
+            );
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
 }
 
 fn list<'n>(names: impl Iterator<Item = &'n Arc<str>>) -> String {
