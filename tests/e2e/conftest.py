@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 from client_polling import poll_sooner  # noqa: F401 - a fixture of all tests
 from pymilvus import DataType, MilvusClient
+from pymilvus.client import ts_utils
 from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, wait_until
 
 ENDPOINT = os.environ.get("HOLDFAST_ENDPOINT")
@@ -140,6 +141,20 @@ class RoundRobin:
         """Closes all clients."""
         for client in self._clients:
             client.close()
+
+
+@pytest.fixture(scope="session", autouse=len(ENDPOINTS) > 1)
+def one_session():
+    """pymilvus keeps the last write of a session by address. The proxies share it, as behind a load balancer."""
+    last_write = ts_utils.get_collection_ts
+    addresses = [uri.rpartition("//")[2].rpartition("@")[2] for uri in ENDPOINTS]
+
+    def at_any_proxy(collection, address="", database=""):
+        return max(last_write(collection, each, database) for each in [address, *addresses])
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ts_utils, "get_collection_ts", at_any_proxy)
+        yield
 
 
 @pytest.fixture(scope="session")
