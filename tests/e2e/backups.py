@@ -19,7 +19,8 @@ class Operator:
 
     def run(self, *words: str) -> str:
         """The output of a command. Its error is raised if it fails."""
-        done = run_holdfast(*words, "--server", self.server.grpc_address, timeout=120)
+        login = getattr(self.server, "login_flags", [])
+        done = run_holdfast(*words, "--server", self.server.grpc_address, *login, timeout=120)
         if done.returncode != 0:
             raise RuntimeError(done.stderr + done.stdout)
         return done.stdout

@@ -62,10 +62,10 @@ def _servers(request):
 @pytest.fixture(scope="session")
 def server(tmp_path_factory, _servers):
     """The server that most tests share."""
-    if ENDPOINT:
-        yield ExternalServer(ENDPOINTS[0])
-        return
     folder = tmp_path_factory.mktemp("shared")
+    if ENDPOINT:
+        yield ExternalServer(ENDPOINTS[0], folder)
+        return
     try:
         find_binary()
     except BinaryMissing as missing:

@@ -279,8 +279,16 @@ class Server:
 class ExternalServer:
     """A server that was started outside of the tests (HOLDFAST_ENDPOINT): a cluster, or a reference server."""
 
-    def __init__(self, uri: str):
+    def __init__(self, uri: str, folder: Path):
         self.uri = uri
+        #: What a command needs besides `--server`.
+        self.login_flags = []
+        parts = urlsplit(uri)
+        if parts.username:
+            (folder / "token").write_text(f"{parts.username}:{parts.password}")
+            self.login_flags += ["--token-file", str(folder / "token")]
+        if parts.scheme == "https" and (ca := os.environ.get("SSL_CERT_FILE")):
+            self.login_flags += ["--ca-file", ca]
 
     @property
     def grpc_address(self) -> str:
