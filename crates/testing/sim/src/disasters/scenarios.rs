@@ -275,7 +275,7 @@ async fn a_salvage_fills_a_field_whose_drop_is_lost(cx: Context) -> Done {
     cx.sleep(5000..5100).await;
     let loss = cx.model.permit_loss(now());
     let apart = async {
-        east.write_keys(&table, &[1, 2]).await?;
+        east.write_all_fields(&table, &[1, 2]).await?;
         cx.on_table(&table).at_site(0).run("drop_field").await?;
         east.write_notes(&table, &[2]).await?;
         cx.admin(1, &["region", "failover", "--assume-dead"])

@@ -113,13 +113,21 @@ impl Client {
 
     /// Inserts rows with these keys of one partition.
     pub async fn write_keys(&self, table: &Table, keys: &[i64]) -> Done {
-        self.insert(table, keys, self.cx.model.serial()).await
+        let begun = self.begin_rows(table, keys, self.cx.model.serial());
+        self.insert(table, keys, begun).await
+    }
+
+    /// Inserts rows with a value for every added field. Other writes leave some out at random.
+    pub async fn write_all_fields(&self, table: &Table, keys: &[i64]) -> Done {
+        let fields = self.cx.fields(table);
+        let begun = self.begin_rows_with(table, keys, self.cx.model.serial(), &fields);
+        self.insert(table, keys, begun).await
     }
 
     /// Inserts rows of 60 kB.
     pub async fn write_large_rows(&self, table: &Table, keys: &[i64]) -> Done {
-        self.insert(table, keys, rows::LARGE + self.cx.model.serial())
-            .await
+        let begun = self.begin_rows(table, keys, rows::LARGE + self.cx.model.serial());
+        self.insert(table, keys, begun).await
     }
 
     /// Changes one field of these rows with a partial upsert.
@@ -158,8 +166,8 @@ impl Client {
             .await
     }
 
-    async fn insert(&self, table: &Table, keys: &[i64], serial: i64) -> Done {
-        let (write, rows) = self.begin_rows(table, keys, serial);
+    async fn insert(&self, table: &Table, keys: &[i64], begun: (WriteId, Vec<Row>)) -> Done {
+        let (write, rows) = begun;
         self.cx.model.expect_atomic(write);
         let request = request!(InsertRequest for table {
             partition_name: partition_name(keys),
@@ -192,13 +200,23 @@ impl Client {
     ) -> (WriteId, Vec<Row>) {
         let mut fields = self.cx.fields(table);
         fields.retain(|_| self.cx.chance(0.8));
+        self.begin_rows_with(table, keys, serial, &fields)
+    }
+
+    fn begin_rows_with(
+        &self,
+        table: &Table,
+        keys: &[i64],
+        serial: i64,
+        fields: &[i64],
+    ) -> (WriteId, Vec<Row>) {
         self.note(format_args!("writes {serial} to {keys:?} of {table}"));
         let rows = keys
             .iter()
-            .map(|key| Row::new(*key, serial, &fields))
+            .map(|key| Row::new(*key, serial, fields))
             .collect();
         (
-            self.cx.model.begin_rows(table, keys, Some(serial), &fields),
+            self.cx.model.begin_rows(table, keys, Some(serial), fields),
             rows,
         )
     }
