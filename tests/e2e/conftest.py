@@ -19,7 +19,7 @@ import pytest
 from client_polling import poll_sooner  # noqa: F401 - a fixture of all tests
 from pymilvus import DataType, MilvusClient
 from pymilvus.client import ts_utils
-from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, wait_until
+from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, inherited_environment, wait_until
 
 ENDPOINT = os.environ.get("HOLDFAST_ENDPOINT")
 ENDPOINTS = ENDPOINT.split(",") if ENDPOINT else []
@@ -104,7 +104,11 @@ def start_server(tmp_path, _servers):
 @pytest.fixture
 def holdfast(monkeypatch):
     """The Python package, over the binary that is tested."""
-    monkeypatch.setenv("HOLDFAST_BIN", str(find_binary()))
+    binary = find_binary()
+    # Its servers would take the variables of this suite for settings.
+    for variable in os.environ.keys() - inherited_environment():
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv("HOLDFAST_BIN", str(binary))
     monkeypatch.syspath_prepend(str(PROJECT / "deploy" / "python" / "src"))
     import holdfast
 

@@ -19,7 +19,7 @@ from conftest import simple_rows
 from expect import PARAMETER, refused
 from pymilvus import MilvusClient, MilvusException
 from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc
-from server import PROJECT, Server, StartFailed, find_binary, run_holdfast, wait_until
+from server import PROJECT, Server, StartFailed, find_binary, inherited_environment, run_holdfast, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -507,6 +507,7 @@ def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
     binary = f"holdfast() {{ '{find_binary()}' \"$@\"; }}\n"
     done = subprocess.run(
         ["bash", "-euc", f"{binary}{settings}env -0"],
+        env=inherited_environment(),
         cwd=tmp_path,
         capture_output=True,
         text=True,
@@ -514,7 +515,6 @@ def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
         check=True,
     )
     exported = dict(line.split("=", 1) for line in done.stdout.split("\0") if line.startswith("HOLDFAST_"))
-    exported.pop("HOLDFAST_BIN", None)
     files = {name: str(tmp_path / value) for name, value in exported.items() if name.endswith("_FILE")}
     server = start_server(env=exported | files)
 
