@@ -74,6 +74,14 @@ def exact_shapes(rng, count):
     return shapes
 
 
+def reference(text):
+    """Shapely's shape, with a vertex wherever two rings touch. Without it, GEOS 3.14 says that a member of a
+    multipolygon is not within that.
+    """
+    found = shapely.from_wkt(text)
+    return shapely.union_all(found.geoms) if isinstance(found, shapely.MultiPolygon) else found
+
+
 def create(client, name, places, index_type="RTREE"):
     """A collection whose row `i` has `places[i]`. The even ones are flushed and indexed."""
     schema = client.create_schema()
@@ -100,11 +108,11 @@ def test_relations_are_those_of_shapely(client, name):
     given = exact_shapes(rng, SHAPES)
     places = [*exact_shapes(rng, 105), *given, "POINT EMPTY", "POLYGON EMPTY", None]
     create(client, name, places)
-    stored = shapely.from_wkt(places)
+    stored = [reference(place) for place in places]
     wrong, seen = [], set()
     for text in given:
         for relation in RELATIONS:
-            holds = getattr(shapely, relation)(stored, shapely.from_wkt(text))
+            holds = getattr(shapely, relation)(stored, reference(text))
             expected = {i for i in range(len(places)) if holds[i]}
             differing = expected ^ found(client, name, f"st_{relation}(place, {{shape}})", shape=text)
             wrong += [f"{places[i]} {relation} {text} is {holds[i]}" for i in differing]
