@@ -46,8 +46,10 @@ const CODE_VARIANCE: f32 = 0.364;
 const QUERY_WEIGHT: f32 = 4.0;
 /// Allowance for rounding, relative to the squares that an estimate is made of.
 const ROUNDING: f32 = 4e-6;
-/// Number of times that a search doubles its lists, because the farther half still had a hit.
+/// Number of times that a search doubles its lists, because the farther ones still had a hit.
 const DOUBLINGS: usize = 2;
+/// Lists tie if their distances differ by less than this share of what all doublings would add.
+const TIE: f32 = 0.02;
 /// A search estimates at least this number of allowed rows for each hit.
 const ROWS_PER_HIT: usize = 8;
 /// When 8-bit codes must be fetched, those of at least this many further candidates are fetched too.
@@ -359,7 +361,6 @@ impl<'a> Probe<'a> {
             }
             if rank >= lists && self.seen >= rows && (!self.has_start || self.ends.len() >= self.k)
             {
-                let is_far = |end: &Neighbor| end.row as usize >= rank / 2;
                 if let Some(rule) = &rule {
                     let (seen, last) = (evidence(rank, self.ends.as_slice()), *index.steps().end());
                     lists = match index.rules().next(rule, seen, step_of(rank), last) {
@@ -367,7 +368,7 @@ impl<'a> Probe<'a> {
                         Next::Widen(step) => width_at(step),
                         Next::Scan => ranked.len(),
                     };
-                } else if doublings > 0 && self.ends.iter().any(is_far) {
+                } else if doublings > 0 && self.expects_more_hits(&ranked, rank) {
                     (lists, doublings) = (2 * rank, doublings - 1);
                 } else {
                     break;
@@ -394,6 +395,16 @@ impl<'a> Probe<'a> {
             self.scan_list(list.row as usize, blocks, rank as u32)?;
         }
         Ok(())
+    }
+
+    /// Whether the lists after the first `scanned` may have hits. A search that names no `nprobe` was not
+    /// tuned to its data, and goes on more readily.
+    fn expects_more_hits(&self, ranked: &[Neighbor], scanned: usize) -> bool {
+        let has_hit_from = |rank| self.ends.iter().any(|end| end.row as usize >= rank);
+        match self.search.nprobe {
+            Some(_) => has_hit_from(scanned / 2),
+            None => has_hit_from(scanned / 3) || ends_in_ties(ranked, scanned),
+        }
     }
 
     /// The numbers of the lists, those first that most likely have hits.
@@ -578,6 +589,14 @@ impl<'a> Probe<'a> {
         self.bound = self.bound.min(coarse);
         Ok(rows)
     }
+}
+
+/// Whether the last quarter of the first `scanned` lists are all about equally far. They then hold one large
+/// group of near-duplicates, and their lack of hits says nothing about the lists behind it.
+fn ends_in_ties(ranked: &[Neighbor], scanned: usize) -> bool {
+    let distance = |rank: usize| ranked[rank.min(ranked.len() - 1)].distance;
+    let behind = distance(scanned) - distance(scanned * 3 / 4);
+    behind < TIE * (distance(scanned << DOUBLINGS) - distance(scanned))
 }
 
 /// Takes lists in turns by the inner product with their centroid, and by what their best row may have.
