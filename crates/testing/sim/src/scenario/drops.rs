@@ -1,11 +1,12 @@
-//! Drops and other changes whose answers are lost on the way from the coordinator.
+//! Drops and other changes whose answers are lost on the way from the coordinator, or of which
+//! another proxy hears late.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use holdfast_proto::{
     kv,
-    milvus::milvus::{BoolResponse, DescribeCollectionResponse},
+    milvus::milvus::{BoolResponse, DescribeCollectionResponse, ListDatabasesResponse},
 };
 use prost::Message;
 
@@ -15,6 +16,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_repeated_drop_spares_a_new_collection, separate),
     scenario!(a_repeated_drop_spares_a_new_partition, separate),
     scenario!(a_repeated_change_spares_a_new_collection, separate),
+    scenario!(a_lagging_proxy_lists_what_was_acknowledged, separate),
 ];
 
 fn separate() -> Layout {
@@ -103,6 +105,37 @@ async fn a_repeated_change_spares_a_new_collection(cx: Context) -> Done {
         ensure!(altered.is_err() == is_reused, "{altered:?}");
     }
     other.change("DropCollection", drop).await?;
+    Ok(())
+}
+
+async fn a_lagging_proxy_lists_what_was_acknowledged(cx: Context) -> Done {
+    let (site, name) = (cx.site(0), || "brief".to_owned());
+    let [changer, other] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
+    let is_listed = async || {
+        let list = request!(ListDatabasesRequest {});
+        let answer: ListDatabasesResponse = other.call("ListDatabases", list).await?;
+        anyhow::Ok(answer.db_names.contains(&name()))
+    };
+    let script = Box::pin(async {
+        let create = request!(CreateDatabaseRequest { db_name: name() });
+        changer.change("CreateDatabase", create).await?;
+        ensure!(is_listed().await?, "a new database is missing");
+        let drop = request!(DropDatabaseRequest { db_name: name() });
+        changer.change("DropDatabase", drop).await?;
+        ensure!(!is_listed().await?, "a dropped database is listed");
+        anyhow::Ok(())
+    });
+    let (etcd, to) = ([cx.pick(&site.etcd)?.machine], [other.node.machine]);
+    cx.delay(&etcd, &to, Duration::from_millis(400), script)
+        .await?;
+
+    let coordinators = site
+        .nodes
+        .iter()
+        .filter(|it| it.name.contains("coordinator"));
+    let from = Vec::from_iter(coordinators.map(|it| it.machine));
+    let alone = cx.delay(&from, &to, Duration::MAX, Box::pin(is_listed()));
+    ensure!(!alone.await?, "the database is back without a coordinator");
     Ok(())
 }
 
