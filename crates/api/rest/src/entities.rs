@@ -37,6 +37,8 @@ async fn schema(
     let request = milvus::DescribeCollectionRequest {
         db_name: database.to_owned(),
         collection_name: collection.to_owned(),
+        // 0 asks for the latest, which would put the coordinator on the path of rows.
+        time_stamp: 1,
         ..Default::default()
     };
     Ok(call.grpc(request).await?.schema.unwrap_or_default())

@@ -17,7 +17,7 @@ use prost::{DecodeError, Message};
 use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
 
 use crate::{
-    Proxy, collection_metrics,
+    Proxy, catch_up, collection_metrics,
     forward::{self, Answered},
     metered, metrics,
     reply::{self, AnyReply, Pieces},
@@ -118,6 +118,10 @@ pub(crate) async fn admit(
     let admission = &proxy.admission;
     let caller = admission.caller(call, request.metadata(), request.extensions());
     let (caller, request) = (caller.await?, request.into_inner());
+    if !cut_off {
+        // Before the privilege is checked, because that depends on which collection has a name.
+        catch_up::before(proxy, call, &*request).await;
+    }
     let ((class, privilege), target) = (request.kind(), request.subject());
     let event = admission.event(call, class, &caller, || request.names(&caller));
     if !cut_off

@@ -14,6 +14,7 @@
 //! | [`grpc`]    | the public service, call by call                                               |
 //! | [`route`]   | from the bytes of a request to its call, and back                              |
 //! | [`call`]    | what happens around the handler of every call                                  |
+//! | [`catch_up`] | lets lists and descriptions see what other proxies have acknowledged          |
 //! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
 //! | [`answer`]  | how each answer carries a failure                                              |
@@ -36,6 +37,7 @@
 mod activity;
 mod answer;
 mod call;
+mod catch_up;
 mod collection_metrics;
 mod ddl;
 #[cfg(test)]

@@ -24,6 +24,7 @@ use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reloadable};
 use holdfast_types::{CollectionId, Timestamp};
 
 use crate::{
+    catch_up::GivenUp,
     collection_metrics::CollectionMetrics,
     forward::{Running, Sites},
     metered::PublicServer,
@@ -88,6 +89,7 @@ pub struct Proxy {
     /// Absent if every call runs here.
     pub(crate) sites: Option<Arc<dyn Sites>>,
     pub(crate) running: Arc<Running>,
+    pub(crate) given_up: Arc<GivenUp>,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) calls: Arc<Calls>,
@@ -152,6 +154,7 @@ impl Proxy {
             replicas: None,
             sites: None,
             running: Arc::default(),
+            given_up: Arc::default(),
             model_waits: Arc::default(),
             protected: Arc::default(),
             calls: Arc::default(),

@@ -1,0 +1,73 @@
+//! Lets a call that lists or describes see what other proxies have acknowledged.
+//!
+//! Such calls also work without etcd or a coordinator. They then answer with what this proxy knows.
+
+use std::{any::Any, time::Duration};
+
+use holdfast_admission::audit::Class;
+use holdfast_proto::milvus::milvus::DescribeCollectionRequest;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::{Proxy, call::AnyRequest};
+
+/// How long a call waits for the latest changes.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long no call waits for the catalog after one has waited in vain.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// Reads that do not wait.
+const AT_ONCE: [&str; 12] = [
+    // Their nodes tell them of changes.
+    "Search",
+    "HybridSearch",
+    "Query",
+    // They show nothing that the coordinator changes, or must be quick in an outage.
+    "GetVersion",
+    "CheckHealth",
+    "AllocTimestamp",
+    "GetMetrics",
+    "GetComponentStates",
+    "Dummy",
+    "ComputePhraseMatchSlop",
+    "GetReplicateConfiguration",
+    "GetReplicateInfo",
+];
+
+/// When a call last waited for the catalog in vain.
+#[derive(Default)]
+pub(crate) struct GivenUp(Mutex<Option<Instant>>);
+
+/// Waits for the definitions, or the users and roles, that a call answers from.
+pub(crate) async fn before(proxy: &Proxy, call: &str, request: &dyn AnyRequest) {
+    if proxy.replicas.is_none() {
+        return;
+    }
+    match request.kind().0 {
+        Class::Read if !AT_ONCE.contains(&call) && !takes_any_age(request) => {
+            Box::pin(definitions(proxy)).await;
+        }
+        Class::Access => {
+            let access = proxy.admission.gate.access();
+            drop(Box::pin(timeout(WAIT_MAX, access.refresh())).await);
+        }
+        Class::Read | Class::Write | Class::Definition => {}
+    }
+}
+
+/// In Milvus's protocol, only the timestamp 0 asks for the latest definition.
+fn takes_any_age(request: &dyn AnyRequest) -> bool {
+    let request: &dyn Any = request;
+    let describe = request.downcast_ref::<DescribeCollectionRequest>();
+    describe.is_some_and(|it| it.time_stamp != 0)
+}
+
+/// Any answer of the coordinator is held until this catalog has all that the coordinator's has.
+async fn definitions(proxy: &Proxy) {
+    let given_up = *proxy.given_up.0.lock();
+    if given_up.is_some_and(|at| at.elapsed() < PAUSE) {
+        return;
+    }
+    let answer = timeout(WAIT_MAX, proxy.coordinator.timestamp()).await;
+    *proxy.given_up.0.lock() = answer.is_err().then(Instant::now);
+}
