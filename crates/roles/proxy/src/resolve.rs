@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_admission::Needs;
 pub(crate) use holdfast_admission::resolve::{DEFAULT_PARTITION, target};
 use holdfast_meta::{CollectionMeta, NameOf, check_name, database_not_found};
 use holdfast_node_api::coordinator::CollectionName;
@@ -30,6 +31,12 @@ pub(crate) fn id(
 ) -> Option<CollectionId> {
     let found = collection(proxy, caller, database, name);
     found.ok().map(|meta| meta.id)
+}
+
+/// Whether a call is allowed after its name has moved. It was admitted for the collection that had
+/// the name then.
+pub(crate) fn is_still_allowed<Q: Needs>(proxy: &Proxy, caller: &Caller, request: &Q) -> bool {
+    Q::PRIVILEGE.is_none_or(|needed| proxy.admission.allows(caller, needed, &request.target()))
 }
 
 /// The collection of this name or alias, or of this id when the request names none.

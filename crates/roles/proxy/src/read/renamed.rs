@@ -27,10 +27,7 @@ pub(super) async fn read_again<Q: Clone + Needs, A, F: Future<Output = Result<A,
         if resolve::id(proxy, caller, names(&request)) == before {
             return answer;
         }
-        // The call was admitted for the collection that had the name then.
-        if Q::PRIVILEGE
-            .is_some_and(|needed| !proxy.admission.allows(caller, needed, &request.target()))
-        {
+        if !resolve::is_still_allowed(proxy, caller, &request) {
             break;
         }
     }

@@ -40,10 +40,7 @@ pub(super) async fn write_by_name<Q: Needs, A, F: Future<Output = Result<A, Fail
             is_proven = is_current;
             break;
         }
-        // The call was admitted for the collection that had the name then.
-        if Q::PRIVILEGE
-            .is_some_and(|needed| !proxy.admission.allows(caller, needed, &request.target()))
-        {
+        if !resolve::is_still_allowed(proxy, caller, &request) {
             let problem = "the name went to another collection before the write: send it again";
             return Err(Failure::new(Code::Unavailable, problem));
         }
