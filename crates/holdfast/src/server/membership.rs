@@ -67,13 +67,9 @@ impl Cluster {
         clock: Arc<dyn Clock>,
         shutdown: &Shutdown,
     ) -> Nodes {
-        let (warned, stopping) = (Arc::clone(catalog), shutdown.clone());
-        drop(shutdown.spawn(async move {
-            tokio::select! {
-                () = stopping.triggered() => {}
-                () = warned.follow_warnings() => {}
-            }
-        }));
+        let warned = Arc::clone(catalog);
+        let following = async move { warned.follow_warnings().await };
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(following)));
         let (members, owners) = (|| self.members.clone(), self.owners.clone());
         let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
         let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry, clock);
