@@ -18,8 +18,8 @@ use crate::{
 pub enum MetaCall<'c> {
     /// Reads this key.
     Get(&'c str),
-    /// Lists keys.
-    Range,
+    /// Lists the keys with this prefix.
+    Range(&'c str),
     /// Runs this transaction.
     Txn(&'c Txn),
     /// Opens a watch.
@@ -39,6 +39,8 @@ pub enum MetaFault {
     RequestLost,
     /// The call has its effect, but its caller can't know that.
     AnswerLost,
+    /// The call runs at once, and its answer takes this long.
+    AnswerLate(Duration),
     /// The changes that a watch asks for were discarded.
     Compacted,
     /// The same, which the watch finds out when it is polled.
@@ -46,7 +48,7 @@ pub enum MetaFault {
 }
 
 impl MetaFault {
-    /// The error of the call.
+    /// The error of the call. For a late answer, that of a caller who gives up.
     #[must_use]
     pub fn error(self) -> MetaError {
         let (what, problem) = ("the store of the test".to_owned(), "it is gone".to_owned());
@@ -55,7 +57,9 @@ impl MetaFault {
                 MetaError::Unreachable { what, problem }
             }
             Self::Closed => MetaError::Closed("the process died".to_owned()),
-            Self::RequestLost | Self::AnswerLost => MetaError::OutcomeUnknown { what, problem },
+            Self::RequestLost | Self::AnswerLost | Self::AnswerLate(_) => {
+                MetaError::OutcomeUnknown { what, problem }
+            }
             Self::Compacted | Self::CompactedWhenPolled => MetaError::Compacted {
                 after: 0,
                 oldest: 9,
@@ -178,6 +182,11 @@ async fn run<T>(
     };
     match fault {
         MetaFault::AnswerLost => drop(call.await?),
+        MetaFault::AnswerLate(time) => {
+            let answer = call.await;
+            tokio::time::sleep(time).await;
+            return answer;
+        }
         MetaFault::UnreachableAfter(time) => tokio::time::sleep(time).await,
         _ => {}
     }
@@ -191,7 +200,11 @@ impl MetaStore for FaultyMetaStore {
     }
 
     async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
-        run(self.fault_of(MetaCall::Range), self.inner.range(prefix)).await
+        run(
+            self.fault_of(MetaCall::Range(prefix)),
+            self.inner.range(prefix),
+        )
+        .await
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {

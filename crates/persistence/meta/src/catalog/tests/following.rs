@@ -68,7 +68,7 @@ async fn a_catalog_waits_for_an_unreachable_store() {
         .await
         .unwrap();
     store.fail_next(
-        |call| matches!(call, MetaCall::Range),
+        |call| matches!(call, MetaCall::Range(_)),
         [MetaFault::Unreachable; 3],
     );
     let mut last = 0;

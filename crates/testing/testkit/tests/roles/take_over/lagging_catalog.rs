@@ -38,7 +38,7 @@ async fn write_to_a_new_field(is_standby: bool) {
     // It catches up when keys are listed.
     let gate = lagging.watch_gate();
     lagging.fail(move |call| {
-        if matches!(call, MetaCall::Range) {
+        if matches!(call, MetaCall::Range(_)) {
             gate.send_replace(true);
         }
         None
