@@ -76,6 +76,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     }),
     scenario!(a_moment_keeps_a_partition_that_is_released, with_dead_rows),
     scenario!(a_moment_is_read_throughout_a_truncate, with_dead_rows),
+    scenario!(a_moment_lacks_a_queued_field, || with_window("1day")),
+    scenario!(a_moment_without_a_window_lacks_a_queued_field, || {
+        with_window("0s")
+    }),
+    scenario!(a_moment_has_a_field_in_doubt, || with_window("1day")),
 ];
 
 /// Collections answer for their moments themselves.
@@ -84,6 +89,12 @@ fn with_dead_rows() -> Layout {
     layout
         .settings
         .set("coordinator.dead_rows_retention", "10m");
+    layout
+}
+
+fn with_window(window: &'static str) -> Layout {
+    let mut layout = with_dead_rows();
+    layout.settings.set("recovery.window", window);
     layout
 }
 
@@ -371,4 +382,61 @@ async fn a_moment_is_read_throughout_a_truncate(cx: Context) -> Done {
     let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
     let (done, seen) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
     done.and(seen)
+}
+
+/// Four are added at once. When the second is acknowledged, the last still waits for its turn.
+async fn a_moment_lacks_a_queued_field(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let table = client.create_plain_table().await?;
+    client.write_keys(&table, &[1]).await?;
+    cx.sleep(5000..5100).await;
+    let add = async || client.add_field(&table).await.map(|()| cx.this_moment());
+    let all = Box::pin(async { tokio::try_join!(add(), add(), add(), add()) });
+    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let added = cx.delay(&from, &to, Duration::from_millis(50), all).await?;
+    let mut moments = [added.0, added.1, added.2, added.3];
+    moments.sort_by_key(|moment| moment.time);
+    let rows = read_at(&client, &table, &moments[1]).await;
+    if cx.layout.settings.duration("recovery.window").is_zero() {
+        ensure!(rows.is_err(), "a later schema answers for the moment");
+    } else {
+        ensure!(rows?[0].added.len() < 4, "the moment has a later field");
+    }
+    Ok(())
+}
+
+async fn a_moment_without_a_window_lacks_a_queued_field(cx: Context) -> Done {
+    a_moment_lacks_a_queued_field(cx).await
+}
+
+/// The bucket fails between the put into the history and that into the copy of the catalog.
+async fn a_moment_has_a_field_in_doubt(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let bucket = &cx.pick(&site.bucket)?.mock;
+    let table = client.create_plain_table().await?;
+    client.write_keys(&table, &[1]).await?;
+    cx.sleep(5000..5100).await;
+    bucket.set_faults(Faults {
+        write_delay: Duration::from_millis(200),
+        ..Faults::default()
+    });
+    let outage = async {
+        cx.sleep(100..110).await;
+        bucket.set_faults(Faults {
+            unavailable: true,
+            ..Faults::default()
+        });
+    };
+    let (added, ()) = tokio::join!(Box::pin(client.add_field(&table)), outage);
+    ensure!(added.is_err(), "the field was acknowledged");
+    let moment = cx.this_moment();
+    cx.sleep(100..200).await;
+    let read = async || read_at(&client, &table, &moment).await;
+    if let Ok(rows) = read().await {
+        ensure!(rows[0].added.len() == 1, "the moment lacks the field");
+    }
+    bucket.set_faults(Faults::default());
+    let rows = cx.retry(super::PATIENCE, read).await?;
+    ensure!(rows[0].added.len() == 1, "the field was not added");
+    Ok(())
 }
