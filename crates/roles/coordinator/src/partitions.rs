@@ -95,7 +95,7 @@ impl CoordinatorService {
                 if let Some(dropped) = old.partition_by_id(id) {
                     self.hlc.observe(dropped.created);
                 }
-                new.redefined = old.redefined.max(self.hlc.next());
+                new.redefined = old.redefined.next().max(self.hlc.next());
                 if let Some(load) = &mut new.load {
                     load.make_whole(&new.partitions);
                 }

@@ -182,7 +182,8 @@ impl Catalog {
             check_growth(Some(&old), &new)?;
             new.updated = raised(old.updated, timestamp);
             if timestamp.is_some() {
-                new.redefined = new.redefined.max(new.updated);
+                // It must rise, or the change is not dated when it is recorded.
+                new.redefined = raised(new.redefined, Some(new.updated));
             }
             let txn = Txn::new().expect_unchanged(&key, Some(&version));
             if self.commit(put(txn, &key, &new)?).await? {
