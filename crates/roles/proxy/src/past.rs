@@ -103,7 +103,9 @@ pub(crate) async fn read<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
             )
         });
         let is_whole = |load: &LoadSpec| load.fields.is_empty() && load.partitions.is_empty();
-        if !is_refused && meta.load.as_ref().is_some_and(is_whole) {
+        // A change that is dated before the moment may have arrived during the read.
+        let is_current = source.redefined == meta.redefined;
+        if !is_refused && is_current && meta.load.as_ref().is_some_and(is_whole) {
             return answer;
         }
         // Without an id, the answer is always a branch.

@@ -11,7 +11,10 @@ use bytes::Bytes;
 use holdfast_types::{Coded, Failure, Timestamp, limits::MAX_NAME_LENGTH};
 
 use super::{Catalog, inventory::RecordedChange};
-use crate::{CollectionMeta, CollectionState, DatabaseMeta, MetaError, Txn, codec, envelope, keys};
+use crate::{
+    CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError, Txn, codec, envelope,
+    keys,
+};
 
 /// Keeps definitions that are about to change.
 #[async_trait]
@@ -22,6 +25,9 @@ pub trait ChangeRecorder: Send + Sync {
     /// # Errors
     /// They could not be recorded, and are refused.
     async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure>;
+
+    /// Gives the changes of one transaction their timestamp, without recording them.
+    fn date(&self, changes: &[DefinitionChange]) -> Timestamp;
 }
 
 /// A database or a collection that clients see.
@@ -92,15 +98,16 @@ impl Catalog {
             return Ok(txn);
         }
         let Some(ts) = recorder.record(&changes).await? else {
+            // Recent moments can be read without a history too.
+            let needs_date = changes
+                .iter()
+                .any(|it| dated(it, Timestamp::ZERO).is_some());
+            if needs_date && self.snapshot().format_level() >= FormatLevel::V2 {
+                return with_dates(txn, &changes, recorder.date(&changes));
+            }
             return Ok(txn);
         };
-        let mut txn = with_timestamp(txn, ts);
-        for meta in changes.iter().filter_map(|change| dated(change, ts)) {
-            let key = keys::collection(meta.id);
-            if let Some((_, value)) = txn.puts.iter_mut().find(|(put, _)| *put == key) {
-                *value = codec::encode(&key, &meta)?;
-            }
-        }
+        let mut txn = with_dates(with_timestamp(txn, ts), &changes, ts)?;
         for DefinitionChange { before, after, .. } in &changes {
             let Some(mut change) = RecordedChange::new(ts, before.as_ref(), after.as_ref()) else {
                 continue;
@@ -138,7 +145,17 @@ impl Catalog {
     }
 }
 
-/// The collection that a change restores or redefines, with the timestamp that the history has for it.
+fn with_dates(mut txn: Txn, changes: &[DefinitionChange], ts: Timestamp) -> Result<Txn, Failure> {
+    for meta in changes.iter().filter_map(|change| dated(change, ts)) {
+        let key = keys::collection(meta.id);
+        if let Some((_, value)) = txn.puts.iter_mut().find(|(put, _)| *put == key) {
+            *value = codec::encode(&key, &meta)?;
+        }
+    }
+    Ok(txn)
+}
+
+/// The collection that a change restores or redefines, with the timestamp that the recorder gave it.
 /// With its caller's earlier one, it would answer for moments at which another definition held.
 fn dated(change: &DefinitionChange, ts: Timestamp) -> Option<CollectionMeta> {
     let new = change.after.as_ref()?.collection()?;

@@ -10,13 +10,18 @@
 
 mod open;
 
-use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::{CollectionMeta, LoadSpec, Moment};
 use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::BackupReport};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
@@ -47,8 +52,8 @@ pub(crate) struct Moments {
     state: Mutex<State>,
     /// Wakes the loop.
     pub(crate) wanted: Notify,
-    /// The collections of the last change that has got a timestamp. It may not be committed yet.
-    pub(crate) changing: Mutex<Vec<(CollectionId, Timestamp)>>,
+    /// See [`RestoreService::pending_changes`].
+    changing: Mutex<Vec<(CollectionId, Timestamp)>>,
 }
 
 #[derive(Default)]
@@ -76,9 +81,7 @@ impl RestoreService {
     /// The moment can't be read, or a store is unreachable.
     pub async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
         let (id, at) = (CollectionId(request.collection), Timestamp(request.at));
-        if self.is_changing(id, at) {
-            self.parts.catalog.at_rest(|| ()).await;
-        }
+        self.wait_for_changes_until(Some(id), at).await?;
         let today = self.resolve(&request.name).ok();
         if today.is_some_and(|meta| meta.id == id && self.answers_itself(&meta, at)) {
             return Ok(request.collection);
@@ -97,13 +100,37 @@ impl RestoreService {
         Ok(known.ok_or_else(stopping)??.0)
     }
 
-    /// Whether a change of a collection that is dated up to `at` may still be committed.
-    fn is_changing(&self, id: CollectionId, at: Timestamp) -> bool {
-        let open = self.parts.catalog.snapshot().last_change().next()..=at;
-        let changing = self.moments.changing.lock();
+    /// The changes that have a timestamp and are not in the snapshot. They are under way, have failed,
+    /// or were committed although their calls failed.
+    pub(crate) fn pending_changes(&self) -> MutexGuard<'_, Vec<(CollectionId, Timestamp)>> {
+        let mut changing = self.moments.changing.lock();
+        let snapshot = self.parts.catalog.snapshot();
+        changing.retain(|(id, ts)| {
+            let meta = snapshot.collection(*id);
+            *ts > snapshot.last_change() && meta.is_some_and(|meta| *ts > meta.redefined)
+        });
         changing
+    }
+
+    /// Waits until the snapshot has the changes of one collection, or of all, that are dated up to `at`.
+    pub(crate) async fn wait_for_changes_until(
+        &self,
+        only: Option<CollectionId>,
+        at: Timestamp,
+    ) -> Result<(), Failure> {
+        let ids: BTreeSet<CollectionId> = self
+            .pending_changes()
             .iter()
-            .any(|(it, ts)| *it == id && open.contains(ts))
+            .filter(|(id, ts)| *ts <= at && only.is_none_or(|only| only == *id))
+            .map(|(id, _)| *id)
+            .collect();
+        for id in ids {
+            self.parts.catalog.at_rest(|| ()).await;
+            let latest = self.parts.catalog.latest(id).await;
+            latest
+                .map_err(|f| f.within("the outcome of a change before this moment is unknown"))?;
+        }
+        Ok(())
     }
 
     /// Whether a collection still has all that it had at `at`, and will for as long as a read takes.

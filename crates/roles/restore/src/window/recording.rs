@@ -54,6 +54,19 @@ impl ChangeRecorder for RestoreService {
             other => other.into(),
         })
     }
+
+    fn date(&self, changes: &[DefinitionChange]) -> Timestamp {
+        // Another site may have made the last change.
+        self.hlc
+            .observe(self.parts.catalog.snapshot().last_change());
+        let mut pending = self.pending_changes();
+        let ts = self.hlc.next();
+        let existing = changes
+            .iter()
+            .filter_map(|c| c.before.as_ref()?.collection());
+        pending.extend(existing.map(|meta| (meta.id, ts)));
+        ts
+    }
 }
 
 impl RestoreService {
@@ -145,14 +158,7 @@ impl RestoreService {
         for change in changes {
             bases.extend(self.base_for(change).await?);
         }
-        // Another site may have made the last change.
-        self.hlc
-            .observe(self.parts.catalog.snapshot().last_change());
-        let (history, ts) = (&self.window.history, self.hlc.next());
-        let existing = changes
-            .iter()
-            .filter_map(|c| c.before.as_ref()?.collection());
-        *self.moments.changing.lock() = existing.map(|meta| (meta.id, ts)).collect();
+        let (history, ts) = (&self.window.history, self.date(changes));
         let bases = bases.iter();
         let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));
         let bases: Vec<_> = bases.collect();
