@@ -17,7 +17,7 @@ use holdfast_segment::Hit;
 use holdfast_types::{CollectionSchema, Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
-    Proxy, past,
+    Proxy,
     read::{
         groups::{self, Grouping},
         guarantee::{ConsistencyRequest, guarantee},
@@ -51,22 +51,8 @@ pub(crate) async fn hybrid_search(
         proxy,
         caller,
         request,
-        |it| (it.db_name.as_str(), it.collection_name.as_str()),
-        |request| {
-            past::read(
-                proxy,
-                caller,
-                request,
-                |it| {
-                    (
-                        it.db_name.as_str(),
-                        it.collection_name.as_str(),
-                        it.travel_timestamp,
-                    )
-                },
-                move |request, meta, at| hybrid_search_once(proxy, request, meta, at),
-            )
-        },
+        |it| (&it.db_name, &it.collection_name, it.travel_timestamp),
+        move |request, meta, at| hybrid_search_once(proxy, request, meta, at),
     )
     .await
 }

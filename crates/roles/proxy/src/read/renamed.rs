@@ -1,30 +1,35 @@
 //! Reads whose name goes to another collection while they run.
 
+use std::sync::Arc;
+
 use holdfast_admission::Needs;
+use holdfast_meta::CollectionMeta;
 use holdfast_types::{Code, Failure};
 
-use crate::{Proxy, resolve, session::Caller};
+use crate::{Proxy, past, resolve, session::Caller};
 
 /// How often a read is run before it fails.
 const TRIES: usize = 3;
 
-/// Runs a read, and again if its name has moved meanwhile. The read waits for the definitions that its
+/// Runs [`past::read`], and again if its name has moved meanwhile. The read waits for the definitions that its
 /// nodes or the primary site have, which may bring an earlier restore in place or change of an alias.
 pub(super) async fn read_again<Q: Clone + Needs, A, F: Future<Output = Result<A, Failure>>>(
     proxy: &Proxy,
     caller: &Caller,
     request: Q,
-    names: fn(&Q) -> (&str, &str),
-    read: impl Fn(Q) -> F,
+    names: fn(&Q) -> (&str, &str, u64),
+    run: impl Fn(Q, Arc<CollectionMeta>, u64) -> F + Copy,
 ) -> Result<A, Failure> {
+    let read = move |request: Q| past::read(proxy, caller, request, names, run);
     if proxy.replicas.is_none() && !is_standby(proxy) {
         return Box::pin(read(request)).await;
     }
+    let (database, name, _) = names(&request);
     for _ in 0..TRIES {
-        let before = resolve::id(proxy, caller, names(&request));
+        let before = resolve::id(proxy, caller, (database, name));
         let reading = Box::pin(read(request.clone()));
         let answer = reading.await;
-        if resolve::id(proxy, caller, names(&request)) == before {
+        if resolve::id(proxy, caller, (database, name)) == before {
             return answer;
         }
         if !resolve::is_still_allowed(proxy, caller, &request) {

@@ -120,22 +120,8 @@ pub(crate) async fn search(
         proxy,
         caller,
         request,
-        |it| (it.db_name.as_str(), it.collection_name.as_str()),
-        |request| {
-            past::read(
-                proxy,
-                caller,
-                request,
-                |it| {
-                    (
-                        it.db_name.as_str(),
-                        it.collection_name.as_str(),
-                        it.travel_timestamp,
-                    )
-                },
-                move |request, meta, at| search_once(proxy, caller, request, meta, at),
-            )
-        },
+        |it| (&it.db_name, &it.collection_name, it.travel_timestamp),
+        move |request, meta, at| search_once(proxy, caller, request, meta, at),
     )
     .await
 }
