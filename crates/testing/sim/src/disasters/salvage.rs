@@ -1,6 +1,6 @@
 //! What a failover may lose, and the check that all of it is salvaged or reported.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
 use anyhow::ensure;
 use serde_json::Value;
@@ -122,7 +122,9 @@ pub(super) async fn recover(cx: &Context) -> Done {
     }
     cx.model.permit_repeats();
     cx.model.begin_salvage();
+    let attempts = Cell::new(0);
     let apply = async || {
+        attempts.set(attempts.get() + 1);
         let done = cx
             .admin(cx.primary(), &["region", "salvage", "apply", "--json"])
             .await?;
@@ -132,10 +134,6 @@ pub(super) async fn recover(cx: &Context) -> Done {
     let done = cx.retry(PATIENCE, apply).await?;
     let report = done.report();
     cx.note(&report);
-    cx.model.end_salvage(|field| {
-        let note = format!("no value for field {}\"", field_name(field));
-        done.stdout.contains(&note)
-    });
     let mut reported = BTreeSet::new();
     for line in elements(&report) {
         if line["rows"] != 0 {
@@ -147,6 +145,23 @@ pub(super) async fn recover(cx: &Context) -> Done {
                 .filter(|_| line["problem"] != ""),
         );
     }
+    // It may have been renamed while the command ran.
+    let has_problem = |table: &Table| {
+        let names = table.names.borrow();
+        names.iter().any(|name| reported.contains(name.as_str()))
+    };
+    cx.model.end_salvage(|field| {
+        let note = format!("no value for field {}\"", field_name(field));
+        // The notes of an attempt that broke off are repeated, unless their collection is refused.
+        let is_refused = |table: &Table| {
+            has_problem(table)
+                && !cx
+                    .model
+                    .is_settled(table, &Item::Field(field), Duration::ZERO)
+        };
+        done.stdout.contains(&note)
+            || (attempts.get() > 1 && cx.model.all_tables().iter().any(is_refused))
+    });
     if reported.is_empty() != (done.code == 0) {
         cx.violation(
             Invariant::Failover,
@@ -154,7 +169,7 @@ pub(super) async fn recover(cx: &Context) -> Done {
         );
     }
     for (fork, target, contents) in expected {
-        if !reported.contains(&*target.table.name()) {
+        if !has_problem(&target.table) {
             Box::pin(check(cx, fork, &target, &contents, reported.contains("*"))).await;
         }
     }
