@@ -456,7 +456,16 @@ impl Replay<'_> {
             attempts += 1;
             match failure.code {
                 _ if attempts == ATTEMPTS_MAX => return Err(failure),
-                Code::Conflict if !self.overwrites => self.read_log(channel).await?,
+                Code::Conflict if !self.overwrites => {
+                    self.read_log(channel).await?;
+                    // The owner also refuses rows that lack a field which was added meanwhile.
+                    if let Some(pending) = self.collections.get_mut(&id)
+                        && let Some(meta) =
+                            self.region.catalog.latest(pending.target.meta.id).await?
+                    {
+                        pending.target.meta = meta;
+                    }
+                }
                 Code::Conflict | Code::RateLimited | Code::QuotaExceeded => backoff.wait().await,
                 _ => return Err(failure),
             }
