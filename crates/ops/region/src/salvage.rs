@@ -285,8 +285,13 @@ impl Region {
     }
 
     async fn find(&self, id: &str) -> Result<Found, Failure> {
-        let (found, unreachable) = self.find_all().await?;
-        let found = found.into_iter().find(|it| it.summary.id == id);
+        Ok(self.find_with_others(id).await?.0)
+    }
+
+    async fn find_with_others(&self, id: &str) -> Result<(Found, Vec<Found>), Failure> {
+        let (mut all, unreachable) = self.find_all().await?;
+        let at = all.iter().position(|it| it.summary.id == id);
+        let found = at.map(|at| (all.remove(at), all));
         found.ok_or_else(|| match unreachable.first() {
             Some(why) => no_salvage(id).within(why),
             None => no_salvage(id),

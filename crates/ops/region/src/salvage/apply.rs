@@ -28,6 +28,7 @@ use super::{
     Found, READ_MAX, add_problem, applied_prefix, damaged, definition, general_problem,
     imports::Imports,
     pending::{Pending, Step},
+    target::fields_only_here,
 };
 use crate::{
     Region,
@@ -64,7 +65,7 @@ impl Region {
         id: &str,
         overwrites: bool,
     ) -> Result<Vec<AppliedCollection>, Failure> {
-        let found = self.find(id).await?;
+        let (found, others) = self.find_with_others(id).await?;
         let summary = &found.summary;
         let (topology, group) = known_group(&self.catalog, &summary.group)?;
         topology.check_writable(&group)?;
@@ -86,7 +87,7 @@ impl Region {
             completes: Vec::new(),
             read: forks.collect(),
         };
-        let mut reports = Box::pin(replay.prepare()).await?;
+        let mut reports = Box::pin(replay.prepare(&others)).await?;
         Box::pin(replay.read_salvage()).await?;
         Box::pin(replay.reduce_copies()).await;
         let replaced = replay.prefer_restored();
@@ -125,7 +126,7 @@ fn client_of(record: &Record) -> u64 {
 
 impl Replay<'_> {
     /// Finds a place for each collection. Returns the reports of those that have none.
-    async fn prepare(&mut self) -> Result<Vec<AppliedCollection>, Failure> {
+    async fn prepare(&mut self, others: &[Found]) -> Result<Vec<AppliedCollection>, Failure> {
         let (region, summary) = (self.region, &self.found.summary);
         let (jobs, mut refused) = (region.catalog.jobs().await?, Vec::new());
         for salvaged in &summary.collections {
@@ -133,6 +134,7 @@ impl Replay<'_> {
             let mut report = AppliedCollection {
                 database: salvaged.database.clone(),
                 collection: old.name.clone(),
+                notes: self.dropped_elsewhere(&old, others),
                 ..AppliedCollection::default()
             };
             let has_writes = salvaged.rows + salvaged.deletes > 0;
@@ -180,6 +182,29 @@ impl Replay<'_> {
             }
         }
         Ok(refused)
+    }
+
+    /// A note for each field that is yet to be added, and that the site of another salvage has
+    /// dropped. The rows of that one may be back already, and are not written a second time.
+    fn dropped_elsewhere(&self, old: &CollectionMeta, others: &[Found]) -> Vec<String> {
+        let (snapshot, mut notes) = (self.region.catalog.snapshot(), Vec::new());
+        let here = snapshot.collection(old.id);
+        for Found { summary, .. } in others {
+            let with_rows = summary.collections.iter().filter(|it| it.rows > 0);
+            let mut definitions = with_rows.filter_map(|it| definition(it).ok());
+            let Some(theirs) = definitions.find(|it| it.id == old.id) else {
+                continue;
+            };
+            for field in fields_only_here(&theirs, old) {
+                let (id, name) = (&summary.id, &field.name);
+                if field.id < theirs.next_field_id
+                    && here.is_none_or(|it| it.schema.field(name).is_none())
+                {
+                    notes.push(format!("salvage {id} brings no value for field {name}"));
+                }
+            }
+        }
+        notes
     }
 
     async fn read_file(&self, file: u32) -> Result<(ChannelId, Vec<Record>), Failure> {
