@@ -156,8 +156,18 @@ pub(crate) async fn run(
                 name: "salvage/list".to_owned(),
                 json: "{}".to_owned(),
             };
-            let listed = client.call(REGIONS_RUN, request).await?;
-            let mut list: SalvageList = serde_json::from_str(&listed.json).context(unknown)?;
+            let mut list = SalvageList::default();
+            // The rows are written, so their report is printed even if this call fails.
+            if !flags.json {
+                match client.call(REGIONS_RUN, request).await {
+                    Ok(listed) => list = serde_json::from_str(&listed.json).context(unknown)?,
+                    Err(error) => {
+                        outcome = outcome.and(Err(anyhow!(
+                            "the lost schema changes can't be listed: see holdfast region salvage list ({error:#})"
+                        )));
+                    }
+                }
+            }
             list.salvages
                 .retain(|it| options["id"] == "" || options["id"] == it.id);
             applied(&all, &list)

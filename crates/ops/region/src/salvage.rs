@@ -63,7 +63,7 @@ const READ_MAX: Duration = Duration::from_secs(60);
 const APPLY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The salvages of all sites.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SalvageList {
     /// The newest first.
     pub salvages: Vec<Salvage>,
