@@ -440,7 +440,11 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
-    use holdfast_meta::{MemoryStore, Txn};
+    use holdfast_meta::{
+        Catalog, MemoryStore, Txn,
+        testing::new_collection,
+        topology::{Phase, Site, SiteId, Topology},
+    };
     use holdfast_types::Timestamp;
 
     use super::*;
@@ -505,6 +509,73 @@ mod tests {
         }
         let pointer = meta.get(&keys::manifest(SHARD)).await.unwrap().unwrap();
         assert_eq!(pointer.value, pointers[2]);
+    }
+
+    #[tokio::test]
+    async fn a_collection_that_is_being_dropped_needs_no_pointers() {
+        let dir = tempfile::tempdir().unwrap();
+        let (meta, manifests) = manifests(&dir).await;
+        let (store, new, ts) = (manifests.store(), new_collection("books"), Timestamp(1));
+        let catalog = Catalog::open(Arc::clone(&meta), ts).await.unwrap();
+        let created = catalog
+            .create_collection("default", &new, ts)
+            .await
+            .unwrap();
+        let shard = created.shard_ids().next().unwrap();
+        for lsn in 1..3 {
+            let update = manifests.update::<CommitError>(shard, |_| {
+                Ok(Some(NextManifest {
+                    covers_lsn: Lsn(lsn),
+                    ..NextManifest::empty(ts)
+                }))
+            });
+            update.await.unwrap();
+        }
+        manifests.delete_pointers(shard.collection).await.unwrap();
+        assert!(catch_up(store, &*meta).await.unwrap());
+
+        let dropping = catalog.begin_drop_collection("default", "books", Timestamp(2));
+        dropping.await.unwrap();
+        assert!(!catch_up(store, &*meta).await.unwrap());
+        assert_eq!(rolled_back(store, &*meta).await.unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn a_standby_site_gets_manifests_before_their_pointers() {
+        for (primary, phase, absent, went_back) in [
+            (1, Phase::Seeding, None, false),
+            (1, Phase::Active, Some(1), false),
+            (1, Phase::Active, None, true),
+            (1, Phase::Active, Some(0), true),
+            (0, Phase::Active, Some(1), true),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let (meta, manifests) = manifests(&dir).await;
+            let (store, key) = (manifests.store(), keys::manifest(SHARD));
+            commit(&manifests, 1).await;
+            let old = meta.get(&key).await.unwrap().unwrap().value;
+            commit(&manifests, 2).await;
+            commit(&manifests, 3).await;
+            let mut names = store.list_named(MANIFESTS).await.unwrap();
+            names.sort();
+            if let Some(name) = absent.map(|index: usize| &names[index]) {
+                store.delete_named(name).await.unwrap();
+            }
+            let mut topology = Topology::alone(Site::default());
+            topology.sites.push(Site {
+                id: SiteId(1),
+                ..Site::default()
+            });
+            let group = &mut topology.groups[0];
+            (group.primary, group.phase) = (SiteId(primary), phase);
+            let txn = Txn::new()
+                .put(keys::collection(SHARD.collection), Bytes::new())
+                .put(keys::TOPOLOGY, topology.to_bytes())
+                .put(key, old);
+            meta.txn(txn).await.map(drop).unwrap();
+            let shard = rolled_back(store, &*meta).await.unwrap();
+            assert_eq!(shard.is_some(), went_back, "{primary} {phase:?} {absent:?}");
+        }
     }
 
     #[tokio::test]
