@@ -13,7 +13,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_meta::{MetaStore, ids_above, keys, topology::WORKER_EPOCHS};
+use holdfast_meta::{
+    Definition, MetaStore, ids_above, keys,
+    topology::{Phase, Topology, WORKER_EPOCHS},
+};
 use holdfast_types::{CollectionId, Epoch, Lsn, ManifestVersion, ShardId};
 use parking_lot::Mutex;
 
@@ -181,7 +184,18 @@ async fn pointers(meta: &dyn MetaStore) -> Result<BTreeMap<ShardId, ManifestVers
     Ok(pointers)
 }
 
-/// The shards of known collections that have a manifest without missing objects more than `lead`
+/// Whether clients see a collection, or its definition is damaged. At a standby site, one that is
+/// being dropped loses its pointers before it gets the proof.
+async fn is_visible(meta: &dyn MetaStore, id: CollectionId) -> Result<bool, LoadError> {
+    let key = keys::collection(id);
+    let value = meta.get(&key).await?.map(|found| found.value);
+    Ok(!matches!(
+        Definition::decode(&key, value.as_ref()),
+        Ok(None)
+    ))
+}
+
+/// The shards of visible collections that have a manifest without missing objects more than `lead`
 /// versions ahead of their pointer, each with the version of the pointer; and the highest id in the
 /// name of any object. Pointers are read after the objects, so others may commit meanwhile.
 async fn ahead(
@@ -189,19 +203,31 @@ async fn ahead(
     meta: &dyn MetaStore,
     lead: u64,
 ) -> Result<(Vec<(ShardId, ManifestVersion, FoundShard)>, i64), LoadError> {
-    let mut highest: BTreeMap<ShardId, ManifestVersion> = BTreeMap::new();
+    let mut listed: BTreeMap<ShardId, BTreeSet<u64>> = BTreeMap::new();
     for name in store.list_named(MANIFESTS).await? {
         if let Some(ObjectName::Manifest { shard, version, .. }) = ObjectName::parse(&name) {
-            let known = highest.entry(shard).or_insert(version);
-            *known = version.max(*known);
+            listed.entry(shard).or_default().insert(version.0);
         }
     }
     let current = pointers(meta).await?;
     let mut known: BTreeSet<ShardId> = BTreeSet::new();
-    for (shard, version) in highest {
+    let stored = meta.get(keys::TOPOLOGY).await?;
+    let topology = stored.and_then(|it| Topology::from_bytes(&it.value).ok());
+    for (shard, versions) in listed {
         let pointer = current.get(&shard).map_or(0, |version| version.0);
-        let key = || keys::collection(shard.collection);
-        if version.0 > pointer + lead && meta.get(&key()).await?.is_some() {
+        if let Some(topology) = &topology {
+            let group = topology.group_of_id(shard.collection.0);
+            // A standby site leaves versions out, so the next one may have any number.
+            let is_within_lead = group.primary != topology.me
+                && (pointer == 0 || versions.contains(&pointer))
+                && versions.range(pointer + 1..).count() as u64 <= lead;
+            // A seed replaces the manifests and then the pointers, and is repeated after a break.
+            if is_within_lead || group.phase == Phase::Seeding {
+                continue;
+            }
+        }
+        let is_ahead = versions.last().is_some_and(|last| *last > pointer + lead);
+        if is_ahead && is_visible(meta, shard.collection).await? {
             known.insert(shard);
         }
     }
@@ -443,7 +469,7 @@ mod tests {
     use holdfast_meta::{
         Catalog, MemoryStore, Txn,
         testing::new_collection,
-        topology::{Phase, Site, SiteId, Topology},
+        topology::{Site, SiteId},
     };
     use holdfast_types::Timestamp;
 
