@@ -11,7 +11,7 @@ use holdfast_proto::persisted::{manifest, record};
 use holdfast_types::{Code, CollectionId, Epoch, Failure, Lsn, ShardId};
 use prost::Message;
 
-use crate::{ObjectInfo, ObjectPath, SegmentEntry, codec, paths::ObjectName};
+use crate::{ObjectInfo, ObjectPath, SegmentEntry, StorageError, Store, codec, paths::ObjectName};
 
 /// The names have this epoch plus the position. No channel or worker reaches it, and the replays of
 /// the recovery window begin at twice as much.
@@ -32,6 +32,27 @@ pub(crate) fn written_after(path: &ObjectPath) -> Option<(ShardId, Lsn)> {
     };
     let after = epoch.0.checked_sub(IMPORT_EPOCHS)?;
     (after < IMPORT_EPOCHS).then_some((shard, Lsn(after)))
+}
+
+/// The note that a second bucket has in place of an imported file. It has the file's name with an
+/// attempt that no writer reaches, so it stays for as long as the file would.
+pub(crate) fn left_out_note(path: &ObjectPath) -> Option<ObjectPath> {
+    let mut name = path.name();
+    if let ObjectName::SegmentFile { attempt, .. } = &mut name {
+        *attempt = u32::MAX;
+    }
+    written_after(path).map(|_| name.into())
+}
+
+/// Whether this is an imported file that was gone before a second bucket could copy it.
+///
+/// # Errors
+/// The store is unreachable.
+pub async fn was_left_out(store: &Store, path: &ObjectPath) -> Result<bool, StorageError> {
+    match left_out_note(path) {
+        Some(note) => store.exists(&note).await,
+        None => Ok(false),
+    }
 }
 
 /// From where the log may be replayed, for each shard of some collections.

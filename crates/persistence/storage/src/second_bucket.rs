@@ -12,6 +12,7 @@
 //! | `state`       | the metadata that it has, and the history that a change makes    |
 //! | `definitions` | the lane of the definitions                                      |
 //! | `records`     | the lane of a channel's archive                                  |
+//! | `imports`     | the files that records name                                      |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the lane of manifests and what they name; flush marks and bases  |
 //! | `owed`        | the first manifests of restored collections                      |
@@ -20,8 +21,8 @@
 //! | `garbage`     | deletes what is older than its retention                         |
 //! | `progress`    | how far each lane is behind, and why                             |
 //!
-//! **Invariant:** a manifest or a record is put after all its objects, and a base of all collections
-//! after its manifests.
+//! **Invariant:** a manifest is put after all its objects, a record after those that a bootstrap needs,
+//! and a base of all collections after its manifests.
 //! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
 
 mod claim;
@@ -29,6 +30,7 @@ mod definitions;
 mod files;
 mod first_rows;
 mod garbage;
+mod imports;
 mod keyrings;
 mod owed;
 mod progress;

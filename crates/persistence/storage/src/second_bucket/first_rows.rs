@@ -129,7 +129,7 @@ impl Session<'_> {
     }
 
     /// Whether the second bucket has the definition of a collection. Fails if that is still to come.
-    async fn is_defined(&self, id: CollectionId) -> Result<bool, Failure> {
+    pub(super) async fn is_defined(&self, id: CollectionId) -> Result<bool, Failure> {
         let is_known = self.state.lock().await.knows(id);
         for key in [keys::restoring(id), keys::collection(id)] {
             if !is_known && self.parts.meta.get(&key).await?.is_some() {

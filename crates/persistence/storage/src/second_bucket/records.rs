@@ -339,7 +339,7 @@ impl Records {
 async fn copy_imported(session: &Session<'_>, records: &[ArchivedRecord]) -> Result<(), Failure> {
     for record in records {
         let objects = imported::objects(&record.payload)?;
-        session.copy_objects(&objects).await?;
+        session.copy_import(record.lsn, &objects).await?;
     }
     Ok(())
 }

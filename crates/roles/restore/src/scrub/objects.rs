@@ -8,7 +8,8 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_node_api::coordinator::ScrubFinding;
 use holdfast_storage::{
-    CommitError, ObjectInfo, ObjectPath, StorageError, paths::ObjectName, store::ListedObject,
+    CommitError, ObjectInfo, ObjectPath, StorageError, imported::was_left_out, paths::ObjectName,
+    store::ListedObject,
 };
 use holdfast_types::{Code, Coded, Failure, ShardId};
 use tokio::time::sleep;
@@ -191,6 +192,9 @@ impl Pass<'_> {
             && !target.is_second
             && target.history.is_unreceived(&object.path).await?
         {
+            return Ok(false);
+        }
+        if !is_back && live.is_empty() && was_left_out(&target.store, &object.path).await? {
             return Ok(false);
         }
         if !is_back && is_index(&object.path) {

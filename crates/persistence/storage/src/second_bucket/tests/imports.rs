@@ -55,6 +55,10 @@ async fn an_import_without_files_holds_records_up_only_while_its_rows_are_needed
         sleep(Duration::from_secs(6)).await;
         assert_eq!(world.records(1).await, [1, 2], "{is_dropped}");
         assert_eq!(world.status(), Status::default());
-        assert!(!world.has(&file).await);
+        assert!(
+            imported::was_left_out(&world.second(), &file)
+                .await
+                .unwrap()
+        );
     }
 }

@@ -1,0 +1,53 @@
+//! Copies the files that the record of an import names.
+//!
+//! A purge or a trim may delete them before their turn, while the log still has the record. All later
+//! records of the channel wait for it, so it goes without the files that only the past needs.
+
+use bytes::Bytes;
+use holdfast_types::{Code, Failure, Lsn, ShardId};
+
+use super::Session;
+use crate::{ObjectInfo, imported};
+
+impl Session<'_> {
+    /// Copies the files of the record at `lsn`, or notes that they are left out.
+    pub(super) async fn copy_import(&self, lsn: Lsn, files: &[ObjectInfo]) -> Result<(), Failure> {
+        match self.copy_objects(files).await {
+            Err(failure) if failure.code == Code::Corrupt => {}
+            copied => return copied,
+        }
+        for file in files {
+            match self.copy_objects(std::slice::from_ref(file)).await {
+                Err(failure) if failure.code == Code::Corrupt => {
+                    Box::pin(self.leave_out(lsn, file, failure)).await?;
+                }
+                copied => copied?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with `error` while a bootstrap would need the file.
+    async fn leave_out(&self, lsn: Lsn, file: &ObjectInfo, error: Failure) -> Result<(), Failure> {
+        let Some((shard, note)) = file
+            .path
+            .name()
+            .shard()
+            .zip(imported::left_out_note(&file.path))
+        else {
+            return Err(error);
+        };
+        if self.needs_record(shard, lsn).await? {
+            return Err(error);
+        }
+        self.second.put_named(note.as_str(), Bytes::new()).await?;
+        tracing::warn!(%shard, %error, "a file of an import can't be copied to the second bucket, so the moments from that import to the next base can't be restored from there");
+        Ok(())
+    }
+
+    async fn needs_record(&self, shard: ShardId, lsn: Lsn) -> Result<bool, Failure> {
+        let newest = self.history.last_copied(shard).await?;
+        let is_covered = newest.is_some_and(|manifest| manifest.covers_lsn >= lsn);
+        Ok(!is_covered && self.is_defined(shard.collection).await?)
+    }
+}
