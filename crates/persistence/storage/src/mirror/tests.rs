@@ -14,6 +14,7 @@ use object_store::{
     throttle::{ThrottleConfig, ThrottledStore},
 };
 use proptest::{prelude::*, test_runner::RngSeed};
+use tokio::time::timeout;
 
 use super::*;
 use crate::{
@@ -120,6 +121,32 @@ async fn a_follower_sees_nothing_that_could_still_be_lost() {
         .await
         .map(drop)
         .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_or_a_read_that_is_not_polled_holds_nobody_up() {
+    let put_takes = Duration::from_millis(100);
+    let slow = ThrottleConfig {
+        wait_put_per_call: put_takes,
+        ..ThrottleConfig::default()
+    };
+    let bucket = Bucket::over(Arc::new(ThrottledStore::new(InMemory::new(), slow)));
+    let store = bucket.attached(Arc::new(MemoryStore::new())).await;
+    let mut changes = store.watch("names/", 0).await.unwrap();
+    let mut reading = store.get("names/a");
+    let put = |key: &'static str| store.txn(Txn::new().put(key, Bytes::new()));
+    let leaving = async {
+        assert!(timeout(put_takes / 4, changes.next()).await.is_err());
+        assert!(timeout(put_takes / 4, &mut reading).await.is_err());
+    };
+    let both = async { tokio::join!(put("names/a"), leaving).0 };
+    let first = timeout(put_takes * 5, both).await;
+    first.unwrap().map(drop).unwrap();
+    let second = timeout(put_takes * 5, put("names/b")).await;
+    second.unwrap().map(drop).unwrap();
+    assert!(reading.await.unwrap().is_some());
+    let change = changes.next().await.unwrap().unwrap();
+    assert_eq!(change.events[0].key, "names/a");
 }
 
 #[tokio::test(start_paused = true)]
