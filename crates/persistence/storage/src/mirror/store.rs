@@ -25,7 +25,7 @@ use holdfast_meta::{
     keys::{LAST_CHANGE, NEXT_ID, RESTORING},
 };
 use parking_lot::Mutex;
-use tokio::{sync, time::sleep};
+use tokio::{sync, task::JoinSet, time::sleep};
 
 use super::{KeyChange, Kind, LOG_NODES, Mirror, Position, is_mirrored};
 use crate::StorageError;
@@ -281,11 +281,12 @@ impl Shared {
     }
 
     /// Like [`Self::settle`], for a client's call: it does not wait for an object store that is down.
-    async fn settle_for_call(&self) -> Result<(), MirrorError> {
-        match self.sink.get() {
-            Some(sink) => sink.mirror.store.unless_down(PATIENCE, self.settle()).await,
-            None => Ok(()),
-        }
+    async fn settle_for_call(self: &Arc<Self>) -> Result<(), MirrorError> {
+        let Some(sink) = self.sink.get().filter(|_| !self.outbox.lock().is_empty()) else {
+            return Ok(());
+        };
+        let (shared, store) = (Arc::clone(self), Arc::clone(&sink.mirror.store));
+        in_task(async move { store.unless_down(PATIENCE, shared.settle()).await }).await?
     }
 
     /// Whether followers of this prefix wait until changes are mirrored.
@@ -372,12 +373,31 @@ impl Shared {
     }
 
     /// Waits until everything that others may have seen by now is mirrored.
-    async fn wait_until_settled(&self) {
-        drop(self.changing.write().await);
-        while let Err(error) = self.settle().await {
-            log_waiting(&error);
-            sleep(RETRY_EVERY).await;
+    async fn wait_until_settled(self: Arc<Self>) -> Result<(), MetaError> {
+        if self.changing.try_write().is_ok() && self.outbox.lock().is_empty() {
+            return Ok(());
         }
+        let waiting = in_task(async move {
+            drop(self.changing.write().await);
+            while let Err(error) = self.settle().await {
+                log_waiting(&error);
+                sleep(RETRY_EVERY).await;
+            }
+        });
+        waiting.await
+    }
+}
+
+/// Runs work that takes locks in a task, which ends when the result is dropped. A caller may stop
+/// polling, as `select!` does with a watch, and a lock that it was given then would never be released.
+fn in_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = Result<T, MetaError>> + Send {
+    let mut task = JoinSet::new();
+    task.spawn(work);
+    async move {
+        let done = task.join_next().await.and_then(Result::ok);
+        done.ok_or_else(|| MetaError::Closed("the task that mirrors it has ended".to_owned()))
     }
 }
 
@@ -493,7 +513,7 @@ impl MetaStore for MirroredStore {
             let store = store.upgrade();
             async move {
                 if let Some(store) = store {
-                    store.wait_until_settled().await;
+                    store.wait_until_settled().await?;
                 }
                 change
             }
