@@ -17,9 +17,9 @@ use holdfast_storage::{
     history::{Entry, Kind, Subject},
     replica,
 };
-use holdfast_types::{Code, CollectionId, Failure, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, ShardId, Timestamp};
 
-use super::{Copier, topology};
+use super::{Copier, Fetched, topology};
 
 /// Keys with their new values; `None` for one that is deleted.
 pub(crate) type Keys = BTreeMap<String, Option<Bytes>>;
@@ -141,6 +141,26 @@ impl Copier {
             }
         }
         Ok(())
+    }
+
+    /// Stores a manifest whose objects are here, and then its pointer while `allows` holds.
+    pub(crate) async fn store_manifest(
+        &self,
+        shard: ShardId,
+        fetched: &Fetched,
+        pointer: Bytes,
+        allows: &(dyn Fn(&Topology, &Group) -> bool + Sync),
+    ) -> Result<(), Failure> {
+        let (store, object, manifest) = (self.store(), &fetched.object, &fetched.manifest);
+        store
+            .receive_manifest(object, manifest, fetched.bytes.clone())
+            .await?;
+        let pointer = Keys::from([(keys::manifest(shard), Some(pointer))]);
+        let stored = self.store_keys(pointer, allows).await;
+        if stored.as_ref().is_err_and(|it| it.code == Code::Conflict) {
+            store.discard_manifest(object).await?;
+        }
+        stored
     }
 
     /// Commits a transaction, if the topology still allows it.

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 
 use super::{Follower, progress::Progress};
-use crate::copy::{Fetched, Keys};
+use crate::copy::Fetched;
 
 /// Shards that are copied concurrently.
 const SHARDS: usize = 16;
@@ -194,26 +194,12 @@ impl Follower {
         if !self.pending.shards_of(shard.collection).contains(&shard) {
             return Ok(());
         }
-        let (
-            store,
-            Fetched {
-                object,
-                manifest,
-                bytes,
-            },
-        ) = (self.copier.store(), fetched);
-        store.receive_manifest(&object, &manifest, bytes).await?;
-        let pointer = Keys::from([(keys::manifest(shard), Some(value.clone()))]);
         let allows = |topology: &_, group: &_| self.is_allowed(topology, group);
-        let stored = self.copier.store_keys(pointer, &allows).await;
-        if stored
-            .as_ref()
-            .is_err_and(|failure| failure.code == Code::Conflict)
-        {
-            store.discard_manifest(&object).await?;
-        }
-        stored?;
-        tracing::debug!(%shard, version = %manifest.version, "a manifest of the primary is installed");
+        let storing = self
+            .copier
+            .store_manifest(shard, &fetched, value.clone(), &allows);
+        storing.await?;
+        tracing::debug!(%shard, version = %fetched.manifest.version, "a manifest of the primary is installed");
         self.pending.end_turn(shard, Some(&value));
         self.progress.send_modify(Progress::installed);
         Ok(())

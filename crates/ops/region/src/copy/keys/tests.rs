@@ -4,15 +4,21 @@ use std::sync::Arc;
 
 use holdfast_members::{ActiveCoordinator, active::COORDINATOR};
 use holdfast_meta::{
-    Catalog, MemoryStore, MetaStore, envelope, store::MAX_TXN_OPERATIONS, topology::Site,
+    Catalog, MemoryStore, MetaStore, envelope,
+    store::{MAX_TXN_OPERATIONS, MAX_VALUE_BYTES},
+    topology::Site,
 };
 use holdfast_sites::{Link, Options};
-use holdfast_storage::Store;
-use holdfast_types::ShardId;
+use holdfast_storage::{Manifests, NextManifest, Store, manifests::found::rolled_back};
 use object_store::memory::InMemory;
 
 use super::*;
 use crate::{Followed, elected::while_elected};
+
+const SHARD: ShardId = ShardId {
+    collection: CollectionId(7),
+    index: 0,
+};
 
 /// The copiers of the replaced coordinator and of its successor.
 async fn copiers() -> [Copier; 2] {
@@ -107,4 +113,43 @@ async fn a_replaced_coordinator_stores_nothing_else_either() {
         let outcome = meta.txn(unmet.clone()).await.ok();
         assert_eq!(outcome, is_elected.then_some(TxnOutcome::Failed));
     }
+}
+
+/// The third manifest of a primary, and the pointer to it.
+async fn third_manifest() -> (Fetched, Bytes) {
+    let store = Arc::new(Store::without_cache(Arc::new(InMemory::new())));
+    let primary = Manifests::new(Arc::new(MemoryStore::new()), store);
+    let mut base = None;
+    for ts in 1..=3 {
+        let committing = primary.commit(SHARD, base, NextManifest::empty(Timestamp(ts)));
+        base = Some(committing.await.unwrap().version);
+    }
+    let key = keys::manifest(SHARD);
+    let pointer = primary.meta().get(&key).await.unwrap().unwrap().value;
+    let (_, object) = replica::pointer(&key, &pointer).unwrap();
+    let reading = primary.store().read_part(&object.path, 0..object.size);
+    let bytes = reading.await.unwrap();
+    (Fetched::new(&object, bytes).unwrap(), pointer)
+}
+
+/// Whether the manifest and its pointer were stored.
+async fn install(copier: &Copier, fetched: &Fetched, pointer: Bytes) -> bool {
+    let stored = Box::pin(copier.store_manifest(SHARD, fetched, pointer, &|_, _| true)).await;
+    stored.is_ok()
+}
+
+fn refused_pointer() -> Bytes {
+    vec![0; MAX_VALUE_BYTES + 1].into()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manifest_that_stays_without_its_pointer_is_no_lost_commit() {
+    let [old, new] = copiers().await;
+    let (fetched, pointer) = third_manifest().await;
+    assert!(!install(&old, &fetched, pointer).await);
+    assert!(!install(&new, &fetched, refused_pointer()).await);
+    let defined = Txn::new().put(keys::collection(SHARD.collection), Bytes::new());
+    new.meta.txn(defined).await.map(drop).unwrap();
+    let found = Box::pin(rolled_back(new.store(), &*new.meta)).await;
+    assert_eq!(found.unwrap(), None);
 }
