@@ -76,6 +76,9 @@ impl Region {
         let region = elected.clone();
         let seeding = async move { region.reseed_groups().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(seeding)));
+        let region = elected.clone();
+        let tidying = async move { region.tidy_manifests().await };
+        drop(term.spawn(term.token().run_until_cancelled_owned(tidying)));
         let completing = async move { elected.complete_pasts().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(completing)));
         drop(term.spawn(self.clone().report(term.clone())));

@@ -21,6 +21,7 @@ use crate::{
     paths,
 };
 
+mod announced;
 mod branch;
 mod error;
 pub mod found;

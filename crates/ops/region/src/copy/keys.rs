@@ -152,6 +152,7 @@ impl Copier {
         allows: &(dyn Fn(&Topology, &Group) -> bool + Sync),
     ) -> Result<(), Failure> {
         let (store, object, manifest) = (self.store(), &fetched.object, &fetched.manifest);
+        self.manifests.announce(&object.path).await?;
         store
             .receive_manifest(object, manifest, fetched.bytes.clone())
             .await?;

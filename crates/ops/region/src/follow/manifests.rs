@@ -11,18 +11,20 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use holdfast_meta::keys;
-use holdfast_storage::{Manifest, ObjectInfo};
+use holdfast_storage::{Manifest, Manifests, ObjectInfo};
 use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 
 use super::{Follower, progress::Progress};
-use crate::copy::Fetched;
+use crate::{Region, copy::Fetched};
 
 /// Shards that are copied concurrently.
 const SHARDS: usize = 16;
 /// Pause after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Time between two looks at the announced manifests.
+const TIDY_EVERY: Duration = Duration::from_secs(5);
 
 /// The newest pointer of a shard at the primary.
 #[derive(Clone)]
@@ -115,6 +117,33 @@ impl Pending {
     }
 }
 
+impl Region {
+    /// Tidies the announced manifests from time to time, and after each change of the topology, until
+    /// the catalog stops.
+    pub(crate) async fn tidy_manifests(&self) {
+        let manifests = Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
+        // A dropped collection has no pointers, and its past may need the manifest.
+        let is_primary_of = |id: CollectionId| {
+            let snapshot = self.catalog.snapshot();
+            let meta = snapshot.collection(id);
+            meta.is_some_and(|meta| snapshot.is_home_of(meta))
+        };
+        loop {
+            let before = self.topology().ok();
+            if let Err(error) = manifests.tidy_announced(&is_primary_of).await {
+                tracing::debug!(%error, "the announced manifests can't be tidied yet");
+            }
+            let changed = self
+                .catalog
+                .wait_for_topology(|now| now != before.as_deref());
+            tokio::select! {
+                () = sleep(TIDY_EVERY), if before.is_some() => {}
+                changed = changed => if changed.is_err() { return },
+            }
+        }
+    }
+}
+
 impl Follower {
     pub(super) async fn install_manifests(self: &Arc<Self>) -> Infallible {
         let installing = async {
@@ -162,8 +191,8 @@ impl Follower {
                 .wait_for(|it| self.has_records(&fetched.manifest, it))
                 .await,
         );
-        // In a task of its own: a manifest that stayed without its pointer would pass for a commit
-        // that the metadata store has lost.
+        // In a task of its own: the manifest gets its pointer, or is discarded, even if this site
+        // stops following meanwhile.
         let follower = Arc::clone(self);
         let storing =
             tokio::spawn(async move { follower.point_to(shard, fetched, pointer.value).await });

@@ -204,7 +204,9 @@ async fn ahead(
     lead: u64,
 ) -> Result<(Vec<(ShardId, ManifestVersion, FoundShard)>, i64), LoadError> {
     let mut listed: BTreeMap<ShardId, BTreeSet<u64>> = BTreeMap::new();
-    for name in store.list_named(MANIFESTS).await? {
+    let names = store.list_named(MANIFESTS).await?;
+    let announced = super::announced::list(meta).await?;
+    for name in names.into_iter().filter(|it| !announced.contains(it)) {
         if let Some(ObjectName::Manifest { shard, version, .. }) = ObjectName::parse(&name) {
             listed.entry(shard).or_default().insert(version.0);
         }
@@ -244,7 +246,7 @@ async fn ahead(
 }
 
 /// A shard whose pointer went back in time, if there is one. A commit writes the next manifest before
-/// it moves the pointer, so manifests are at most one version ahead otherwise.
+/// it moves the pointer, so manifests are at most one version ahead otherwise, or announced.
 ///
 /// # Errors
 /// A store is unreachable, or a pointer is damaged.

@@ -153,3 +153,27 @@ async fn a_manifest_that_stays_without_its_pointer_is_no_lost_commit() {
     let found = Box::pin(rolled_back(new.store(), &*new.meta)).await;
     assert_eq!(found.unwrap(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_new_primary_deletes_a_manifest_without_a_pointer() {
+    let [old, new] = copiers().await;
+    let (fetched, pointer) = third_manifest().await;
+    let survives = async |copier: &Copier, is_primary: bool| {
+        drop(copier.manifests.tidy_announced(&|_| is_primary).await);
+        let size = copier.store().size(&fetched.object.path).await;
+        size.unwrap().is_some()
+    };
+    assert!(!install(&new, &fetched, refused_pointer()).await);
+    assert!(survives(&new, false).await);
+    assert!(survives(&old, true).await);
+    assert!(!survives(&new, true).await);
+
+    assert!(install(&new, &fetched, pointer).await);
+    assert!(survives(&new, true).await);
+    // It is not announced any more, so the loss of its pointer is noticed.
+    let defined = Txn::new().put(keys::collection(SHARD.collection), Bytes::new());
+    let lost = defined.delete(keys::manifest(SHARD));
+    new.meta.txn(lost).await.map(drop).unwrap();
+    let found = Box::pin(rolled_back(new.store(), &*new.meta)).await;
+    assert_eq!(found.unwrap(), Some(SHARD));
+}
