@@ -81,18 +81,44 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_truncation_keeps_every_earlier_record_of_all_timelines() {
+        for last in 0..=9 {
+            let folder = tempfile::tempdir().unwrap();
+            let store = Arc::new(Store::open_local(folder.path()).unwrap());
+            let open = |timeline| Archive::new(Arc::clone(&store), timeline, ChannelId(0));
+            open(1).put(records(1..=3, b"old")).await.unwrap();
+            open(1).fork(2, Lsn(2)).await.unwrap();
+            open(2).put(records(3..=5, b"old")).await.unwrap();
+            open(2).fork(3, Lsn(5)).await.unwrap();
+            // The second file supersedes the first.
+            for range in [6..=7, 6..=9] {
+                open(3).put(records(range, b"old")).await.unwrap();
+            }
+            for _ in 0..2 {
+                open(3).truncate(Lsn(last)).await.unwrap();
+                assert_eq!(open(3).list().await.unwrap().last(), Lsn(last));
+            }
+            let new = records(last + 1..=10, b"new");
+            open(3).put(new.clone()).await.unwrap();
+            let read = open(3).read(Lsn(1)).try_concat().await.unwrap();
+            assert_eq!(read, [records(1..=last, b"old"), new].concat());
+        }
+    }
+
+    #[tokio::test]
     async fn lost_records_are_replaced_while_new_ones_are_archived() {
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open_local(folder.path()).unwrap());
         let open = || Archive::new(Arc::clone(&store), 1, ChannelId(0));
         open().put(records(1..=2, b"kept")).await.unwrap();
-        open().put(records(3..=5, b"lost")).await.unwrap();
+        let mixed = [records(3..=3, b"kept"), records(4..=5, b"lost")];
+        open().put(mixed.concat()).await.unwrap();
         open().truncate(Lsn(3)).await.unwrap();
         let owner = open();
         owner.put(records(8..=8, b"kept")).await.unwrap();
         let missing = open().list().await.unwrap().missing(Lsn(0), Lsn(7));
-        assert_eq!(missing, [Lsn(3)..=Lsn(7)]);
-        for lsn in 3..=7 {
+        assert_eq!(missing, [Lsn(4)..=Lsn(7)]);
+        for lsn in 4..=7 {
             open().backfill(records(lsn..=lsn, b"kept")).await.unwrap();
         }
         owner.put(records(9..=9, b"kept")).await.unwrap();

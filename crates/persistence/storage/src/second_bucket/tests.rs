@@ -1,6 +1,7 @@
 //! A second bucket beside a first one, in virtual time: what arrives, what stays, and what is refused.
 
 mod imports;
+mod owner;
 mod seeded;
 
 use std::sync::atomic::{AtomicU64, Ordering};
