@@ -1,11 +1,15 @@
 //! The older records at a site that was seeded: it keeps those that its primary has too, and gets the
 //! others from there.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 
 use holdfast_types::Lsn;
 
-use super::{Archive, ArchivedRecord, Listing, names};
+use super::{
+    Archive, ArchivedRecord, Listing,
+    listing::File,
+    names::{self, Kind},
+};
 use crate::StorageError;
 
 impl Listing {
@@ -26,22 +30,61 @@ impl Listing {
 }
 
 impl Archive {
-    /// Deletes everything but the files of this timeline that end at or before `last`.
+    /// Deletes the records after `last`, and all flush marks. Every earlier record stays, because no other
+    /// site may have it any more.
     ///
     /// # Errors
-    /// The object store is unreachable.
+    /// The object store is unreachable or full. The call can be repeated.
     pub async fn truncate(&self, last: Lsn) -> Result<(), StorageError> {
-        let Listing {
-            mut files,
-            filtered,
-            ..
-        } = self.list().await?;
-        files.extend(filtered);
-        files.retain(|file| file.name.timeline == self.timeline && file.last <= last);
-        let kept: BTreeSet<String> = files.iter().map(|file| file.name.to_string()).collect();
+        Box::pin(self.split_after(last)).await?;
+        let overview = self.overview().await?;
+        let mut objects = self.files_in(&overview.history(self.timeline)).await?;
+        objects.extend(overview.names);
+        // This timeline's fork hides what earlier ones have after it.
+        objects.retain(|(name, _)| match name.kind {
+            Kind::Mark(_) => false,
+            Kind::Fork { .. } if name.timeline < self.timeline => last > Lsn(0),
+            Kind::Records { first, .. } | Kind::Filtered { first, .. }
+                if name.timeline < self.timeline =>
+            {
+                first <= last
+            }
+            Kind::Fork { last: end, .. }
+            | Kind::Records { last: end, .. }
+            | Kind::Filtered { last: end, .. } => name.timeline == self.timeline && end <= last,
+        });
+        let kept: BTreeSet<String> = objects.iter().map(|(name, _)| name.to_string()).collect();
         self.store
             .delete_folder_except(&names::top(self.channel), &kept)
             .await
+    }
+
+    /// For each file and fork of this timeline that reaches across `last`, writes one that ends there.
+    async fn split_after(&self, last: Lsn) -> Result<(), StorageError> {
+        let overview = self.overview().await?;
+        let listing = self.list_some(&overview, Lsn(0), usize::MAX).await?;
+        for file in listing.files.into_iter().chain(listing.filtered) {
+            if let Some(folder) = file.name.folder()
+                && folder.timeline == self.timeline
+                && (file.first..file.last).contains(&last)
+            {
+                match self.read_file(File { last, ..file }).await {
+                    // That leaves a gap, which a backfill or a repair may close.
+                    Err(StorageError::Damaged { .. } | StorageError::NotFound { .. }) => {}
+                    read => self.put_into(folder.start, read?).await?,
+                }
+            }
+        }
+        for (name, _) in overview.names {
+            if let Kind::Fork { parent, last: end } = name.kind
+                && name.timeline == self.timeline
+                && end > last
+            {
+                let parent = Self::new(Arc::clone(&self.store), parent, self.channel);
+                parent.fork(self.timeline, last).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes consecutive records from before the beginning of the log, while the channel's owner
@@ -63,8 +106,6 @@ impl Archive {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::TryStreamExt;
     use holdfast_types::{ChannelId, Epoch};
 
