@@ -8,7 +8,10 @@ use std::{
     collections::VecDeque, convert::Infallible, ops::RangeInclusive, sync::Arc, time::Duration,
 };
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use holdfast_meta::{Versioned, keys};
 use holdfast_runtime::MemoryKind;
 use holdfast_types::{ChannelId, Code, Failure, Lsn};
@@ -206,9 +209,7 @@ impl Records {
                     pause = BACKOFF;
                     progress.works(lane);
                     if !has_copied {
-                        // The records are not archived yet. Without an owner, some may be.
-                        let waited = oldest.map_or(POLL_MAX, |since| since.elapsed() / 8);
-                        sleep(waited.clamp(POLL_MIN, POLL_MAX)).await;
+                        self.wait_for_records(oldest).await;
                     }
                 }
                 Err(failure) => {
@@ -219,17 +220,38 @@ impl Records {
         }
     }
 
+    /// Pauses after a read that has found nothing. `oldest` is since when a record is known to wait.
+    async fn wait_for_records(&self, oldest: Option<Instant>) {
+        if let Some(since) = oldest {
+            return sleep((since.elapsed() / 8).clamp(POLL_MIN, POLL_MAX)).await;
+        }
+        // Without an owner, each read is a listing.
+        let due = Instant::now() + POLL_MAX;
+        while !self.positions.lock().is_known && Instant::now() < due {
+            sleep(POLL_MIN).await;
+        }
+    }
+
+    /// Some archived records from `from` on, from the log while that has them.
+    async fn read(
+        &self,
+        session: &Session<'_>,
+        from: Lsn,
+    ) -> BoxStream<'static, Result<Vec<ArchivedRecord>, ArchiveError>> {
+        let server = &session.parts.server;
+        let reading = server.archived_records(self.channel, self.first.clone(), from);
+        match timeout(READ_MAX, reading).await {
+            Ok(Ok(records)) if records.is_empty() => stream::empty().boxed(),
+            Ok(Ok(records)) => stream::iter([Ok(records)]).boxed(),
+            // Only a listing tells what an absent owner has archived, and where a gap ends.
+            Ok(Err(_)) | Err(_) => self.first.read(from),
+        }
+    }
+
     /// Copies what the first store has. Returns whether there was anything.
     async fn copy(&self, session: &Session<'_>) -> Result<bool, Failure> {
         let before = self.positions.lock().copied;
-        let server = &session.parts.server;
-        let reading = server.archived_records(self.channel, self.first.clone(), before.next());
-        let mut batches = match timeout(READ_MAX, reading).await {
-            Ok(Ok(records)) if records.is_empty() => return Ok(false),
-            Ok(Ok(records)) => stream::iter([Ok(records)]).boxed(),
-            // Only a listing tells what an absent owner has archived, and where a gap ends.
-            Ok(Err(_)) | Err(_) => self.first.read(before.next()),
-        };
+        let mut batches = self.read(session, before.next()).await;
         loop {
             let (last, problem) = match batches.try_next().await {
                 Ok(None) => return Ok(self.positions.lock().copied > before),
@@ -266,11 +288,11 @@ impl Records {
     }
 
     /// Copies records that reach the first store after later ones: a standby site gets those from before
-    /// its log in the background.
+    /// its log in the background. Also those before the checkpoint at which the lane began, which the log
+    /// may be about to delete.
     async fn fill_gaps(&self, session: &Session<'_>) -> Infallible {
         let mut gaps: Vec<Passed> = Vec::new();
         loop {
-            sleep(POLL_MAX).await;
             gaps.append(&mut self.positions.lock().passed);
             gaps.retain(|it| it.next <= it.last && it.since.elapsed() < session.parts.retention);
             for gap in &mut gaps {
@@ -283,6 +305,7 @@ impl Records {
                 // Trimmed records never come, so the pauses grow.
                 gap.due = Instant::now() + gap.since.elapsed() / 4;
             }
+            sleep(POLL_MAX).await;
         }
     }
 
@@ -292,8 +315,8 @@ impl Records {
             return Ok(());
         };
         gap.next = gap.next.max(after.next());
-        let mut batches = self.first.read(gap.next);
         while gap.next <= gap.last {
+            let mut batches = self.read(session, gap.next).await;
             let mut records = batches.try_next().await?.unwrap_or_default();
             records.retain(|record| record.lsn <= gap.last);
             let Some(last) = records.last().map(|record| record.lsn) else {
