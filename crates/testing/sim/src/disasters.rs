@@ -12,6 +12,7 @@
 //! | `keys`                 | encryption, rotation, revocation, and rows that are readable     |
 //! | `objects`              | a folder or a bucket, and which of its objects are needed        |
 //! | `damage`               | damaged objects and their repair                                 |
+//! | `gaps`                 | which records a second bucket may lack                           |
 //! | `bootstrap`            | new servers from copies, and lost metadata                       |
 //! | `survey`               | the role of each site                                            |
 //! | `regions`              | switchovers, homes, and replacing a site                         |
@@ -23,6 +24,7 @@ mod backups;
 mod bootstrap;
 mod damage;
 mod failovers;
+mod gaps;
 mod history_scenarios;
 mod keys;
 mod maintenance;
@@ -104,6 +106,7 @@ pub(crate) struct State {
     has_schedule: Cell<bool>,
     snapshots: RefCell<Vec<Rc<snapshots::Snapshot>>>,
     survey: survey::Survey,
+    deleted: gaps::Deleted,
     /// The failovers whose salvages have not been applied.
     forks: RefCell<Vec<salvage::Fork>>,
     /// Whether the witness may have caused one that is not among them yet.
@@ -122,6 +125,7 @@ pub(crate) struct State {
 
 /// Runs when the sites are ready, before the first collection is created.
 pub(crate) async fn start(cx: &Context) -> Done {
+    gaps::record_deletions(cx);
     spawn_local(moments::record(cx.clone()));
     spawn_local(objects::watch_deletions(cx.clone()));
     if cx.layout.encryption == Encryption::Always {
@@ -187,7 +191,7 @@ pub(crate) async fn check(cx: &Context) -> Done {
         cx.require(Invariant::Copies, verified.await)?;
     }
     let scrubbed = cx.retry(RECOVERY_TIME, async || {
-        cx.admin(cx.primary(), &["store", "scrub"]).await?.success()
+        gaps::scrub(cx, &cx.client_at(cx.primary())?.node).await
     });
     cx.require(Invariant::Garbage, scrubbed.await)
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::objects::Objects;
+use super::{gaps, objects::Objects};
 use crate::{Context, Done, Invariant, Operation, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -128,10 +128,6 @@ async fn damage_object(cx: Context) -> Done {
 /// Finds no damage where there is none, whatever is written and deleted meanwhile.
 async fn scrub(cx: Context) -> Done {
     let began = now();
-    let done = cx.command(&cx.client()?.node, &["store", "scrub"]).await;
-    cx.require_if(
-        cx.is_undisturbed_since(began),
-        Invariant::Garbage,
-        done.success(),
-    )
+    let done = gaps::scrub(&cx, &cx.client()?.node).await;
+    cx.require_if(cx.is_undisturbed_since(began), Invariant::Garbage, done)
 }

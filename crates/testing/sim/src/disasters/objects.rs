@@ -234,7 +234,7 @@ impl Objects {
             .collect()
     }
 
-    fn read<M: Message + Default>(&self, name: &str) -> Option<M> {
+    pub(super) fn read<M: Message + Default>(&self, name: &str) -> Option<M> {
         decode(&self.get(name)?)
     }
 }
