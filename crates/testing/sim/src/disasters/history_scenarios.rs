@@ -81,6 +81,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         with_window("0s")
     }),
     scenario!(a_moment_has_a_field_in_doubt, || with_window("1day")),
+    scenario!(an_undo_goes_on_while_fields_are_added, || with_window(
+        "1day"
+    )),
 ];
 
 /// Collections answer for their moments themselves.
@@ -439,4 +442,31 @@ async fn a_moment_has_a_field_in_doubt(cx: Context) -> Done {
     let rows = cx.retry(super::PATIENCE, read).await?;
     ensure!(rows[0].added.len() == 1, "the field was not added");
     Ok(())
+}
+
+async fn an_undo_goes_on_while_fields_are_added(cx: Context) -> Done {
+    let (site, client) = (cx.site(0), cx.client()?);
+    let table = cx.private_table(&client).await?;
+    let name = table.name();
+    client.write_keys(&table, &[1]).await?;
+    client.delete_keys(&table, &[1]).await?;
+    cx.sleep(5000..5100).await;
+    let history = cx.admin(0, &["history", &name, "--json"]).await?.json()?;
+    let events = super::elements(&history["history"]["events"]).iter();
+    let id = cx.pick(events.filter_map(|it| it["delete_id"].as_str()))?;
+    let undo = ["restore", "rows", &name, "--undo-delete", id];
+    let adding = async {
+        for _ in 0..20 {
+            cx.sleep(100..110).await;
+            client.add_field(&table).await?;
+        }
+        anyhow::Ok(())
+    };
+    let both = Box::pin(async { tokio::join!(cx.admin(0, &undo), adding) });
+    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let (undone, added) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
+    added.and(undone)?.success()?;
+    let rows = super::restores::load_and_read(&client, &table.database, &name).await?;
+    ensure!(rows.len() == 1, "{rows:?}");
+    cx.drop_copy(&table.database, &name).await
 }
