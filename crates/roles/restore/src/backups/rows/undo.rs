@@ -188,7 +188,7 @@ impl Undo<'_> {
                 (Some(was), None) => {
                     self.left_out.insert(partition_left_out(&was.name));
                 }
-                _ => self.write(shard, is, &fields, &rows).await?,
+                _ => self.write(shard, is, &then.meta, &rows).await?,
             }
         }
         Ok(())
@@ -199,10 +199,10 @@ impl Undo<'_> {
         &mut self,
         shard: u32,
         partition: Option<PartitionId>,
-        fields: &FieldMap,
+        then: &CollectionMeta,
         rows: &Rows,
     ) -> Result<(), Failure> {
-        let (service, today, keys) = (self.service, Arc::clone(&self.today), keys_of(rows)?);
+        let (service, keys) = (self.service, keys_of(rows)?);
         let mut conflicts = 0;
         let restored = loop {
             let deleted = self.deleted_on(shard);
@@ -215,7 +215,10 @@ impl Undo<'_> {
             if count == 0 || self.is_dry_run {
                 break count;
             }
-            let (meta, fields, old) = (Arc::clone(&today), fields.clone(), rows.batch.clone());
+            let today = Arc::clone(&self.today);
+            let fields = FieldMap::new(then, &today)?;
+            self.notes.extend(fields.notes());
+            let (meta, old) = (Arc::clone(&today), rows.batch.clone());
             let encoding = self.pool.run(move || {
                 let none = RecordBatch::new_empty(columns::row_schema(&meta.schema));
                 encode(&meta, partition, &fields.convert(&old, &none, &wanted)?)
@@ -229,6 +232,11 @@ impl Undo<'_> {
                 Err(failure) if failure.code == Code::Conflict && conflicts < CONFLICTS_MAX => {
                     conflicts += 1;
                     Box::pin(service.catch_up(&today, self.deleted_on(shard))).await?;
+                    // The owner also refuses rows that lack a field which was added meanwhile. Other
+                    // conflicts pass without the metadata store.
+                    if let Ok(Some(meta)) = service.parts.catalog.latest(today.id).await {
+                        self.today = meta;
+                    }
                 }
                 Err(failure) => return Err(failure),
             }
