@@ -1,5 +1,6 @@
 //! DDL as clients see it, propagation between catalogs, crashes, and random DDL against a model.
 
+mod dates;
 mod following;
 mod model;
 mod outages;
