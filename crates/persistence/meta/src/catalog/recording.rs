@@ -155,12 +155,17 @@ fn with_dates(mut txn: Txn, changes: &[DefinitionChange], ts: Timestamp) -> Resu
     Ok(txn)
 }
 
-/// The collection that a change restores or redefines, with the timestamp that the recorder gave it.
+/// The collection that a change restores, moves or redefines, with the recorder's timestamp.
 /// With its caller's earlier one, it would answer for moments at which another definition held.
 fn dated(change: &DefinitionChange, ts: Timestamp) -> Option<CollectionMeta> {
     let new = change.after.as_ref()?.collection()?;
     match change.before.as_ref().and_then(Definition::collection) {
         None => new.is_restored().then(|| new.clone().published_at(ts)),
+        // Moments before `updated` need the privileges for the former database.
+        Some(old) if old.database != new.database => Some(CollectionMeta {
+            updated: new.updated.max(ts),
+            ..new.clone()
+        }),
         Some(old) => (old.redefined != new.redefined).then(|| CollectionMeta {
             redefined: new.redefined.max(ts),
             ..new.clone()

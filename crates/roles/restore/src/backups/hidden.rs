@@ -107,7 +107,8 @@ impl RestoreService {
         let snapshot = self.parts.catalog.snapshot();
         changing.retain(|(id, ts)| {
             let meta = snapshot.collection(*id);
-            *ts > snapshot.last_change() && meta.is_some_and(|meta| *ts > meta.redefined)
+            *ts > snapshot.last_change()
+                && meta.is_some_and(|meta| *ts > meta.redefined.max(meta.updated))
         });
         changing
     }

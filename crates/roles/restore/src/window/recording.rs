@@ -59,11 +59,14 @@ impl ChangeRecorder for RestoreService {
         // Another site may have made the last change.
         self.hlc
             .observe(self.parts.catalog.snapshot().last_change());
-        let mut pending = self.pending_changes();
-        let ts = self.hlc.next();
         let existing = changes
             .iter()
             .filter_map(|c| c.before.as_ref()?.collection());
+        for meta in existing.clone() {
+            self.hlc.observe(meta.redefined.max(meta.updated));
+        }
+        let mut pending = self.pending_changes();
+        let ts = self.hlc.next();
         pending.extend(existing.map(|meta| (meta.id, ts)));
         ts
     }
