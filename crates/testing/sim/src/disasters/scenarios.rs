@@ -388,15 +388,17 @@ async fn a_salvage_names_a_field_that_another_has_dropped(cx: Context) -> Done {
     let table = east.create_plain_table().await?;
     let [first, second, third] = [0, 1, 2].map(|site| cx.site(site).machines());
     cx.sleep(5000..5100).await;
-    let loss = cx.model.permit_loss(now());
+    let since = now();
     let alone = async {
         cx.on_table(&table).at_site(0).run("drop_field").await?;
         east.write_keys(&table, &[2]).await?;
+        // Not earlier, because clients use no field that may be lost.
+        let loss = cx.model.permit_loss(since);
         cx.admin(1, &["region", "failover", "--assume-dead"])
             .await?
             .success()?;
         cx.sleep(10_000..10_100).await;
-        Done::Ok(())
+        anyhow::Ok(loss)
     };
     let apart = async {
         east.add_field(&table).await?;
@@ -404,7 +406,7 @@ async fn a_salvage_names_a_field_that_another_has_dropped(cx: Context) -> Done {
         cx.sleep(2000..2100).await;
         cx.cut(&first, &third, Box::pin(alone)).await
     };
-    cx.cut(&first, &second, Box::pin(apart)).await?;
+    let loss = cx.cut(&first, &second, Box::pin(apart)).await?;
     cx.wait_for_sites().await?;
     cx.model.end_loss(loss);
     Box::pin(super::salvage::recover(&cx)).await?;
