@@ -29,7 +29,8 @@ pub fn check(source: Source<'_>) -> Vec<String> {
     for (number, line) in text.lines().enumerate() {
         let mut plain = without_quoted(line, '`');
         if path.ends_with(".rs") {
-            plain = without_quoted(&plain, '"');
+            // Milvus's protocol spells one field like this.
+            plain = without_quoted(&plain, '"').replace("time_stamp", "timestamp");
         }
         for word in words(&plain) {
             if let Some((retired, current)) = RETIRED.iter().find(|(w, _)| is_form_of(&word, w)) {
@@ -114,6 +115,7 @@ mod tests {
     #[test]
     fn other_words_and_what_is_quoted_are_not() {
         check_line("a.rs", "fn timestamp(heartbeat: Health) {}", &[]);
+        check_line("a.rs", "request.time_stamp != 0", &[]);
         check_line(
             "a.rs",
             r#"const KEY: &str = "wish/drain"; // `wish/drain`"#,
