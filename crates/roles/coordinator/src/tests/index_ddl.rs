@@ -1,6 +1,11 @@
 //! DDL of indexes.
 
-use holdfast_meta::{CollectionMeta, IndexKind};
+use std::sync::Arc;
+
+use holdfast_meta::{
+    CollectionMeta, IndexKind, keys,
+    testing::{FaultyMetaStore, MetaCall},
+};
 use holdfast_node_api::coordinator::{AlterParams, DropTarget, IndexName, Pair, RepeatDropRequest};
 use holdfast_types::{Code, DataType, FieldId, FieldSchema, Metric};
 
@@ -174,6 +179,40 @@ async fn a_vector_index_is_not_dropped_while_it_is_loaded() {
     w.service.release(&c).await.unwrap();
     w.service.drop_index(&c, "vec", "vec").await.unwrap();
     assert!(w.c().indexes.is_empty());
+}
+
+#[tokio::test]
+async fn a_replaced_coordinator_spares_a_partition_and_an_index_that_it_has_not_heard_of() {
+    let mut w = World::new().await;
+    let c = w.collection().await;
+    let lagging = FaultyMetaStore::new(Arc::clone(&w.meta));
+    let prompt = std::mem::replace(&mut w.meta, Arc::clone(&lagging) as _);
+    w.restart().await;
+    let replaced = Arc::clone(&w.service);
+    w.meta = prompt;
+    w.restart().await;
+    // It catches up when it asks for the collection.
+    let (gate, key) = (lagging.watch_gate(), keys::collection(c.id));
+    gate.send_replace(false);
+    lagging.fail(move |call| {
+        if matches!(call, MetaCall::Range(prefix) if prefix == key) {
+            gate.send_replace(true);
+        }
+        None
+    });
+
+    w.service.create_partition(&on("c"), "p").await.unwrap();
+    w.index("vec", &HNSW).await.unwrap();
+    let (partition, index) = (w.c().partition("p").unwrap().id, w.c().indexes[0].id);
+    let shard = c.shard_ids().next().unwrap();
+    w.store_segments(partition, &[1], |s| {
+        s.indexes = vec![index_entry(shard, s.id, index)];
+    })
+    .await;
+    w.calls.take();
+    replaced.reconcile().await;
+    assert_eq!(w.calls.take(), Vec::<String>::new());
+    assert_eq!(w.segments().await, [(1, 1)]);
 }
 
 #[tokio::test]
