@@ -144,11 +144,6 @@ impl CoordinatorService {
         let fresh = self.parts.streams.fresh_segments(id.into()).await?;
         let manifests = self.manifests_of(&meta).await?;
         self.forget_stale_placements(&meta, &manifests).await?;
-        // Read the catalog after the manifests: everything that they name was in the catalog
-        // before.
-        let Some(meta) = self.parts.catalog.snapshot().collection(id).cloned() else {
-            return Ok(());
-        };
         let stored = manifests
             .iter()
             .flat_map(|m| &m.segments)
@@ -158,6 +153,15 @@ impl CoordinatorService {
         for partition in &meta.partitions {
             dropped.remove(&partition.id);
         }
+        if dropped.is_empty() && !manifests.iter().any(|m| names_unknown_index(m, &meta)) {
+            return Ok(());
+        }
+        // What the snapshot lacks may be new: another coordinator may have replaced this one. The
+        // store is asked after the manifests, because everything that they name was in it before.
+        let Some(meta) = Box::pin(self.parts.catalog.latest(id)).await? else {
+            return Ok(());
+        };
+        dropped.retain(|partition| meta.partition_by_id(*partition).is_none());
         for partition in dropped {
             self.parts
                 .streams

@@ -197,7 +197,13 @@ impl StreamNode for StreamNodeService {
 
     async fn drop_partition(&self, shards: Shards, partition: PartitionId) -> Result<(), Failure> {
         let collection = shards.collection;
-        let meta = self.meta(collection, |_| true).await?;
+        // Only the store can tell a dropped partition from one that the caller has not heard of.
+        let meta = self.meta(collection, |_| false).await?;
+        if meta.partition_by_id(partition).is_some() {
+            return Err(Failure::invalid(format!(
+                "partition {partition} is not dropped, so its rows stay"
+            )));
+        }
         for (index, id) in Self::requested(&meta, &shards) {
             let owned = self.owned_channel(id)?;
             let id = ShardId { collection, index };
