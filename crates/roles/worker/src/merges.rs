@@ -89,7 +89,8 @@ impl WorkerService {
             pool,
             ..
         } = &self.parts;
-        let Some(meta) = self.meta(job.shard.collection) else {
+        // The sources may have a field that the snapshot lacks yet, and its values would be lost.
+        let Some(meta) = Box::pin(self.parts.catalog.latest(job.shard.collection)).await? else {
             return Ok(OBSOLETE);
         };
         let Some(manifest) = manifests.current(job.shard).await? else {
