@@ -273,3 +273,31 @@ fn merged(ours: &Topology, theirs: &Topology, policy: Policy) -> Result<Topology
     });
     Ok(next)
 }
+
+#[cfg(test)]
+mod tests {
+    use holdfast_meta::topology::{Site, SiteId};
+
+    use super::*;
+
+    #[test]
+    fn a_site_that_has_missed_a_removal_accepts_the_next_site_of_that_number() {
+        let at = |me, third: &str| {
+            let site = |id, cluster: &str| Site {
+                id: SiteId(id),
+                cluster: cluster.to_owned(),
+                ..Site::default()
+            };
+            let mut topology = Topology::alone(site(0, "east"));
+            topology.sites.extend([site(1, "west"), site(2, third)]);
+            topology.me = SiteId(me);
+            topology
+        };
+        let policy = Policy::new(&Options::default());
+        let mut west = at(1, "removed");
+        for caller in [0, 0, 2] {
+            west = merged(&west, &at(caller, "joined"), policy).unwrap();
+        }
+        assert_eq!(west, at(1, "joined"));
+    }
+}

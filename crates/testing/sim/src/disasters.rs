@@ -18,6 +18,7 @@
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
 //! | `scenarios`            | scripts for the faults that seeds have found                     |
+//! | `partners`             | those about a partner that is removed or replaced                |
 //! | `stale_reads`          | those about reads at a site that is behind or replaced           |
 
 mod backups;
@@ -30,6 +31,7 @@ mod keys;
 mod maintenance;
 mod moments;
 mod objects;
+mod partners;
 mod past;
 mod regions;
 mod repeats;
@@ -61,6 +63,7 @@ use crate::{
 
 pub(crate) use history_scenarios::SCENARIOS as HISTORY_SCENARIOS;
 pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
+pub(crate) use partners::SCENARIOS as PARTNER_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;
 

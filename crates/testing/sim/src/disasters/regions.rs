@@ -132,6 +132,11 @@ async fn replace_standby(cx: Context) -> Done {
 
 /// Removes a standalone site, and lets it join again without any data.
 pub(super) async fn start_empty(cx: &Context, site: &Site) -> Done {
+    remove(cx, site).await?;
+    join_empty(cx, site).await
+}
+
+pub(super) async fn remove(cx: &Context, site: &Site) -> Done {
     site.kill();
     for backup in cx
         .disasters
@@ -152,7 +157,11 @@ pub(super) async fn start_empty(cx: &Context, site: &Site) -> Done {
             done.success()
         }
     };
-    cx.retry(PATIENCE, remove).await?;
+    cx.retry(PATIENCE, remove).await
+}
+
+/// Starts a stopped site without any data.
+pub(super) async fn join_empty(cx: &Context, site: &Site) -> Done {
     // Its last puts may still be on their way.
     cx.wait_for_other_faults().await?;
     cx.sleep(1000..3000).await;
