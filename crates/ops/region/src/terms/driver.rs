@@ -140,10 +140,9 @@ impl Driver<'_> {
                 false => Ok(()),
             };
         }
-        let action = self
-            .machine(&topology, name)
-            .lock()
-            .step(self.now(), &group);
+        let machine = self.machine(&topology, name);
+        machine.lock().listed(&topology);
+        let action = machine.lock().step(self.now(), &group);
         match action {
             None => Ok(()),
             Some(Action::Store(next)) => store(&region.catalog, &group, *next).await.map(drop),

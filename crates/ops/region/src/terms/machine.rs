@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use holdfast_meta::topology::{Failover, Group, Pairing, Phase, SiteId};
+use holdfast_meta::topology::{Failover, Group, Pairing, Phase, SiteId, Topology};
 use holdfast_sites::Synchronous;
 
 use super::{
@@ -88,6 +88,8 @@ pub(crate) struct Machine {
     is_unhealthy: bool,
     /// When the partner last answered while this site had nothing for it to confirm.
     excused: Option<Duration>,
+    /// The other sites, once it has been told them.
+    others: Option<Vec<SiteId>>,
 }
 
 impl Machine {
@@ -103,7 +105,23 @@ impl Machine {
             healthy: None,
             is_unhealthy: false,
             excused: None,
+            others: None,
         }
+    }
+
+    /// Takes note of which sites there are.
+    pub(crate) fn listed(&mut self, topology: &Topology) {
+        let sites = topology.sites.iter().map(|site| site.id);
+        self.others = Some(sites.filter(|id| *id != topology.me).collect());
+    }
+
+    /// Whether this primary may pair with a site. With `wait` it never leaves a partner, so one that
+    /// was removed or replaced gives way to the next site that confirms.
+    fn may_pair_with(&self, failover: &Failover, site: SiteId) -> bool {
+        let is_gone = |id: SiteId| self.others.as_ref().is_some_and(|it| !it.contains(&id));
+        let is_free = failover.pairing == Pairing::Alone
+            || (self.policy.synchronous == Synchronous::Wait && is_gone(failover.partner));
+        !is_gone(site) && (is_free || site == failover.partner)
     }
 
     /// The primary has answered this standby site.
@@ -142,10 +160,7 @@ impl Machine {
 
     /// A standby site has confirmed what this primary asked while its state was `asked`.
     pub(crate) fn confirmed(&mut self, now: Duration, asked: &Group, confirmation: Confirmation) {
-        let Failover {
-            pairing, partner, ..
-        } = asked.failover;
-        let counts = pairing == Pairing::Alone || partner == confirmation.site;
+        let counts = self.may_pair_with(&asked.failover, confirmation.site);
         if counts && self.seen.is_some_and(|(term, _)| term == asked.term) {
             (self.answered, self.confirmation) = (now, Some(confirmation));
         }
@@ -220,10 +235,9 @@ impl Machine {
                 ..now.clone()
             })
         };
-        let is_alone = now.pairing == Pairing::Alone;
         let confirmation = self
             .confirmation
-            .filter(|it| !is_away && (is_alone || it.site == now.partner));
+            .filter(|it| !is_away && self.may_pair_with(now, it.site));
         // The witness may name the partner until one of the two says otherwise.
         let wanted = confirmation.map(|it| Failover {
             pairing: Pairing::Joining,
@@ -233,10 +247,12 @@ impl Machine {
             ..now.clone()
         });
         let is_wanted = |it: &Failover| it.is_synchronous || it.has_witness;
-        let mode = |it: &Failover| (it.is_synchronous, it.has_witness);
+        let mode = |it: &Failover| (it.partner, it.is_synchronous, it.has_witness);
         match (now.pairing, wanted) {
             (Pairing::Alone | Pairing::Leaving, Some(wanted)) if is_wanted(&wanted) => Some(wanted),
             (Pairing::Alone, _) => None,
+            // The last standby site was removed.
+            _ if self.others.as_ref().is_some_and(Vec::is_empty) => Some(Failover::default()),
             (Pairing::Leaving, wanted) => {
                 let has_witness = wanted.map_or(now.has_witness, |it| it.has_witness);
                 let value = self.witness.and_then(|reading| reading.value);
