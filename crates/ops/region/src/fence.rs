@@ -269,7 +269,9 @@ fn merged(ours: &Topology, theirs: &Topology, policy: Policy) -> Result<Topology
     next.sites.retain(|site| {
         [me, theirs.me].contains(&site.id)
             || primaries.contains(&site.id)
-            || list.site(site.id).is_some()
+            || list
+                .site(site.id)
+                .is_some_and(|it| it.cluster == site.cluster)
     });
     Ok(next)
 }
