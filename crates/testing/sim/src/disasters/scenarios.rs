@@ -3,6 +3,7 @@
 use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
+use holdfast_mock_s3::Faults as BucketFaults;
 use holdfast_proto::milvus::milvus::{
     GetCompactionStateResponse, ListSnapshotsResponse, ManualCompactionResponse,
 };
@@ -96,7 +97,47 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_backup_has_the_name_that_a_proxy_has_missed, || {
         Layout::of(&[Separate])
     }),
+    scenario!(
+        a_copy_that_lacks_a_partition_reports_later_writes,
+        with_second_bucket
+    ),
 ];
+
+fn with_second_bucket() -> Layout {
+    let mut layout = Layout::of(&[Bucket]);
+    layout.second_bucket = true;
+    layout
+}
+
+async fn a_copy_that_lacks_a_partition_reports_later_writes(cx: Context) -> Done {
+    let (client, table) = (cx.client()?, cx.table()?);
+    let number = hold_up_schemas(&cx, client.create_partition(&table)).await?;
+    for partition in [number, 0] {
+        let keys = Vec::from_iter(keys_of(partition));
+        client.write_keys(&table, &keys).await?;
+    }
+    cx.sleep(1500..1600).await;
+    rehearse(&cx, &cx.site(0), true, false).await
+}
+
+/// Lets a change reach the second bucket two seconds late, so that later records overtake it.
+async fn hold_up_schemas<T>(
+    cx: &Context,
+    change: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let site = cx.site(0);
+    let bucket = &cx.pick(&site.second_bucket)?.mock;
+    cx.sleep(5000..5100).await;
+    bucket.set_faults(BucketFaults {
+        late_puts: 1.0,
+        late_by: Duration::from_secs(2),
+        ..BucketFaults::default()
+    });
+    let changed = change.await;
+    cx.sleep(50..60).await;
+    bucket.set_faults(BucketFaults::default());
+    changed
+}
 
 /// The first collection stays loaded.
 async fn a_copy_with_too_few_nodes_for_its_groups_is_loaded(cx: Context) -> Done {
