@@ -55,7 +55,7 @@ pub enum Completeness {
     UpTo {
         /// The moment.
         moment: Timestamp,
-        /// Whether the log has later records, which may be the collection's.
+        /// Whether it may have writes that came after one that it lacks.
         has_later: bool,
         /// Why newer manifests are not used.
         problem: Option<String>,
@@ -298,12 +298,13 @@ impl Recovered {
         let segments = state.into_iter().flat_map(|state| &state.segments);
         let undefined = segments.filter(|s| collection.partition_by_id(s.partition).is_none());
         let in_log = log.undefined.get(&collection.id).copied();
-        if let Some(first) = undefined.map(|segment| segment.min_ts).chain(in_log).min() {
+        let first_undefined = undefined.map(|segment| segment.min_ts).chain(in_log).min();
+        if let Some(first) = first_undefined {
             moment = moment.min(Timestamp::from_unix_ms(first.unix_ms().saturating_sub(1)));
         }
         Completeness::UpTo {
             moment: moment.max(collection.created),
-            has_later: !is_connected && log.before < log.last,
+            has_later: first_undefined.is_some() || (!is_connected && log.before < log.last),
             problem: lost,
         }
     }
