@@ -11,7 +11,7 @@ use holdfast_sim_os::Disk;
 use super::{bootstrap::Trial, objects::Objects, past::read_at};
 use crate::{
     Client, Context, Done, Layout, Scenario,
-    Shape::{Bucket, Folder},
+    Shape::{Bucket, Folder, Separate},
 };
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -83,6 +83,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_moment_has_a_field_in_doubt, || with_window("1day")),
     scenario!(an_undo_goes_on_while_fields_are_added, || with_window(
         "1day"
+    )),
+    scenario!(rows_are_restored_over_a_broken_connection, || Layout::of(
+        &[Separate]
     )),
 ];
 
@@ -466,6 +469,30 @@ async fn an_undo_goes_on_while_fields_are_added(cx: Context) -> Done {
     let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
     let (undone, added) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
     added.and(undone)?.success()?;
+    let rows = super::restores::load_and_read(&client, &table.database, &name).await?;
+    ensure!(rows.len() == 1, "{rows:?}");
+    cx.drop_copy(&table.database, &name).await
+}
+
+/// The connection of the first restore is idle during the outage, so only the next write finds it broken.
+async fn rows_are_restored_over_a_broken_connection(cx: Context) -> Done {
+    let client = cx.client()?;
+    let table = cx.private_table(&client).await?;
+    client.write_keys(&table, &[1]).await?;
+    cx.sleep(3000..3100).await;
+    let (name, at) = (table.name(), cx.this_moment().text());
+    let restore = [
+        "restore", "rows", &name, "--filter", "key == 1", "--at", &at,
+    ];
+    for _ in 0..2 {
+        for node in cx.site(0).with_role("stream-node") {
+            node.machine.lose_power();
+            node.hold(cx.sleep(50..60)).await;
+        }
+        cx.sleep(2000..2100).await;
+        client.delete_keys(&table, &[1]).await?;
+        cx.admin(0, &restore).await?.success()?;
+    }
     let rows = super::restores::load_and_read(&client, &table.database, &name).await?;
     ensure!(rows.len() == 1, "{rows:?}");
     cx.drop_copy(&table.database, &name).await
