@@ -310,7 +310,8 @@ impl RestoreService {
         let request = WriteRequest {
             collection: meta.id,
             unchanged_since,
-            request: None,
+            // With an id, it is sent again if its answer is lost.
+            request: Some(uuid::Uuid::new_v4().as_u64_pair()),
             parts: parts.collect(),
         };
         let mut tries = 0;
