@@ -474,26 +474,29 @@ async fn an_undo_goes_on_while_fields_are_added(cx: Context) -> Done {
     cx.drop_copy(&table.database, &name).await
 }
 
-/// The connection of the first restore is idle during the outage, so only the next write finds it broken.
+/// The connection for large requests is idle during the outage, so only the next write finds it broken.
 async fn rows_are_restored_over_a_broken_connection(cx: Context) -> Done {
     let client = cx.client()?;
     let table = cx.private_table(&client).await?;
-    client.write_keys(&table, &[1]).await?;
+    let keys = Vec::from_iter(0..20);
+    client.write_large_rows(&table, &keys).await?;
     cx.sleep(3000..3100).await;
     let (name, at) = (table.name(), cx.this_moment().text());
     let restore = [
-        "restore", "rows", &name, "--filter", "key == 1", "--at", &at,
+        "restore", "rows", &name, "--filter", "key >= 0", "--at", &at,
     ];
-    for _ in 0..2 {
-        for node in cx.site(0).with_role("stream-node") {
+    // The owner may change, so one more round than there are nodes.
+    let nodes = cx.site(0).with_role("stream-node");
+    for _ in 0..=nodes.len() {
+        for node in &nodes {
             node.machine.lose_power();
             node.hold(cx.sleep(50..60)).await;
         }
         cx.sleep(2000..2100).await;
-        client.delete_keys(&table, &[1]).await?;
+        client.delete_keys(&table, &keys).await?;
         cx.admin(0, &restore).await?.success()?;
     }
     let rows = super::restores::load_and_read(&client, &table.database, &name).await?;
-    ensure!(rows.len() == 1, "{rows:?}");
+    ensure!(rows.len() == keys.len(), "{} rows", rows.len());
     cx.drop_copy(&table.database, &name).await
 }
