@@ -82,7 +82,7 @@ impl Owed {
 }
 
 /// The manifests in the bases of single collections that were not given up, each with its base's timestamp.
-async fn first_manifests(
+pub(super) async fn first_manifests(
     session: &Session<'_>,
     listing: &Listing,
 ) -> Result<Vec<(Timestamp, ObjectInfo)>, Failure> {

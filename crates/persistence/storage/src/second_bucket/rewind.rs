@@ -18,7 +18,7 @@ use holdfast_meta::{
 };
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ShardId, Timestamp};
 
-use super::{Session, state::State};
+use super::{Session, owed::first_manifests, state::State};
 use crate::{
     ObjectPath,
     archive::Archive,
@@ -111,9 +111,13 @@ impl Session<'_> {
             }
         }
         let listed: Vec<_> = self.second.list("man").try_collect().await?;
+        let mut candidates: BTreeSet<_> = listed.into_iter().map(|it| it.path).collect();
+        // The base of a restored collection is put before its manifests, which may never have come.
+        let named = first_manifests(self, &self.history.list().await?).await?;
+        candidates.extend(named.into_iter().map(|(_, it)| it.path));
         let mut diverged = HashSet::new();
-        for object in listed {
-            let is_diverged = match object.path.name() {
+        for path in candidates {
+            let is_diverged = match path.name() {
                 ObjectName::Dropped { collection } => fork_of(ShardId {
                     collection,
                     index: 0,
@@ -122,9 +126,9 @@ impl Session<'_> {
                 ObjectName::Manifest { shard, version, .. } => {
                     match (fork_of(shard), pointers.get(&shard)) {
                         (None, _) => false,
-                        (Some(_), Some(now)) if now.manifest.path == object.path => false,
+                        (Some(_), Some(now)) if now.manifest.path == path => false,
                         (Some(fork), Some(now)) if version < now.version => {
-                            let manifest = self.read_manifest(&object.path).await?;
+                            let manifest = self.read_manifest(&path).await?;
                             manifest.is_none_or(|it| it.last_lsn() > fork)
                         }
                         (Some(_), _) => true,
@@ -132,7 +136,7 @@ impl Session<'_> {
                 }
                 _ => false,
             };
-            diverged.extend(is_diverged.then_some(object.path));
+            diverged.extend(is_diverged.then_some(path));
         }
         self.delete_bases(forks, &diverged).await?;
         for (channel, fork) in forks {

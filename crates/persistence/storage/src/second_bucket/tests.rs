@@ -494,8 +494,8 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
     assert!(!world.has(&file).await);
 }
 
-/// Returns a shard that has appeared and gone before the lane of the files could look, and its file.
-async fn restore_and_drop() -> (World, ShardId, ObjectPath) {
+/// Returns a shard that has just appeared with rows, and its file.
+async fn restore() -> (World, ShardId, ObjectPath) {
     let mut world = World::new("ours", bucket()).await;
     let brief = world.create("brief").await;
     world.write(false).await;
@@ -506,12 +506,19 @@ async fn restore_and_drop() -> (World, ShardId, ObjectPath) {
         keys::collection(brief.collection),
     );
     let definition = meta.get(&key).await.unwrap().unwrap().value;
-    let hide = || Txn::new().delete(key.clone());
-    meta.txn(hide()).await.map(drop).unwrap();
+    let hide = Txn::new().delete(key.clone());
+    meta.txn(hide).await.map(drop).unwrap();
     world.restart().await;
-    for txn in [Txn::new().put(key.clone(), definition), hide()] {
-        meta.txn(txn).await.map(drop).unwrap();
-    }
+    let show = Txn::new().put(key, definition);
+    meta.txn(show).await.map(drop).unwrap();
+    (world, brief, file)
+}
+
+/// Like [`restore`], but the shard is gone before the lane of the files could look.
+async fn restore_and_drop() -> (World, ShardId, ObjectPath) {
+    let (world, brief, file) = restore().await;
+    let txn = Txn::new().delete(keys::collection(brief.collection));
+    world.parts.meta.txn(txn).await.map(drop).unwrap();
     (world, brief, file)
 }
 

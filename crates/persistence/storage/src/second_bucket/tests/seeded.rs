@@ -60,3 +60,30 @@ async fn a_bootstrap_needs_no_manifest_that_a_failover_has_lost() {
         assert_eq!(is_refused, had_arrived, "{found:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_base_names_a_manifest_that_a_failover_has_lost_before_its_turn() {
+    for is_lost in [false, true] {
+        let (mut world, restored, file) = restore().await;
+        world.first.set_unavailable(true);
+        sleep(Duration::from_secs(5)).await;
+        world.stop().await;
+        world.first.set_unavailable(false);
+        assert!(!world.has(&file).await);
+
+        if is_lost {
+            let seed = Txn::new().delete(keys::manifest(restored));
+            world.parts.meta.txn(seed).await.map(drop).unwrap();
+        }
+        let present = world.parts.meta.range("").await.unwrap();
+        let forks = BTreeMap::from([(CHANNEL, Lsn(1))]);
+        Box::pin(world.session(State::new(None)).rewind(&forks, &present))
+            .await
+            .unwrap();
+
+        let listing = world.history().list().await.unwrap();
+        let own = Kind::Base(Some(restored.collection));
+        assert_eq!(listing.bases().any(|it| it.kind == own), !is_lost);
+        assert_eq!(world.has(&file).await, !is_lost);
+    }
+}
