@@ -18,6 +18,7 @@
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
 //! | `scenarios`            | scripts for the faults that seeds have found                     |
+//! | `salvage_scenarios`    | those about salvages                                             |
 //! | `partners`             | those about a partner that is removed or replaced                |
 //! | `stale_reads`          | those about reads at a site that is behind or replaced           |
 
@@ -37,6 +38,7 @@ mod regions;
 mod repeats;
 mod restores;
 mod salvage;
+mod salvage_scenarios;
 mod scenarios;
 mod snapshots;
 mod stale_reads;
@@ -64,6 +66,7 @@ use crate::{
 pub(crate) use history_scenarios::SCENARIOS as HISTORY_SCENARIOS;
 pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
 pub(crate) use partners::SCENARIOS as PARTNER_SCENARIOS;
+pub(crate) use salvage_scenarios::SCENARIOS as SALVAGE_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;
 

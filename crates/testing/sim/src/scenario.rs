@@ -41,6 +41,7 @@ impl Scenario {
             drops::SCENARIOS,
             disasters::SCENARIOS,
             disasters::HISTORY_SCENARIOS,
+            disasters::SALVAGE_SCENARIOS,
             disasters::PARTNER_SCENARIOS,
             disasters::READ_SCENARIOS,
             disasters::KEY_SCENARIOS,
