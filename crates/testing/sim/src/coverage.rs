@@ -135,6 +135,17 @@ impl Coverage {
         expected
     }
 
+    /// An operation that never got through, or one of whose events never happened.
+    pub fn missing_operation(&self) -> Option<&'static str> {
+        let missing = self.missing_events();
+        Operation::all()
+            .filter(|it| it.weight > 0)
+            .find(|it| {
+                missing.contains(it.name) || it.events.iter().any(|event| missing.contains(event))
+            })
+            .map(|it| it.name)
+    }
+
     /// How many of the pairs that can meet have overlapped.
     pub fn summary(&self) -> String {
         let pairs = self.pairs();

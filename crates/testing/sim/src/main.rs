@@ -17,6 +17,8 @@ use holdfast_sim::{
 
 /// A sweep of this many seeds must have seen every expected event.
 const FULL_SWEEP: u64 = 500;
+/// How many more seeds such a sweep may spend on the rare operations that it has missed.
+const EXTRA_SEEDS: u64 = 50;
 
 /// Runs whole deployments with faults on simulated machines. Exits with 0 if every invariant held.
 #[derive(Debug, Parser)]
@@ -94,8 +96,22 @@ fn sweep(flags: &Flags) -> anyhow::Result<bool> {
     let (mut runs, mut hash, mut failed) = (0, 0_u64, Vec::new());
     let (mut simulated, mut cpu) = (Duration::ZERO, Duration::ZERO);
     let mut coverage = Coverage::default();
-    while runs < count && (failed.is_empty() || flags.keep_going) {
-        let seed = find_seed(next, &flags.only)?;
+    let is_drawn = flags.scenario.is_none() && flags.steps.is_none();
+    let is_full = |runs: u64| runs >= FULL_SWEEP && is_drawn && flags.only.is_empty();
+    let (mut is_time_up, mut extra_seeds) = (false, 0);
+    while failed.is_empty() || flags.keep_going {
+        let seed = if runs < count && !is_time_up {
+            find_seed(next, &flags.only)?
+        } else if is_full(runs)
+            && extra_seeds < EXTRA_SEEDS
+            && let Some(operation) = coverage.missing_operation()
+        {
+            extra_seeds += 1;
+            println!("an extra seed for {operation}");
+            find_seed(next, &[operation.to_owned()])?
+        } else {
+            break;
+        };
         let (report, has_passed) = run_seed(flags, seed)?;
         next = seed.wrapping_add(1);
         runs += 1;
@@ -104,23 +120,18 @@ fn sweep(flags: &Flags) -> anyhow::Result<bool> {
         cpu += report.cpu;
         coverage.add(&report.record);
         failed.extend((!has_passed).then_some(seed));
-        if flags
+        is_time_up = flags
             .minutes
-            .is_some_and(|minutes| began.elapsed().as_secs_f64() >= minutes * 60.0)
-        {
-            break;
-        }
+            .is_some_and(|minutes| began.elapsed().as_secs_f64() >= minutes * 60.0);
     }
     if let Some(path) = &flags.coverage {
         fs::write(path, coverage.details())?;
     }
     let missing = coverage.missing_events();
-    let is_drawn = flags.scenario.is_none() && flags.steps.is_none();
     if runs > 1 && is_drawn {
         println!("{}\nnever happened: {missing:?}", coverage.summary());
     }
-    let lacks_events =
-        runs >= FULL_SWEEP && is_drawn && flags.only.is_empty() && !missing.is_empty();
+    let lacks_events = is_full(runs) && !missing.is_empty();
     let verdict = match (failed.is_empty(), lacks_events) {
         (false, _) => format!("FAILED {failed:?}"),
         (true, true) => "FAILED, as expected events never happened".to_owned(),

@@ -5,7 +5,8 @@ mod model;
 use std::{path::Path, process::ExitCode};
 
 use holdfast_sim::{
-    Scenario, coverage,
+    Record, Scenario,
+    coverage::{self, Coverage},
     run::{Case, Report},
     sweep::{describe_failure, run_child},
 };
@@ -22,6 +23,10 @@ fn main() -> ExitCode {
         "every_call_is_drawn_or_excused",
         every_call_is_drawn_or_excused,
     ));
+    trials.push(Trial::test("a_missing_event_names_its_operation", || {
+        a_missing_event_names_its_operation();
+        Ok(())
+    }));
     for &seed in SEEDS {
         let case = Case {
             seed,
@@ -56,6 +61,23 @@ fn every_call_is_drawn_or_excused() -> Result<(), Failed> {
         "give these an operation, or a reason in EXCUSED: {calls:?}"
     );
     Ok(())
+}
+
+fn a_missing_event_names_its_operation() {
+    for (event, operation) in [
+        ("replace_standby", Some("replace_standby")),
+        ("rows are salvaged", Some("failover")),
+        ("merge", None),
+    ] {
+        let mut coverage = Coverage::default();
+        let mut others = coverage.missing_events();
+        assert!(others.remove(event), "{event}");
+        coverage.add(&Record {
+            events: others.into_iter().map(|it| (it.to_owned(), 1)).collect(),
+            ..Record::default()
+        });
+        assert_eq!(coverage.missing_operation(), operation);
+    }
 }
 
 fn same_hash_twice(seed: u64) -> Result<(), Failed> {
