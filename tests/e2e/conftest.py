@@ -12,6 +12,7 @@ import itertools
 import logging
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, 
 
 ENDPOINT = os.environ.get("HOLDFAST_ENDPOINT")
 ENDPOINTS = ENDPOINT.split(",") if ENDPOINT else []
+SHARED_FOLDER = "shared"
 _numbers = itertools.count(1)
 
 # Many tests provoke refusals, and the client would log each with a traceback.
@@ -53,6 +55,19 @@ def pytest_runtest_makereport(item, call):
     return report
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _remove_folders(request, tmp_path_factory):
+    """Removes the folders of a module whose tests have passed. pytest would keep those of its fixtures to the end of
+    the run, and each server preallocates its logs.
+    """
+    root, failed = tmp_path_factory.getbasetemp(), request.session.testsfailed
+    kept = {*root.iterdir(), root / SHARED_FOLDER}
+    yield
+    if request.session.testsfailed == failed:
+        for folder in set(root.iterdir()) - kept:
+            shutil.rmtree(folder, ignore_errors=True)
+
+
 @pytest.fixture(scope="session")
 def _servers(request):
     request.session.holdfast_servers = []
@@ -62,7 +77,7 @@ def _servers(request):
 @pytest.fixture(scope="session")
 def server(tmp_path_factory, _servers):
     """The server that most tests share."""
-    folder = tmp_path_factory.mktemp("shared")
+    folder = tmp_path_factory.mktemp(SHARED_FOLDER, numbered=False)
     if ENDPOINT:
         yield ExternalServer(ENDPOINTS[0], folder)
         return
