@@ -222,7 +222,10 @@ impl StreamRouter {
             for (shards, answer) in answered {
                 match answer {
                     Ok(answer) => answers.push(answer),
-                    Err(failure) if idempotency.allows_retry(&failure) => {
+                    Err(failure)
+                        if idempotency.allows_retry(&failure)
+                            || self.is_stale_refusal(&meta, &failure) =>
+                    {
                         again.extend(shards);
                         last = Some(failure);
                     }
@@ -241,6 +244,13 @@ impl StreamRouter {
             again.sort_unstable();
             left = again;
         }
+    }
+
+    /// Whether an owner has refused as a standby site would, though this site takes writes. Nodes learn
+    /// of a switchover one by one, so other owners may already have done their part of the request.
+    fn is_stale_refusal(&self, meta: &CollectionMeta, failure: &Failure) -> bool {
+        let is_writable = |id: &ChannelId| self.catalog.snapshot().check_writable(*id).is_ok();
+        failure.code == Code::NotPrimary && meta.shards.first().is_some_and(is_writable)
     }
 
     /// Calls the owner of a channel, until one answers or a failure is final.

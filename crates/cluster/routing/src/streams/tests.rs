@@ -6,7 +6,10 @@ use std::{
 };
 
 use holdfast_members::{Member, Owner};
-use holdfast_meta::{DEFAULT_DATABASE, MemoryStore, NewCollection};
+use holdfast_meta::{
+    DEFAULT_DATABASE, MemoryStore, NewCollection,
+    topology::{self, Phase, Site},
+};
 use holdfast_node_api::{
     Coordinator, QueryNode, Worker, fake,
     placement::SegmentFilter,
@@ -57,6 +60,8 @@ struct State {
     counts: Vec<bool>,
     is_dead: bool,
     is_taking_over: bool,
+    /// How many more writes it refuses because it takes its site for a standby.
+    refusals_as_standby: u32,
 }
 
 impl Node {
@@ -132,6 +137,10 @@ impl fake::StreamNode for Node {
             return std::future::pending().await;
         }
         let mut state = self.state.lock();
+        if state.refusals_as_standby > 0 {
+            state.refusals_as_standby -= 1;
+            return Err(Failure::new(Code::NotPrimary, "this site is a standby"));
+        }
         if state.answers_to_lose > 0 {
             state.answers_to_lose -= 1;
             return Err(Failure::new(Code::OutcomeUnknown, "the answer was lost"));
@@ -391,6 +400,25 @@ async fn a_write_waits_for_the_next_owner() {
     ack.unwrap();
     assert_eq!(world.b.state.lock().writes.len(), 1);
     assert_eq!(world.a.state.lock().writes.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_an_owner_to_learn_that_its_site_is_the_primary() {
+    for (phase, refusal, attempts) in [
+        (Phase::Active, None, 3),
+        (Phase::Held, Some(Code::NotPrimary), 1),
+        (Phase::Fenced, Some(Code::NotPrimary), 1),
+    ] {
+        let world = World::new().await;
+        let mut sites = topology::Topology::alone(Site::default());
+        sites.groups[0].phase = phase;
+        let storing = world.routes.catalog.update_topology(|_| Ok(sites.clone()));
+        storing.await.unwrap();
+        world.a.state.lock().refusals_as_standby = 2;
+        let ack = world.routes.write(world.write(0, None)).await;
+        assert_eq!(ack.err().map(|it| it.code), refusal, "{phase:?}");
+        assert_eq!(world.a.state.lock().writes.len(), attempts, "{phase:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
