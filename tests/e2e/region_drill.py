@@ -15,7 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import numpy as np
@@ -34,7 +34,8 @@ WRITE_TIMEOUT = 1.0
 LOAD_TIMEOUT = 3_600
 #: Seconds within which one site takes writes after a site has lost a dependency.
 RECOVERY = 15
-RECEIVED = "holdfast_region_received_bytes_total"
+#: Bytes of flushed records that a seed may have, by which repeated requests are recognised.
+RETRY_LOG_BYTES = 64 << 20
 
 
 def show(what: str, figure: str, target: str = "", is_met: bool = True) -> None:
@@ -46,6 +47,17 @@ def show(what: str, figure: str, target: str = "", is_met: bool = True) -> None:
 def spread(seconds: list[float]) -> str:
     """The median and the maximum of some durations."""
     return f"median {np.median(seconds):.2f} s, longest {max(seconds):.2f} s, of {len(seconds)}"
+
+
+def data_files(site: Site) -> dict[Path, int]:
+    """The sizes of the segment files, indexes and delete logs that a standalone site has."""
+    store, sizes = site.data_dir / "objects", {}
+    for path in itertools.chain.from_iterable((store / kind).rglob("*") for kind in ("data", "idx", "del")):
+        # A file that is being written has a temporary name.
+        with suppress(FileNotFoundError):
+            if path.is_file():
+                sizes[path.relative_to(store)] = path.stat().st_size
+    return sizes
 
 
 class Drills:
@@ -115,11 +127,9 @@ class Drills:
         with self._sites() as (regions, ledger):
             self._fill(ledger, regions.east, self.options.rows // 10)
             regions.add_standby(LOAD_TIMEOUT)
-            writable, losses, salvaged = [], [], 0
+            writable, losses, salvaged, flushed = [], [], 0, len(ledger.writes)
             for _ in range(self.options.failovers):
                 old, new = regions.by_role()
-                stored = sum(len(write.keys) for write in ledger.writes) * ROW_BYTES
-                first = len(ledger.writes)
                 gone = self._lose(regions, ledger, old)
                 began = time.monotonic()
                 new.region("failover", "--assume-dead")
@@ -129,13 +139,8 @@ class Drills:
                 losses.append(max([gone - write.ended for write in lost], default=0))
                 salvaged += sum(len(write.keys) for write in lost)
 
-                self._bring_back(regions, old)
-                objects, records = (old.metric(f'{RECEIVED}{{kind="{kind}"}}') for kind in ("objects", "records"))
-                written = sum(len(write.keys) for write in ledger.writes[first:]) * ROW_BYTES
-                show("rows at the failback", f"{written / 1e6:.1f} MB new, {stored / 1e6:.0f} MB older")
-                figure = f"{objects / 1e6:.1f} MB of objects, {records / 1e6:.1f} MB of log"
-                # New rows may be in segments and in indexes.
-                show("failback moves", figure, "only changed objects", objects <= 2 * written + 1e6)
+                unflushed = sum(len(write.keys) for write in ledger.writes[flushed:]) * ROW_BYTES
+                self._fail_back(regions, old, new, unflushed + RETRY_LOG_BYTES)
                 new.region("salvage", "apply")
                 assert not ledger.lost(new), "acknowledged writes were not salvaged"
             show("writable after", spread(writable), "2 s", max(writable) <= 2)
@@ -255,6 +260,18 @@ class Drills:
     def _bring_back(self, regions: Regions, old: Site) -> None:
         regions.link.mend()
         old.start(TIMEOUT).wait_for("standby", LOAD_TIMEOUT)
+
+    def _fail_back(self, regions: Regions, old: Site, new: Site, log_bytes: int) -> None:
+        """Brings a former primary back, and shows whether it gets only new files and at most this much of the log."""
+        had, before = data_files(old), regions.link.bytes
+        self._bring_back(regions, old)
+        # The site's own counters begin again when its seed is installed.
+        moved = regions.link.bytes - before
+        # A flush or a merge also writes rows again that the site has.
+        lacked = sum(size for name, size in data_files(new).items() if name not in had)
+        show("files at the failback", f"{lacked / 1e6:.1f} MB new, {sum(had.values()) / 1e6:.0f} MB older")
+        allowed = lacked + log_bytes
+        show("failback moves", f"{moved / 1e6:.0f} MB", f"new files and log, {allowed / 1e6:.0f} MB", moved <= allowed)
 
     def _settle(self, regions: Regions) -> tuple[Site, Site]:
         """Waits for a primary with a standby that could take over, and returns both."""
