@@ -37,6 +37,7 @@ use self::clocks::{NodeClock, OffsetClock};
 
 const THINGS: &str = "things";
 const BRANCH: &str = "branch";
+const AUTO_MERGE: &str = "collection.autocompaction.enabled";
 const MINUTE_MS: i64 = 60_000;
 const WINDOW_MS: i64 = 120 * MINUTE_MS;
 const SKEW_MS: i64 = 2_000;
@@ -47,6 +48,9 @@ const MOMENTS: &str = "moments equal to the model";
 type Counts = BTreeMap<&'static str, u64>;
 
 type Rows = BTreeMap<i64, i64>;
+
+/// The changes that lead to the rows of a collection, also those from before it was restored.
+type Life = Vec<(Timestamp, Change)>;
 
 /// What has the name `things` from some timestamp on.
 #[derive(Clone)]
@@ -61,8 +65,8 @@ struct World {
     rng: StdRng,
     clock: Arc<OffsetClock>,
     coordinator: Option<(Arc<CoordinatorService>, Shutdown)>,
-    /// The writes to each collection that has had the name.
-    lives: Vec<Vec<(Timestamp, Change)>>,
+    /// One for each collection that has had the name.
+    lives: Vec<Life>,
     definitions: BTreeMap<Timestamp, Option<Named>>,
     /// The timestamps at which something happened, and those just before.
     moments: Vec<Timestamp>,
@@ -118,6 +122,7 @@ impl World {
             branch: None,
             counts: Counts::new(),
         };
+        world.stop_automatic_merges().await;
         world.start_coordinator().await;
         world.coordinator().restore.write_base().await.unwrap();
         let (meta, life) = (world.rig.meta(), 0);
@@ -141,6 +146,17 @@ impl World {
 
     fn channels(&self) -> Vec<ChannelId> {
         (0..self.rig.settings.channels).map(ChannelId).collect()
+    }
+
+    /// Garbage must be collected while nothing is being written: after a jump of the clock,
+    /// `gc_grace` would not protect a new file. So only steps merge.
+    async fn stop_automatic_merges(&self) {
+        let altered = (self.rig.catalog).update_collection(self.rig.collection, None, |old| {
+            let mut new = old.clone();
+            (new.properties).insert(AUTO_MERGE.to_owned(), false.to_string());
+            Ok::<_, Failure>(new)
+        });
+        altered.await.unwrap();
     }
 
     async fn start_coordinator(&mut self) {
@@ -181,11 +197,7 @@ impl World {
                 ..Default::default()
             },
         };
-        // It merges and folds nothing by itself, so that garbage is collected while nothing is being
-        // written: after a jump of the clock, `gc_grace` would not protect a new file.
         let options = holdfast_coordinator::Options {
-            small_segments_min: usize::MAX,
-            dead_fraction_max: 1.0,
             erase_after: Duration::from_secs(10 * 365 * 24 * 3_600),
             gc_grace: Duration::from_secs(1),
             ..holdfast_coordinator::Options::default()
@@ -256,7 +268,7 @@ impl World {
         snapshot.resolve(DEFAULT_DATABASE, name).ok().cloned()
     }
 
-    fn life(&mut self) -> &mut Vec<(Timestamp, Change)> {
+    fn life(&mut self) -> &mut Life {
         self.lives.last_mut().unwrap()
     }
 
@@ -293,10 +305,9 @@ impl World {
         self.redefined().await
     }
 
-    /// Another collection has got the name, and must have these rows.
-    async fn replaced(&mut self, rows: Rows) {
-        let put = Change::Put(rows.into_iter().collect());
-        self.lives.push(vec![(Timestamp(1), put)]);
+    /// Another collection has got the name, and must have the rows that these changes leave.
+    async fn replaced(&mut self, life: Life) {
+        self.lives.push(life);
         self.redefined().await;
         let id = self.find(THINGS).unwrap().id;
         self.rig.switch_to(id);
@@ -315,7 +326,7 @@ impl World {
     }
 
     /// Restores a random moment as `name`. Returns what must be there, unless it was rightly refused.
-    async fn restore(&mut self, name: &str) -> Option<(Named, Rows)> {
+    async fn restore(&mut self, name: &str) -> Option<(Named, Life)> {
         let at = *self.moments.choose(&mut self.rng)?;
         let task = BackupTask::RestoreAt(RestoreAt {
             at,
@@ -330,8 +341,9 @@ impl World {
         match (outcome, named.clone()) {
             (Ok(_), Some(named)) => {
                 self.count(MOMENTS);
-                let rows = rows_at(self.lives[named.life].iter(), at);
-                Some((named, rows))
+                let mut life = self.lives[named.life].clone();
+                life.retain(|(ts, _)| *ts <= at);
+                Some((named, life))
             }
             (Err((_, why)), _) if why.contains("outside the recovery window") => {
                 assert!(age > WINDOW_MS - 3 * SKEW_MS, "{why}");
@@ -344,9 +356,10 @@ impl World {
     }
 
     async fn check_moment(&mut self) {
-        let Some((named, rows)) = self.restore("copy").await else {
+        let Some((named, life)) = self.restore("copy").await else {
             return;
         };
+        let rows = rows_at(life.iter(), Timestamp::MAX);
         let (copy, present) = (self.find("copy").unwrap(), self.rig.collection);
         assert_eq!(copy.schema, named.meta.schema);
         assert_eq!(copy.partitions.len(), named.meta.partitions.len());
@@ -416,16 +429,25 @@ impl World {
             let shards = self.rig.collection.into();
             return self.rig.fleet.drop_partition(shards, id).await.unwrap();
         }
+        let mut life = self.life().clone();
         let is_drop = |change: &Change| matches!(change, Change::DropKeys { .. });
-        let dropped = self.life().iter().find(|(_, c)| is_drop(c)).map(|c| c.0);
+        let (dropped, _) = life.remove(life.iter().position(|(_, c)| is_drop(c)).unwrap());
+        // Only the last one of its name comes back, and a restore may have gone back to before that.
+        let mut later = self.definitions.range(dropped..).flat_map(|(_, it)| it);
+        let is_last = later.all(|named| named.meta.partition("p1").is_none());
         if let Err((_, why)) = self.restore_dropped(Some("p1")).await {
             let oldest = self.clock.unix_ms().cast_signed() - WINDOW_MS + 3 * SKEW_MS;
-            let is_too_old = dropped.is_none_or(|ts| ts.unix_ms().cast_signed() < oldest);
-            return assert!(is_too_old && why.contains("recovery window"), "{why}");
+            let is_too_old = dropped.unix_ms().cast_signed() < oldest;
+            return assert!(
+                is_too_old && why.contains("recovery window")
+                    || !is_last && why.contains("was restored to a moment before"),
+                "{why}"
+            );
         }
-        let others = self.life().iter().filter(|(_, change)| !is_drop(change));
-        let rows = rows_at(others, Timestamp::MAX);
-        self.replaced(rows).await;
+        if self.definitions[&dropped].as_ref().unwrap().life + 1 < self.lives.len() {
+            self.count("partitions from before a restore");
+        }
+        self.replaced(life).await;
     }
 
     async fn add_or_drop_field(&mut self) {
@@ -511,13 +533,13 @@ impl World {
                 assert!(ts > self.last_write, "a drop is later than its rows");
                 self.collect_garbage().await;
                 self.restore_dropped(None).await.unwrap();
-                let rows = rows_at(self.life().iter(), Timestamp::MAX);
-                self.replaced(rows).await;
+                let life = self.life().clone();
+                self.replaced(life).await;
                 self.count("drops of a collection");
             }
             32 => {
-                if let Some((_, rows)) = self.restore(THINGS).await {
-                    self.replaced(rows).await;
+                if let Some((_, life)) = self.restore(THINGS).await {
+                    self.replaced(life).await;
                 }
             }
             34..36 => self.branch().await,
