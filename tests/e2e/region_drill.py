@@ -20,6 +20,7 @@ from pathlib import Path
 
 import numpy as np
 from cluster import Etcd
+from files import files_in
 from link import Link
 from region_load import COLLECTION, ROW_BYTES, Ledger, repeating
 from region_outages import DEPENDENCIES, FATAL, Outages
@@ -52,11 +53,10 @@ def spread(seconds: list[float]) -> str:
 def data_files(site: Site) -> dict[Path, int]:
     """The sizes of the segment files, indexes and delete logs that a standalone site has."""
     store, sizes = site.data_dir / "objects", {}
-    for path in itertools.chain.from_iterable((store / kind).rglob("*") for kind in ("data", "idx", "del")):
+    for path in itertools.chain.from_iterable(files_in(store / kind) for kind in ("data", "idx", "del")):
         # A file that is being written has a temporary name.
         with suppress(FileNotFoundError):
-            if path.is_file():
-                sizes[path.relative_to(store)] = path.stat().st_size
+            sizes[path.relative_to(store)] = path.stat().st_size
     return sizes
 
 
