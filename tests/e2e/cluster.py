@@ -204,7 +204,11 @@ class Cluster:
                 return False
             states = {node: json.loads(node.get("/status")[1])["channels"] for node in self.with_role("stream-node")}
             parts = {(node, each["channel"]): each["part"] for node, channels in states.items() for each in channels}
-            return all(parts.get((self.owner(channel), channel)) == "owner" for _, channel in parts)
+            # In a new cluster, nobody may have claimed a channel yet.
+            owned = {channel for (_, channel), part in parts.items() if part == "owner"}
+            return bool(parts) and all(
+                channel in owned and parts.get((self.owner(channel), channel)) == "owner" for _, channel in parts
+            )
 
         wait_until("no channel is moving", is_settled, timeout=90)
 

@@ -46,11 +46,13 @@ def client(cluster):
 def rate(url: str, metric: str):
     """Returns a function for polling a counter's growth per second. It gives infinity until two more seconds are over."""
 
-    def read() -> tuple[float, float]:
+    def read() -> tuple[float, float] | None:
         with urllib.request.urlopen(f"{url}/metrics", timeout=30) as answer:
-            return time.monotonic(), float(re.search(rf"^{metric}\S* (\S+)$", answer.read().decode(), re.MULTILINE)[1])
+            found = re.search(rf"^{metric}\S* (\S+)$", answer.read().decode(), re.MULTILINE)
+        return found and (time.monotonic(), float(found[1]))
 
-    readings = [read()]
+    # A counter appears with its first event.
+    readings = [wait_until(f"{metric} is counted", read, 90)]
 
     def latest() -> float:
         if time.monotonic() - readings[-1][0] < 2:
@@ -63,6 +65,8 @@ def rate(url: str, metric: str):
 
 
 def test_an_idle_cluster_sends_messages_per_peer_and_not_per_log_or_watch(cluster):
+    # A cluster is ready before its logs are open, and sends no heartbeats for them until then.
+    cluster.settle_channels()
     probes = rate(cluster.etcd.endpoint, 'grpc_server_msg_received_total{grpc_method="Watch"')
     requests = rate(cluster["n1"].http, "holdfast_log_node_requests_total")
     # With the timers of the tests, a probe for each watch makes over 30 a second, and heartbeats for each log over 50.
