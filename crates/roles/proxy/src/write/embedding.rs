@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::{
     Proxy,
+    model_waits::Waiting,
     write::{insert::Effort, rows::RequestColumns},
 };
 
@@ -128,6 +129,7 @@ pub(crate) async fn check_function(
 ) -> Result<(), Failure> {
     let model = model(schema, function)?;
     if calls {
+        let _waiting = admit(proxy, function, MemoryKind::Incoming)?;
         let text = vec!["check".to_owned()];
         vectors(proxy, function, &model, text, Purpose::Store).await?;
     }
@@ -160,6 +162,11 @@ pub(crate) async fn add_vectors(
             + model.call_bytes(given.rows)
             + COPIES * texts.get_array_memory_size() as u64;
         let mut reserved = reserve(proxy, MemoryKind::Incoming, bytes)?;
+        // At once, or a burst of writes would take all memory in the queue of the CPU pool.
+        let waiting = match effort {
+            Effort::Whole => Some(admit(proxy, function, MemoryKind::Incoming)?),
+            Effort::Import(_) | Effort::Check => None,
+        };
 
         let name = function.name.clone();
         let distinct = proxy.pool.run(move || Distinct::of(&texts, &name));
@@ -179,6 +186,7 @@ pub(crate) async fn add_vectors(
                 (vec![zeros], vec![0; places.len()])
             }
         };
+        drop(waiting);
         let column = proxy.pool.run(move || column(&output, &vectors, &places));
         given.add(function.output, column.await??)?;
         reserved.resize(column_bytes);
@@ -206,6 +214,7 @@ pub(crate) async fn queries(
     let text_bytes: usize = texts.iter().map(String::len).sum();
     let bytes = vector_bytes + model.call_bytes(texts.len()) + COPIES * text_bytes as u64;
     let mut memory = reserve(proxy, MemoryKind::Query, bytes)?;
+    let _waiting = admit(proxy, function, MemoryKind::Query)?;
     let vectors = vectors(proxy, function, &model, texts.to_vec(), Purpose::Search).await?;
     memory.resize(vector_bytes);
     Ok((vectors, memory))
@@ -219,6 +228,15 @@ fn reserve(proxy: &Proxy, kind: MemoryKind, bytes: u64) -> Result<Reservation, F
     })
 }
 
+fn admit<'p>(
+    proxy: &'p Proxy,
+    function: &FunctionSchema,
+    kind: MemoryKind,
+) -> Result<Waiting<'p>, Failure> {
+    let waiting = proxy.model_waits.admit(&proxy.budget, kind);
+    waiting.map_err(|failure| within(function, failure))
+}
+
 async fn vectors(
     proxy: &Proxy,
     function: &FunctionSchema,
@@ -226,12 +244,6 @@ async fn vectors(
     texts: Vec<String>,
     purpose: Purpose,
 ) -> Result<Vec<Vec<f32>>, Failure> {
-    let kind = match purpose {
-        Purpose::Store => MemoryKind::Incoming,
-        Purpose::Search => MemoryKind::Query,
-    };
-    let waiting = proxy.model_waits.admit(&proxy.budget, kind);
-    let _waiting = waiting.map_err(|failure| within(function, failure))?;
     let vectors = proxy.models.embed(&proxy.pool, model, texts, purpose);
     vectors.await.map_err(|failure| within(function, failure))
 }

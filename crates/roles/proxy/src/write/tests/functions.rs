@@ -1,6 +1,8 @@
 //! Fields that a function computes.
 
 use arrow_array::cast::AsArray;
+use futures::FutureExt;
+use holdfast_runtime::MemoryKind;
 use holdfast_types::{
     Code, DataType, FieldId, FunctionId, FunctionKind, FunctionSchema, Value, columns,
 };
@@ -8,6 +10,10 @@ use holdfast_types::{
 use super::{
     node::{Setup, World, world},
     wire::*,
+};
+use crate::write::{
+    embedding::{Extent, add_vectors},
+    insert::{Effort, read_columns},
 };
 
 const TERMS: FieldId = FieldId(102);
@@ -108,4 +114,22 @@ async fn nobody_else_sets_them() {
         assert!(failure.message.contains("function"), "{failure}");
     }
     assert!(world.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_write_that_may_not_wait_for_a_model_is_refused_before_it_queues() {
+    let notes = notes(key(field("id", DataType::Int64)), text("text"));
+    let World { proxy, meta, .. } = world(Setup::of(notes)).await;
+    let data = vec![longs("id", [1]), texts("text", &["red"])];
+    let given = read_columns(&proxy, &meta, data, 1, false).await.unwrap();
+    let (budget, kind) = (&proxy.budget, MemoryKind::Incoming);
+    let _other_write = proxy.model_waits.admit(budget, kind).unwrap();
+    let half = budget.charge(kind, budget.available(kind) / 2);
+
+    let adding = add_vectors(&proxy, &meta.schema, given, Extent::Rows, Effort::Whole);
+    let Some(Err(failure)) = adding.now_or_never() else {
+        panic!("the write keeps its memory");
+    };
+    assert_eq!(failure.code, Code::RateLimited, "{failure}");
+    assert_eq!(budget.used(kind), half.bytes());
 }
