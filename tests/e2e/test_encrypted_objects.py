@@ -118,6 +118,9 @@ def test_no_way_of_writing_or_recovering_leaves_a_row_readable(start_server, tmp
         check(client, "books", every)
         assert "is whole" in operator.run("backup", "verify", "b", "--from", str(operator.folder), "--restore")
     wait_for_second([server], second)
+    usage = json.loads(operator.run("keys", "status", "--json"))["databases"][0]["usage"]
+    assert {it["place"] for it in usage} >= {"collections", "second bucket"}
+    assert {it["data_key"] for it in usage} == {"1"}
     server.kill9()
 
     for env in ({}, markers.key_file(tmp_path / "wrong.key")):

@@ -16,7 +16,7 @@ use holdfast_types::{DatabaseId, Failure};
 use crate::AdminService;
 
 const NOTES: [&str; 2] = [
-    "the log, its archive, the second bucket and files that await garbage collection are not counted: they keep older rows plain or under an old key until they expire",
+    "log records, wherever they are stored, and files that await garbage collection are not counted: they keep older rows plain or under an old key until they expire",
     "the cache and scratch files of each node, in <data_dir>/cache, are plain; those of a database are wiped when it is locked",
 ];
 
