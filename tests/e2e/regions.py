@@ -88,10 +88,8 @@ class Site(Server):
 
         wait_until(f"{self.name} is a ready {role} with {protection}", is_reached, timeout, interval=0.05)
 
-    def metric(self, start: str) -> float:
-        """The sum of the series that begin with this text."""
-        lines = self.ask("/metrics")[1].splitlines()
-        return sum(float(line.rpartition(" ")[2]) for line in lines if line.startswith(start))
+    def _metrics_page(self) -> tuple[int, str]:
+        return self.ask("/metrics")
 
 
 class ClusterSite(Site):

@@ -266,6 +266,17 @@ class Server:
         except urllib.error.HTTPError as refused:
             return refused.code, refused.read().decode()
 
+    def metric(self, name: str, /, **labels: str) -> float:
+        """The sum of a metric's series that have these labels; 0 while there is none."""
+        status, page = self._metrics_page()
+        assert status == 200, page
+        series = re.findall(rf"^{name}(?:{{(.*)}})? (\S+)$", page, re.MULTILINE)
+        wanted = {f'{label}="{value}"' for label, value in labels.items()}
+        return sum(float(value) for given, value in series if wanted <= set(given.split(",")))
+
+    def _metrics_page(self) -> tuple[int, str]:
+        return self.get("/metrics")
+
     def cpu_seconds(self) -> float:
         """CPU time that the server has used."""
         return cpu_seconds(self.process.pid)

@@ -1,7 +1,6 @@
 """Clocks that jump or are wrong from the start, and timestamps that stayed ahead."""
 
 import itertools
-import re
 import time
 from contextlib import closing
 
@@ -97,12 +96,6 @@ class Notes:
         return name
 
 
-def gauge(server, name: str) -> float:
-    """The value of a metric; 0 while there is none."""
-    found = re.search(rf"^{name} (\S+)$", server.get("/metrics")[1], re.MULTILINE)
-    return float(found[1]) if found else 0.0
-
-
 def timestamp_error(server) -> float:
     """By how many seconds the newest timestamp is ahead of the true time."""
     with closing(MilvusClient(server.uri)) as client:
@@ -134,7 +127,7 @@ def test_jumps_change_nothing_for_a_standalone_server(clock):
         notes.merge(server)
         status, answer = server.get("/readyz")
         assert status == 200 and f"warning: the clock of this machine is {DAY} s {side}" in answer
-    wait_until("the skew is shown", lambda: abs(gauge(server, "holdfast_clock_skew_seconds") - DAY) < 1)
+    wait_until("the skew is shown", lambda: abs(server.metric("holdfast_clock_skew_seconds") - DAY) < 1)
     # It starts while the clock is wrong.
     server.kill9()
     server.start()
@@ -171,7 +164,7 @@ def test_a_boot_with_a_clock_that_is_ahead_loses_nothing(clock, start_server, tm
     assert timestamp_error(server) > DAY / 2
     notes.merge(server)
     backup = notes.check_backup(server, tmp_path / "backups")
-    wait_until("the lead is shown", lambda: gauge(server, "holdfast_stream_timestamp_lead_seconds") > DAY / 2)
+    wait_until("the lead is shown", lambda: server.metric("holdfast_stream_timestamp_lead_seconds") > DAY / 2)
     made_up = int(time.time() + 2 * DAY) * 1000 << 18
     with pytest.raises(MilvusException, match="ahead of the server's clock"):
         notes.found(server, consistency_level="Customized", guarantee_timestamp=made_up)
@@ -209,7 +202,7 @@ def test_jumps_change_nothing_for_a_cluster(clocks, tmp_path):
     boot([clock_of[owner]], 600)
     cluster.start_missing()
     notes.check_reads(owner)
-    wait_until("the skew is shown", lambda: abs(gauge(owner, "holdfast_clock_skew_seconds") - 600) < 5)
+    wait_until("the skew is shown", lambda: abs(owner.metric("holdfast_clock_skew_seconds") - 600) < 5)
     set_clocks(everyone, 0)
     notes.check_backup(owner, tmp_path / "backups")
     assert abs(timestamp_error(owner)) < 60

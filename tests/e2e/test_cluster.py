@@ -407,21 +407,19 @@ def test_segments_can_be_moved_manually_while_reads_continue(cluster, clients, n
     connections.disconnect("by_hand")
 
 
-FRESH_AT_REPLICAS = 'holdfast_routing_fresh_reads_total{at="replica"}'
-FRESH_AT_STREAM_NODES = 'holdfast_routing_fresh_reads_total{at="stream-node"}'
+FRESH_READS = "holdfast_routing_fresh_reads_total"
 READS = "holdfast_query_node_reads_total"
 
 
 def counted(action, *series):
-    """By how much an action raises each of the counters, given as (node, name)."""
+    """By how much an action raises each of the counters, given as (node, name, labels)."""
 
-    def value(node, name):
-        found = re.search(f"^{re.escape(name)} (.*)", node.get("/metrics")[1], re.MULTILINE)
-        return float(found[1]) if found else 0
+    def values():
+        return [node.metric(name, **labels) for node, name, labels in series]
 
-    before = [value(*one) for one in series]
+    before = values()
     action()
-    return [value(*one) - then for one, then in zip(series, before, strict=True)]
+    return [after - then for after, then in zip(values(), before, strict=True)]
 
 
 def nearest(client, name, level="Bounded", field="n", wait=60):
@@ -436,8 +434,8 @@ def until_one_replica_answers(cluster, read, expected):
     def check():
         assert read() == expected
 
-    series = [(cluster["proxy-1"], FRESH_AT_REPLICAS), (cluster["proxy-1"], FRESH_AT_STREAM_NODES)]
-    series += [(cluster["query-1"], READS), (cluster["query-2"], READS)]
+    series = [(cluster["proxy-1"], FRESH_READS, {"at": at}) for at in ("replica", "stream-node")]
+    series += [(cluster["query-1"], READS, {}), (cluster["query-2"], READS, {})]
     wait_until("one replica answers alone", lambda: counted(check, *series) == [1, 0, 1, 0], timeout=60)
 
 
@@ -483,7 +481,7 @@ def test_a_replica_answers_while_all_stream_nodes_and_log_nodes_are_paused(clust
 
     def is_answered():
         read(wait=60)
-        stale = (cluster["proxy-1"], "holdfast_routing_stale_points_total")
+        stale = (cluster["proxy-1"], "holdfast_routing_stale_points_total", {})
         # On a busy machine a channel may change its owner just now, and the proxy then needs a new point.
         with ExitStack() as stack, suppress(*NO_ANSWER):
             for node in cluster.with_role("stream-node") + cluster.with_role("log-node"):

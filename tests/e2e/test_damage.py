@@ -304,7 +304,7 @@ def test_nothing_of_a_collection_with_a_damaged_manifest_is_lost(intact, start_s
     name = str(path.relative_to(data / "objects"))
     status, said = server.get("/readyz")
     assert status == 200 and f"{intact.victim}/0" in said and name in said
-    assert re.search(r"^holdfast_damaged_shards 1$", server.get("/metrics")[1], re.MULTILINE)
+    assert server.metric("holdfast_damaged_shards") == 1
     for ask in (
         lambda: client.insert(VICTIM, [row(VICTIM, 500)]),
         lambda: client.upsert(VICTIM, [row(VICTIM, 100)]),

@@ -59,10 +59,6 @@ class Shop(Operator):
     def storage(self) -> dict:
         return wait_until("it is measured", lambda: json.loads(self.run("ctl", "status", "--json")).get("storage"))
 
-    def metric(self, series: str) -> float:
-        found = re.search(f"^{re.escape(series)} (.*)", self.server.get("/metrics")[1], re.MULTILINE)
-        return float(found[1]) if found else 0
-
     def restart(self) -> None:
         self.client.close()
         self.server.kill9()
@@ -109,7 +105,7 @@ def test_a_trim_frees_the_history_and_spares_snapshots_and_branches(open_shop, t
     assert not shop.has(3)
     sizes = {name: shop.storage()[f"{name}_bytes"] // MIB for name in ["live", "window", "archive", "backups"]}
     assert sizes == {"live": 2, "window": 0, "archive": 0, "backups": 1}
-    assert shop.metric('holdfast_store_bytes{purpose="live"}') // MIB == 2
+    assert shop.server.metric("holdfast_store_bytes", purpose="live") // MIB == 2
     assert re.search(r"live 2\.\d MiB(.|\n)*local disk: .* free of", shop.run("ctl", "status"))
     assert done["history_from"] in shop.run("history", "books")
     shop.assert_refused("books", then)
@@ -178,7 +174,7 @@ def test_the_oldest_history_goes_when_it_exceeds_its_limit(open_shop):
         if version < 4:
             wait_until("it is flushed for a base", lambda v=version: shop.has(v, "objects/data"))
     wait_until("it warns", lambda: "history_bytes_max" in (shop.storage()["warning"] or ""))
-    assert shop.metric('holdfast_history_trims_total{reason="limit"}') == 1
+    assert shop.server.metric("holdfast_history_trims_total", reason="limit") == 1
     assert not shop.has(1, "objects/archive")
     assert shop.has(3, "objects/archive")
     assert moments[0][:23] < shop.storage()["history_from"] < moments[3]
@@ -191,7 +187,7 @@ def test_a_disk_that_fills_up_loses_history_and_no_write(open_shop, small_disk):
     shop.make("books")
     for version in range(1, 61):
         shop.write("books", version)
-    wait_until("it counts", lambda: shop.metric('holdfast_history_trims_total{reason="disk"}'))
+    wait_until("it counts", lambda: shop.server.metric("holdfast_history_trims_total", reason="disk"))
     assert re.search("WARN.*history was given up, because the disk is nearly full", shop.server.tail(10_000))
     shop.restart()
     assert shop.version("books") == 60

@@ -1,7 +1,6 @@
 """Imports in a cluster, whose workers share the rows."""
 
 import json
-import re
 
 import numpy as np
 import pyarrow as pa
@@ -67,9 +66,9 @@ class World:
 
     def rows(self, step):
         """How many rows the coordinator's process and each worker have checked or written."""
-        series = rf'holdfast_import_rows_total{{.*step="{step}".*}} (\d+)'
-        pages = [node.get("/metrics")[1] if node.running() else "" for node in (self.main, *self.workers)]
-        return np.array([sum(map(int, re.findall(series, page))) for page in pages])
+        nodes = (self.main, *self.workers)
+        counts = [it.metric("holdfast_import_rows_total", step=step) if it.running() else 0 for it in nodes]
+        return np.array(counts, dtype=int)
 
 
 @pytest.fixture

@@ -40,13 +40,8 @@ def status(server: Server, name: str = "shop") -> dict:
     return next(it for it in keys(server, "status")["databases"] if it["name"] == name)
 
 
-def metric(server: Server, series: str) -> float:
-    lines = server.get("/metrics")[1].splitlines()
-    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"holdfast_{series}"))
-
-
 def wait_for_locked(server: Server, count: int) -> None:
-    wait_until(f"{count} databases are locked", lambda: metric(server, "databases_locked") == count, 120)
+    wait_until(f"{count} databases are locked", lambda: server.metric("holdfast_databases_locked") == count, 120)
 
 
 def shop(server: Server):
@@ -74,8 +69,9 @@ def test_a_revocation_locks_a_database_and_an_outage_does_not(start_server, serv
         assert "typo" not in client.list_databases()
 
         service.set_down(True)
-        wait_until("checks have failed", lambda: metric(server, 'root_key_requests_total{outcome="outage"') >= 3, 120)
-        assert (metric(server, "databases_key_unreachable"), status(server)["state"]) == (1, "unlocked")
+        checks = "holdfast_root_key_requests_total"
+        wait_until("checks have failed", lambda: server.metric(checks, outcome="outage") >= 3, 120)
+        assert (server.metric("holdfast_databases_key_unreachable"), status(server)["state"]) == (1, "unlocked")
         client.upsert("books", markers.rows([0]))
         markers.check(client, "books", ROWS)
         service.set_down(False)

@@ -1,7 +1,5 @@
 """A collection that is larger than the cache is read from the bucket by ranges."""
 
-import re
-
 import numpy as np
 import pytest
 from pymilvus import DataType, MilvusClient, MilvusException
@@ -84,10 +82,6 @@ def _answers(client):
     }
 
 
-def _metric(server, series):
-    return sum(map(float, re.findall(rf"^holdfast_storage_{series} (\S+)$", server.get("/metrics")[1], re.M)))
-
-
 def test_answers_are_the_same_cold_and_with_a_damaged_cache_and_never_short(bucket, start_server):
     env, proxy = bucket
     server = start_server(env=env)
@@ -103,14 +97,14 @@ def test_answers_are_the_same_cold_and_with_a_damaged_cache_and_never_short(buck
     client = MilvusClient(server.uri)
     client.load_collection("c")
     assert _answers(client) == hot
-    assert _metric(server, "block_evictions_total") > 0
-    assert _metric(server, "cache_bytes") <= CACHE
+    assert server.metric("holdfast_storage_block_evictions_total") > 0
+    assert server.metric("holdfast_storage_cache_bytes") <= CACHE
 
     blocks = server.data_dir / "cache" / "blocks"
     with blocks.open("r+b") as file:
         file.write(b"\xff" * blocks.stat().st_size)
     assert _answers(client) == hot
-    assert _metric(server, r'damaged_blocks_total\{from="cache"\}') > 0
+    assert server.metric("holdfast_storage_damaged_blocks_total", **{"from": "cache"}) > 0
 
     cached = client.get("c", [3], output_fields=["text"])
     proxy.unavailable_for = ("GET", "HEAD")

@@ -130,7 +130,7 @@ def test_a_full_disk_of_a_log_node_is_a_warning_and_a_metric(small_disk, tmp_pat
     }
 
     def is_full():
-        return "\nholdfast_log_node_disk_full 1\n" in node.get("/metrics")[1]
+        return node.metric("holdfast_log_node_disk_full") == 1
 
     def ctl(*words):
         return run_holdfast("ctl", "--etcd", cluster.etcd.endpoint, "wal", *words)
@@ -169,8 +169,7 @@ def in_memory_group():
 
 def test_the_memory_limit_of_the_cgroup_is_respected(in_memory_group, start_server):
     server = start_server(wrapper=in_memory_group)
-    budget = re.search(r"^holdfast_runtime_memory_budget_bytes (\d+)$", server.get("/metrics")[1], re.MULTILINE)
-    assert int(budget.group(1)) == 512 << 20
+    assert server.metric("holdfast_runtime_memory_budget_bytes") == 512 << 20
     server.stop()
 
 

@@ -157,7 +157,7 @@ def test_status_and_metrics_show_role_term_and_lag(regions):
     table = r"\nwest .* standby +\d+ +[\d.]+ s, .*\neast .* primary "
     wait_until("both sites are shown", lambda: re.search(table, west.operate("region", "status")), TIMEOUT)
     assert east.region("status")["groups"][0]["role"] == "primary"
-    wait_until("the role is a metric", lambda: west.metric('holdfast_region_role{group="default",role="standby"}'))
+    wait_until("the role is a metric", lambda: west.metric("holdfast_region_role", group="default", role="standby"))
     wait_until("the term is a metric", lambda: west.metric("holdfast_region_term") >= 1)
     regions.link.cut()
     try:
@@ -235,7 +235,7 @@ def test_a_write_waits_for_a_lost_primary_until_its_site_is_promoted(regions):
     wait_until("the standby notices", lambda: "refused" in west.state()["problem"], TIMEOUT)
     with ThreadPoolExecutor(1) as pool:
         inserting = pool.submit(client.insert, "books", rows([20]), **WAIT)
-        wait_until("the write waits", lambda: west.metric('holdfast_proxy_requests_in_flight{rpc="Insert"}'), TIMEOUT)
+        wait_until("the write waits", lambda: west.metric("holdfast_proxy_requests_in_flight", rpc="Insert"), TIMEOUT)
         client.update_replicate_configuration([], force_promote=True, **WAIT)
         inserting.result()
     assert count(client, "books", "id == 20") == 1

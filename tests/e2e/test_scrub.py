@@ -114,7 +114,7 @@ def test_the_two_buckets_repair_each_other_without_a_restart(start_server, tmp_p
     assert scrub(server)[0] == 1
     assert not gone[0].exists()
     assert "damaged: collection default.books: object man/" in operator.run("ctl", "status")
-    assert re.search(r"^holdfast_scrub_damaged_objects [1-9]", server.get("/metrics")[1], re.MULTILINE)
+    assert server.metric("holdfast_scrub_damaged_objects") > 0
     code, findings = scrub(server, "--repair")
     assert code == 0, findings
     assert {(it["in_second_bucket"], it["object"].partition("/")[0]) for it in findings} == {
@@ -208,9 +208,8 @@ def test_a_full_pass_ends_although_no_run_of_the_server_is_long_enough(start_ser
         return server.log.read_text().count("scrub finished") > 1
 
     def has_read_most() -> bool:
-        read = re.search(r"^holdfast_scrub_read_bytes_total (\d+)", server.get("/metrics")[1], re.MULTILINE)
         # Once the rest is short, the pass may end.
-        return has_finished() or bool(read and int(read[1]) > 0.8 * total)
+        return has_finished() or server.metric("holdfast_scrub_read_bytes_total") > 0.8 * total
 
     for _ in range(20):
         server.kill9()

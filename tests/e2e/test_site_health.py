@@ -126,8 +126,8 @@ def test_a_standby_gets_no_row_after_its_login_is_revoked(tmp_path, start_region
         assert rows(west) == {}
         call(east, "users/revoke_role", userName="west", roleName="admin")
         put(east, [1], "east")
-        refusals = 'holdfast_proxy_requests_total{rpc="FollowRegion",outcome="permission_denied"'
-        wait_until("west has called again", lambda: east.metric(refusals), TIMEOUT)
+        refused = {"rpc": "FollowRegion", "outcome": "permission_denied"}
+        wait_until("west has called again", lambda: east.metric("holdfast_proxy_requests_total", **refused), TIMEOUT)
         assert call(west, "collections/get_stats", collectionName="books")["rowCount"] == 0
         token.write_text(east.login)
         assert rows(west) == {1: "east"}

@@ -79,11 +79,6 @@ def filled(shared_client, module_collection):
     return name
 
 
-def indexes_built(server) -> int:
-    found = re.findall(r"^holdfast_worker_indexes_built_total\S* (\d+)", server.get("/metrics")[1], re.MULTILINE)
-    return sum(map(int, found))
-
-
 @pytest.fixture(scope="module", params=["growing", "flushed"])
 def stage(request, shared_client, filled):
     """The same rows in memory, and in files."""
@@ -272,7 +267,7 @@ def test_texts_are_matched_by_an_index_and_after_a_kill(start_server):
     rows = [{"id": i, "v": [float(i), 0.0], "body": f"word{i % 10} common"} for i in range(1000)]
     client.insert(name, rows[:900])
     client.flush(name)
-    wait_until("a text index is built", lambda: indexes_built(server) > 0)
+    wait_until("a text index is built", lambda: server.metric("holdfast_worker_indexes_built_total") > 0)
     client.insert(name, rows[900:])
 
     def found(client):
