@@ -267,12 +267,13 @@ class Server:
             return refused.code, refused.read().decode()
 
     def metric(self, name: str, /, **labels: str) -> float:
-        """The sum of a metric's series that have these labels; 0 while there is none."""
+        """The value of the series with exactly these labels, in this order; 0 while there is none."""
         status, page = self._metrics_page()
         assert status == 200, page
-        series = re.findall(rf"^{name}(?:{{(.*)}})? (\S+)$", page, re.MULTILINE)
-        wanted = {f'{label}="{value}"' for label, value in labels.items()}
-        return sum(float(value) for given, value in series if wanted <= set(given.split(",")))
+        pairs = ",".join(f'{label}="{value}"' for label, value in labels.items())
+        series = f"{name}{{{pairs}}}" if labels else name
+        found = re.search(rf"^{re.escape(series)} (\S+)$", page, re.MULTILINE)
+        return float(found[1]) if found else 0.0
 
     def _metrics_page(self) -> tuple[int, str]:
         return self.get("/metrics")

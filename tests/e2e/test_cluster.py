@@ -5,7 +5,6 @@ Times are printed, not asserted, because they depend on the machine.
 
 import json
 import os
-import re
 import signal
 import threading
 import time
@@ -538,8 +537,7 @@ def test_the_active_coordinator_compacts_etcd_and_measures_its_size(cluster):
     )
 
     def is_measured():
-        said = cluster.active_coordinator().get("/metrics")[1]
-        return re.search(r"^holdfast_meta_etcd_database_bytes [1-9]", said, re.MULTILINE)
+        return cluster.active_coordinator().metric("holdfast_meta_etcd_database_bytes") >= 1
 
     wait_until("the database is measured", is_measured)
 

@@ -158,7 +158,7 @@ def test_status_and_metrics_show_role_term_and_lag(regions):
     wait_until("both sites are shown", lambda: re.search(table, west.operate("region", "status")), TIMEOUT)
     assert east.region("status")["groups"][0]["role"] == "primary"
     wait_until("the role is a metric", lambda: west.metric("holdfast_region_role", group="default", role="standby"))
-    wait_until("the term is a metric", lambda: west.metric("holdfast_region_term") >= 1)
+    wait_until("the term is a metric", lambda: west.metric("holdfast_region_term", group="default") >= 1)
     regions.link.cut()
     try:
         wait_until("the lag grows", lambda: west.state().get("lag_seconds", 0) > 0.5, TIMEOUT)

@@ -114,7 +114,7 @@ def test_the_two_buckets_repair_each_other_without_a_restart(start_server, tmp_p
     assert scrub(server)[0] == 1
     assert not gone[0].exists()
     assert "damaged: collection default.books: object man/" in operator.run("ctl", "status")
-    assert server.metric("holdfast_scrub_damaged_objects") > 0
+    assert server.metric("holdfast_scrub_damaged_objects") >= 1
     code, findings = scrub(server, "--repair")
     assert code == 0, findings
     assert {(it["in_second_bucket"], it["object"].partition("/")[0]) for it in findings} == {
