@@ -67,17 +67,17 @@ drill-log *flags="--seconds 1800":
 # Upgrade from the release before under load, roll back, upgrade again and finish: just drill-upgrade --old BINARY
 drill-upgrade *flags:
     cargo build -p holdfast
-    .venv/bin/python tests/e2e/upgrade_drill.py {{flags}}
+    tests/e2e/run drills/upgrade_drill.py {{flags}}
 
 # Run two regions over a slow link through seeding, switchovers and failovers: just drill-regions switchover
 drill-regions *flags:
     cargo build --release --bin holdfast
-    HOLDFAST_BIN=target/release/holdfast .venv/bin/python tests/e2e/region_drill.py {{flags}}
+    HOLDFAST_BIN=target/release/holdfast tests/e2e/run drills/region_drill.py {{flags}}
 
 # Run two clusters as sites under load and faults for an hour, and watch for leaks: just soak --minutes 10
 soak *flags:
     cargo build --release -p holdfast -p holdfast-mock-s3
-    HOLDFAST_BIN=target/release/holdfast .venv/bin/python tests/e2e/soak.py {{flags}}
+    HOLDFAST_BIN=target/release/holdfast tests/e2e/run drills/soak.py {{flags}}
 
 # Compare the quorum log with the speed of the hardware: just drill-bench --dir FOLDER
 drill-bench *flags:

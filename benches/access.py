@@ -37,7 +37,7 @@ from pymilvus import MilvusClient
 from pymilvus.grpc_gen import common_pb2, milvus_pb2, milvus_pb2_grpc
 
 PROJECT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(PROJECT / "tests" / "e2e"))
+sys.path.insert(0, str(PROJECT / "tests/e2e/support"))
 
 from certificates import write_certificates  # noqa: E402 - found by the line above
 from channel import open_channel  # noqa: E402

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from pymilvus import MilvusClient
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "e2e"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
 import access
 import inserts

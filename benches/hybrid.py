@@ -33,7 +33,7 @@ from pymilvus.client.abstract import BaseRanker
 from tokenizers import Tokenizer
 
 PROJECT = Path(__file__).resolve().parents[1]
-sys.path.append(str(PROJECT / "tests" / "e2e"))
+sys.path.append(str(PROJECT / "tests/e2e/support"))
 
 from server import Server  # noqa: E402 - found by the line above
 

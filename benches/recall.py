@@ -24,7 +24,7 @@ import numpy as np
 from pymilvus import DataType, MilvusClient
 from pymilvus.client.prepare import Prepare
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "tests" / "e2e"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
 import bulk
 from server import Server

@@ -29,7 +29,7 @@ import grpc
 import numpy as np
 from pymilvus import DataType, MilvusClient
 
-sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/e2e", "benches/ann")]
+sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/e2e/support", "benches/ann")]
 
 import sets
 from server import Server, wait_until

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Literal
 
 PROJECT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(PROJECT / "tests" / "e2e")]
+sys.path[:0] = [str(PROJECT / "tests/e2e/support")]
 
 from cgroup import memory_limited  # noqa: E402 - found by the line above
 from server import Server  # noqa: E402

@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
-sys.path += [str(PROJECT / folder) for folder in ("tests/e2e", "benches/ann", "benches/servers")]
+sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "benches/ann", "benches/servers")]
 
 import sets  # noqa: E402 - found by the line above
 from cases import CASES, Bench  # noqa: E402

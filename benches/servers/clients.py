@@ -26,7 +26,7 @@ from pymilvus.client.utils import check_status
 from pymilvus.grpc_gen import common_pb2, milvus_pb2
 from workload import EF_CONSTRUCTION, TAGS, TEXT_BYTES, M, Search, fields_of
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "tests" / "e2e"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/e2e/support"))
 
 import bulk
 from server import wait_until

@@ -14,18 +14,24 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from client_polling import poll_sooner  # noqa: F401 - a fixture of all tests
+from cluster import Etcd
 from pymilvus import DataType, MilvusClient
 from pymilvus.client import ts_utils
-from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, inherited_environment, wait_until
+from regions import Regions
+from server import PROJECT, BinaryMissing, ExternalServer, Server, find_binary, inherited_environment
 
 ENDPOINT = os.environ.get("HOLDFAST_ENDPOINT")
 ENDPOINTS = ENDPOINT.split(",") if ENDPOINT else []
 SHARED_FOLDER = "shared"
 _numbers = itertools.count(1)
+
+# A failed assertion in the support code shows its values, as one in a test does.
+pytest.register_assert_rewrite(*{file.stem for file in PROJECT.glob("tests/e2e/support/*.py")} - sys.modules.keys())
 
 # Many tests provoke refusals, and the client would log each with a traceback.
 logging.getLogger("pymilvus").setLevel(logging.CRITICAL + 1)
@@ -66,6 +72,20 @@ def _remove_folders(request, tmp_path_factory):
     if request.session.testsfailed == failed:
         for folder in set(root.iterdir()) - kept:
             shutil.rmtree(folder, ignore_errors=True)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _keep_to_folder(request):
+    """Fails a test that starts more than its folder allows, because the folder decides in which tier it runs."""
+
+    def belongs_in(folder):
+        return lambda *_, **__: pytest.fail(f"a test that starts these processes belongs in tests/e2e/{folder}")
+
+    with pytest.MonkeyPatch.context() as patch:
+        if request.path.parent.name in ("api", "standalone"):
+            patch.setattr(Etcd, "start", belongs_in("cluster"))
+            patch.setattr(Regions, "__init__", belongs_in("sites"))
+        yield
 
 
 @pytest.fixture(scope="session")
@@ -233,24 +253,6 @@ def module_collection(shared_client, request):
         shared_client.drop_collection(made)
 
 
-def wait_for_indexes(client, name):
-    """Waits until all flushed rows are indexed and all segments are searched with an index. At least one index must have
-    files.
-    """
-
-    def pending():
-        return [i for i in client.list_indexes(name) if client.describe_index(name, i)["pending_index_rows"]]
-
-    wait_until(f"all indexes of {name} are built", lambda: not pending())
-    client.refresh_load(name)
-
-    def served():
-        segments = client._get_connection().get_query_segment_info(name)
-        return segments and all(segment.index_name for segment in segments)
-
-    wait_until(f"all segments of {name} are served with an index", served)
-
-
 @pytest.fixture
 def simple(client, name):
     """A loaded, empty collection: int64 key `id`, `vector` with 4 floats and metric L2, int64 `n`, Strong reads."""
@@ -262,8 +264,3 @@ def simple(client, name):
     index.add_index("vector", index_type="FLAT", metric_type="L2")
     client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
     return name
-
-
-def simple_rows(ids):
-    """Rows for `simple`. All values follow from the key."""
-    return [{"id": i, "vector": [float(i), 1.0, 0.5, -float(i)], "n": i * 10} for i in ids]

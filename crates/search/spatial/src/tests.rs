@@ -1,5 +1,5 @@
 //! Cases that decide between the relations, and shapes that must not take long. Random cases are
-//! compared with Shapely in `tests/e2e/test_geometry.py`.
+//! compared with Shapely in `tests/e2e/api/test_geometry.py`.
 
 use std::f64::consts::TAU;
 

@@ -1,4 +1,4 @@
-//! Calls at a site whose role changes. `tests/e2e/test_regions.py` has real sites.
+//! Calls at a site whose role changes. `tests/e2e/sites/test_regions.py` has real sites.
 
 use std::pin::pin;
 

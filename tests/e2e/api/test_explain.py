@@ -1,0 +1,68 @@
+"""The search parameter `explain`."""
+
+import bulk
+import numpy as np
+import pytest
+from indexes import wait_for_indexes
+from pymilvus import DataType
+
+
+def fill(client, name, index_type, **params):
+    """A collection with 6,000 indexed rows. Returns their vectors, and 20 more."""
+    schema = client.create_schema()
+    schema.add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("v", DataType.FLOAT_VECTOR, dim=32)
+    index = client.prepare_index_params()
+    index.add_index("v", index_type=index_type, metric_type="L2", params=params)
+    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
+    vectors = np.random.default_rng(1).standard_normal((6_020, 32), dtype=np.float32)
+    bulk.insert(client, name, 0, vectors[:6_000])
+    client.flush(name)
+    wait_for_indexes(client, name)
+    return vectors
+
+
+def test_a_search_says_what_it_did_in_each_segment(client, name):
+    vectors = fill(client, name, "HNSW", efConstruction=32)
+    bulk.insert(client, name, 6_000, vectors[6_000:])
+
+    def explain(text):
+        asked = {"filter": text, "limit": 3, "output_fields": ["v"]}
+        hits = client.search(name, [vectors[7]], search_params={"params": {"ef": 64, "explain": True}}, **asked)[0]
+        plain = client.search(name, [vectors[7]], search_params={"params": {"ef": 64}}, **asked)[0]
+        assert [(h["id"], h["entity"]["v"]) for h in hits] == [(h["id"], h["entity"]["v"]) for h in plain]
+        assert "$explain" not in plain[0]["entity"]
+        assert hits[1]["entity"]["$explain"] is None
+        return {work["state"]: work for work in hits[0]["entity"]["$explain"]}
+
+    for text, sealed, growing in (
+        ("", ("graph", 6_000), ("exact scan", 20)),
+        ("id % 10 == 0", ("code scan", 600), ("exact scan", 2)),
+        ("id < 50", ("exact scan", 50), ("skipped", 0)),
+    ):
+        found = {state: (w["rows"], w["method"], w["rows_passed"]) for state, w in explain(text).items()}
+        assert found == {"sealed": (6_000, *sealed), "growing": (20, *growing)}, text
+    work = explain("")
+    assert 64 < work["sealed"]["distances"] < 6_000
+    assert work["sealed"]["microseconds"] > 0
+    assert work["growing"]["distances"] == 20
+
+
+@pytest.mark.parametrize(
+    ("index_type", "effort"), [("AUTOINDEX", "ef"), ("IVF_SQ8", "nprobe"), ("DISKANN", "search_list")]
+)
+def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort(client, name, index_type, effort):
+    vectors = fill(client, name, index_type, layout="fast")
+    described = client.describe_index(name, "v")
+    assert described["served_by"] == "HNSW (M 16, efConstruction 200, layout fast)"
+    assert "served_by" not in client.describe_index(name, ""), "a listing shows what was asked for"
+    # Tools copy a definition from its description.
+    again = client.prepare_index_params()
+    again.add_index("v", **{key: described[key] for key in ("index_type", "metric_type", "layout", "served_by")})
+    client.create_index(name, again)
+
+    def distances(**params):
+        hits = client.search(name, [vectors[7]], search_params={"params": params | {"explain": True}})[0]
+        return hits[0]["entity"]["$explain"][0]["distances"]
+
+    assert distances(**{effort: 200}) > 1.5 * distances(ef=64)

@@ -1,0 +1,133 @@
+"""Recall targets, and the recall that the server measures."""
+
+import re
+
+import bulk
+import numpy as np
+import pytest
+from indexes import wait_for_indexes
+from pymilvus import AnnSearchRequest, DataType, MilvusException, RRFRanker
+from server import wait_until
+
+RNG = np.random.default_rng(1)
+#: Rows in 100 clusters, and then queries like them.
+VECTORS = (RNG.normal(size=(100, 48))[RNG.integers(0, 100, 12_300)] + 0.6 * RNG.normal(size=(12_300, 48))).astype("f")
+ROWS, OWN = VECTORS[:12_000], VECTORS[12_000:]
+#: The hits of these queries are in several clusters.
+MEANS, PAIRS = (ROWS[RNG.integers(0, len(ROWS), (300, count))].mean(axis=1) for count in (5, 2))
+
+
+def fill(client, name, rows, index_type, metric="L2", **params):
+    schema = client.create_schema().add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("v", DataType.FLOAT_VECTOR, dim=rows.shape[1])
+    index = client.prepare_index_params()
+    index.add_index("v", index_type=index_type, metric_type=metric, params=params)
+    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
+    bulk.insert(client, name, 0, rows)
+    client.flush(name)
+    wait_for_indexes(client, name)
+    wait_until("the index is searched", lambda: work(client, name, rows[:1])["method"] != "exact scan")
+
+
+def search(client, name, queries, text="", **params):
+    return client.search(name, list(queries), filter=text, limit=10, search_params={"params": params})
+
+
+def work(client, name, queries, **params):
+    return max(
+        search(client, name, queries, explain=True, **params)[0][0]["entity"]["$explain"], key=lambda w: w["rows"]
+    )
+
+
+def recalls(answers, distances):
+    best = np.argpartition(distances, 9)[:, :10]
+    return np.array([np.isin(hits.ids, true).sum() / 10 for hits, true in zip(answers, best, strict=True)])
+
+
+def l2(queries, rows=ROWS):
+    return (rows.astype("d") ** 2).sum(axis=1) - 2 * queries.astype("d") @ rows.T
+
+
+@pytest.fixture(scope="module")
+def graph(shared_client, module_collection):
+    """Gets too few queries for the server to measure and correct them."""
+    fill(shared_client, module_collection, ROWS, "HNSW", efConstruction=64)
+    return module_collection
+
+
+@pytest.mark.parametrize(("index_type", "params"), [("HNSW", {"M": 8, "layout": "fast"}), ("IVF_RABITQ", {})])
+def test_targets_hold_from_the_first_query_also_for_queries_unlike_the_rows(client, name, index_type, params):
+    fill(client, name, ROWS, index_type, **params)
+    # The bounds allow for chance: a small index has few samples, and graphs differ from build to build.
+    for queries in (MEANS, OWN):
+        distances = l2(queries)
+        assert recalls(search(client, name, queries), distances).mean() >= 0.93
+        assert recalls(search(client, name, queries, recall=0.999), distances).mean() >= 0.97
+        assert recalls(search(client, name, queries, "id < 8000"), distances[:, :8_000]).mean() >= 0.93
+
+
+def test_the_parameter_comes_before_level_and_the_property_and_ef_before_all(client, graph):
+    def distances(**params):
+        return work(client, graph, MEANS[:10], **params)["distances"]
+
+    low, usual = distances(recall=0.7), distances()
+    assert low < usual == distances(recall=0.98) == distances(level=5) == distances(level=0)
+    assert distances(level=1) == distances(recall=0.9) < distances(level=10)
+    assert distances(recall=0.7, level=10) == low
+    assert distances(ef=20, recall=1) == distances(ef=20)
+    assert work(client, graph, MEANS[:1], recall=1)["method"] == "exact scan"
+    client.alter_collection_properties(graph, {"search.recall": 0.7})
+    assert (distances(), distances(level=5)) == (low, usual)
+    client.drop_collection_properties(graph, ["search.recall"])
+
+
+def test_impossible_targets_are_refused(client, graph):
+    for key, value in (("recall", 0), ("recall", 95), ("recall", "NaN"), ("recall", "high"), ("level", "high")):
+        with pytest.raises(MilvusException, match=f"param '{key}'"):
+            search(client, graph, OWN[:1], **{key: value})
+    with pytest.raises(MilvusException, match="above 0, and at most 1"):
+        client.alter_collection_properties(graph, {"search.recall": 95})
+
+
+def test_a_search_returns_its_recall_on_request(client, graph):
+    queries, params = PAIRS[:30], {"ef": 10, "enable_recall_calculation": True}
+    answers = search(client, graph, queries, **params)
+    true = recalls(answers, l2(queries))
+    assert list(answers.recalls) == pytest.approx(true) and true.mean() < 1
+    hybrid = client.hybrid_search(graph, [AnnSearchRequest(list(queries), "v", {"params": params}, 10)], RRFRanker())
+    assert list(hybrid.recalls) == pytest.approx(true)
+    assert search(client, graph, queries[:1]).recalls is None
+
+
+@pytest.mark.process
+def test_live_queries_are_measured_and_their_effort_is_corrected(server, client, name):
+    def metric(ending, effort):
+        lines = re.findall(rf"^holdfast_collection_recall{ending}{{(.*)}} (\S+)$", server.get("/metrics")[1], re.M)
+        return next((float(value) for of, value in lines if f'"{name}"' in of and f'"{effort}"' in of), None)
+
+    fill(client, name, ROWS, "HNSW", efConstruction=100)
+    assert metric("", "target") is None
+    # The queries that the index misjudges most.
+    first = recalls(search(client, name, PAIRS[:200], recall=0.9), l2(PAIRS[:200]))
+    hard = np.tile(PAIRS[np.argsort(first)[:20]], (5, 1))
+    assert np.sort(first)[:20].mean() < 0.8
+
+    def is_corrected():
+        return recalls(search(client, name, hard, recall=0.9), l2(hard)).mean() >= 0.85
+
+    wait_until("the hard queries are near their target", is_corrected, timeout=180)
+    assert metric("_correction", "target") > 1
+    assert metric("_target", "target") == pytest.approx(0.9)
+
+    same = np.tile(hard[0], (300, 1))
+    true = recalls(search(client, name, same, ef=10)[:1], l2(same[:1]))[0]
+    wait_until("a fixed effort is measured", lambda: metric("_samples_total", "fixed"))
+    assert metric("", "fixed") == pytest.approx(true)
+
+
+def test_lists_with_long_rows_do_not_displace_the_list_of_the_query(client, name):
+    rows = ROWS.copy()
+    rows[::150] *= 5
+    fill(client, name, rows, "DISKANN", "IP")
+    assert recalls(search(client, name, OWN, nprobe=12), -OWN @ rows.T).mean() >= 0.95
+    assert recalls(search(client, name, OWN), -OWN @ rows.T).mean() >= 0.95

@@ -1,0 +1,19 @@
+"""The archives in `tests/released/`, which hold the data that released versions have stored."""
+
+import tarfile
+from pathlib import Path
+
+from server import PROJECT
+
+RELEASED = PROJECT / "tests" / "released"
+#: The commits of the releases, oldest first.
+VERSIONS = ("56486f7", "383e80d7", "b55654ea", "f709db80")
+#: The first release had no backups, texts or users.
+LATER_VERSIONS = VERSIONS[1:]
+
+
+def unpack(name: str, folder: Path) -> Path:
+    """Unpacks an archive. Blocks of zeros, such as those of preallocated files, take no space."""
+    with tarfile.open(RELEASED / f"{name}.tar.xz") as archive:
+        archive.extractall(folder, filter="data")
+    return folder

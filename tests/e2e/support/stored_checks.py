@@ -1,0 +1,219 @@
+"""What a released version has stored opens with this one, whole and unchanged, and so does a backup of it.
+
+Each archive in `tests/released/` is what was left when a server with the data of `stored_data.py` and
+`stored_texts.py` was killed, or a backup of that server.
+"""
+
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import numpy as np
+import pytest
+import stored_texts
+from cluster import ALL_ROLES, run_cluster, share_folder
+from exact import assert_hits, best, recall, scores, sparse_scores
+from pymilvus import MilvusClient
+from released import LATER_VERSIONS, unpack
+from server import Server, run_holdfast
+from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
+
+
+@contextmanager
+def standalone(folder: Path, version: str | None, servers: list[Server]):
+    """A standalone server with stored data: that of a released version, or its own after a `kill -9`."""
+    folder.mkdir(exist_ok=True)
+    server = Server(folder / "data", folder / "log")
+    servers.append(server)
+    if version:
+        unpack(f"standalone-{version}", server.data_dir)
+    else:
+        store(server.start().uri)
+        server.kill9()
+    try:
+        yield server.start(), server.restart
+    finally:
+        servers.remove(server)
+        if server.running():
+            server.kill9()
+
+
+@contextmanager
+def cluster(folder: Path, version: str, servers: list[Server]):
+    """The cluster that a released version has stored: three processes with all roles, and their etcd."""
+    unpack(f"cluster-{version}", folder)
+    with run_cluster(folder, ALL_ROLES, servers, share_folder) as running:
+
+        def restart():
+            for node in running.nodes:
+                node.stop()
+            running.start_missing()
+
+        yield running.nodes[0], restart
+
+
+@contextmanager
+def restored(folder: Path, version: str | None, servers: list[Server]):
+    """A new server made from a backup of such a server, which was running."""
+    with standalone(folder / "before", version, servers) as (server, _):
+        create = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
+        done = run_holdfast(*create, timeout=120)
+        assert done.returncode == 0, done.stderr
+        # This is after the backup, so it must not come back.
+        with closing(MilvusClient(server.uri)) as client:
+            client.delete("stored", filter="id >= 0")
+    with bootstrapped(folder, servers) as opened:
+        yield opened
+
+
+@contextmanager
+def backup(folder: Path, version: str, servers: list[Server]):
+    """A new server made from the backup that a released version has written."""
+    unpack(f"backup-{version}", folder / "backups")
+    with bootstrapped(folder, servers) as opened:
+        yield opened
+
+
+@contextmanager
+def bootstrapped(folder: Path, servers: list[Server]):
+    """A new server made from the backup `backups/all` in a folder."""
+    data = folder / "restored"
+    done = run_holdfast("bootstrap", "--from", str(folder / "backups" / "all"), "--data-dir", str(data), timeout=120)
+    assert done.returncode == 0, done.stderr
+    server = Server(data, folder / "restored.log")
+    servers.append(server)
+    try:
+        yield server.start(), server.restart
+    finally:
+        servers.remove(server)
+        if server.running():
+            server.kill9()
+
+
+def stored_fixture(versions):
+    """Makes the fixture `stored`, with a case for each way to open the data of each version. `None` stands for the
+    binary under test.
+    """
+    cases = {}
+    for version in versions:
+        kinds = [standalone, restored]
+        if version:
+            kinds.append(cluster)
+        if version in LATER_VERSIONS:
+            kinds.append(backup)
+        cases |= {f"{kind.__name__} {version or 'this version'}": (kind, version) for kind in kinds}
+
+    @pytest.fixture(scope="module", params=cases)
+    def stored(request, tmp_path_factory, _servers):
+        """A server with the stored data, a function that restarts it, and its case."""
+        kind, version = cases[request.param]
+        with kind(tmp_path_factory.mktemp("stored"), version, _servers) as opened:
+            yield *opened, kind, version
+
+    return stored
+
+
+def readable(found: dict) -> dict:
+    """A row from pymilvus in the form in which it was written."""
+    return found | {
+        "v": np.asarray(found["v"], np.float32).tolist(),
+        "b": b"".join(found["b"]) if isinstance(found["b"], list) else found["b"],
+        "s": dict(found["s"]),
+        "arr": list(found["arr"]),
+    }
+
+
+class StoredDataChecks:
+    """The tests that a module inherits after it has defined the fixture `stored`."""
+
+    @pytest.fixture
+    def client(self, stored):
+        """A client of the server."""
+        with closing(MilvusClient(stored[0].uri)) as made:
+            yield made
+
+    def test_every_row_has_its_values(self, client):
+        found = client.query("stored_alias", filter="id >= 0", output_fields=["*"], limit=ROWS)
+        assert sorted(r["id"] for r in found) == ALIVE
+        for one in found:
+            assert readable(one) == row(one["id"], int(one["id"] in UPSERTED))
+
+    @pytest.mark.parametrize(
+        ("filter", "passes"),
+        [
+            ('name like "Zoë 5 %"', lambda i: i % 97 == 5),
+            ("n < -999999999900", lambda i: 3 * i < 100),
+            ('j["a"]["b"] == 4', lambda i: i % 11 == 4),
+            ("array_contains(arr, 8)", lambda i: i % 9 == 8),
+            ("opt is null", lambda i: i % 5 == 0),
+            ('extra == "dyn12"', lambda i: i % 13 == 12),
+            ("gen == 1", lambda i: i in UPSERTED),
+        ],
+    )
+    def test_filters_find_the_rows(self, client, filter, passes):
+        found = client.query("stored", filter=filter, output_fields=["id"])
+        assert sorted(r["id"] for r in found) == [i for i in ALIVE if passes(i)]
+
+    def test_vectors_find_their_neighbours(self, client):
+        alive = np.isin(np.arange(ROWS), ALIVE)
+        queries = VECTORS[:280:7] + np.float32(0.01)
+        hits = client.search(
+            "stored", queries.tolist(), anns_field="v", limit=10, search_params={"params": {"ef": 128}}
+        )
+        truth = [best(scores(VECTORS, query, "L2"), "L2", 10, alive).tolist() for query in queries]
+        assert recall([[hit["id"] for hit in one] for one in hits], truth) >= 0.97
+
+        hits = client.search("stored", [BITS[1500].tobytes()], anns_field="b", limit=10)[0]
+        assert_hits(hits, scores(BITS, BITS[1500], "HAMMING"), "HAMMING", 10, allowed=alive)
+
+        sparse = [row(i)["s"] for i in range(ROWS)]
+        hits = client.search("stored", [sparse[1500]], anns_field="s", limit=5)[0]
+        assert_hits(hits, sparse_scores(sparse, sparse[1500]), "IP", 5, allowed=alive)
+
+    def test_definitions_are_complete(self, stored, client):
+        assert sorted(client.list_indexes("stored")) == ["b", "n", "name", "s", "v"]
+        with closing(MilvusClient(stored[0].uri, db_name="other")) as other:
+            assert sorted(other.list_partitions("quick")) == ["_default", "p2"]
+            assert other.query("quick", output_fields=["count(*)"])[0]["count(*)"] == 51
+            found = other.query("quick", filter='id != ""', partition_names=["p2"], output_fields=["id"])
+            assert [r["id"] for r in found] == ["in2"]
+
+    def test_texts_indexes_and_users_answer_as_they_did(self, stored, client):
+        *_, kind, version = stored
+        if version not in LATER_VERSIONS:
+            assert not client.has_collection("texts")
+            return
+        alive, text = stored_texts.ALIVE, stored_texts.text
+
+        def found(filter):
+            return sorted(r["id"] for r in client.query("texts", filter=filter, output_fields=["id"]))
+
+        assert found("text_match(body, 'lot5')") == [i for i in alive if i % 37 == 5]
+        assert found("phrase_match(body, 'mill lot1')") == [i for i in alive if " mill lot1 " in text(i)]
+        munich = [i for i in alive if i % 5 == 3]
+        assert found("text_match(body, 'Mu\u0308nchen')") == munich
+        # The first analyzers end a word at a combining mark, in their index and in fresh rows alike.
+        assert found("text_match(body, 'nchen')") == (munich if version == "383e80d7" else [])
+        assert found("text_match(body, 'नमस्ते')") == [i for i in alive if i % 5 == 4]
+        assert found('j["k"] == 7') == [i for i in alive if i % 19 == 7]
+        assert found("added is not null") == list(range(stored_texts.FLUSHED, stored_texts.ROWS))
+        hits = client.search("texts", ["lot11"], anns_field="terms", limit=100)[0]
+        assert sorted(hit["id"] for hit in hits) == [i for i in alive if i % 37 == 11]
+        hits = client.search("texts", stored_texts.VECTORS[200:220].tolist(), anns_field="v", limit=1)
+        assert [one[0]["id"] for one in hits] == list(range(200, 220))
+        if kind in (standalone, cluster):
+            assert client.describe_user(stored_texts.USER)["roles"] == (stored_texts.ROLE,)
+            (granted,) = client.describe_role(stored_texts.ROLE)["privileges"]
+            assert (granted["privilege"], granted["object_name"]) == ("CollectionReadOnly", "texts")
+
+    def test_new_writes_join_the_old_ones(self, stored):
+        server, restart, *_ = stored
+        new = ROWS + 1
+        with closing(MilvusClient(server.uri)) as client:
+            client.insert("stored", [row(0) | {"id": new}])
+            client.delete("stored", ids=[1, 2999])
+        restart()
+        with closing(MilvusClient(server.uri)) as client:
+            found = client.query("stored", filter="id >= 0", output_fields=["id"], limit=ROWS)
+            assert sorted(r["id"] for r in found) == [i for i in ALIVE if i not in (1, 2999)] + [new]
+            client.delete("stored", ids=[new])
+            client.upsert("stored", [row(1), row(2999)])
