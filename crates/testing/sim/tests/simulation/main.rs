@@ -5,7 +5,7 @@ mod model;
 use std::{path::Path, process::ExitCode};
 
 use holdfast_sim::{
-    Record, Scenario,
+    Plan, Record, Scenario, Shape,
     coverage::{self, Coverage},
     run::{Case, Report},
     sweep::{describe_failure, run_child},
@@ -16,6 +16,17 @@ use libtest_mimic::{Arguments, Failed, Trial};
 const SEEDS: &[u64] = &[102, 110, 114];
 /// Three combined nodes.
 const REPEATED_SEEDS: &[u64] = &[101];
+/// The other layouts. Each runs with the first seed that draws it.
+const LAYOUTS: &[(&str, &[Shape])] = &[
+    ("separate_roles", &[Shape::Separate]),
+    ("two_sites", &[Shape::Folder, Shape::Bucket]),
+    (
+        "three_sites",
+        &[Shape::Bucket, Shape::Folder, Shape::Folder],
+    ),
+    ("cluster_as_primary", &[Shape::Combined, Shape::Folder]),
+    ("cluster_as_standby", &[Shape::Folder, Shape::Combined]),
+];
 
 fn main() -> ExitCode {
     let mut trials = model::trials();
@@ -34,6 +45,11 @@ fn main() -> ExitCode {
         };
         trials.push(Trial::test(format!("seed::{seed}"), move || {
             pass(&case).map(drop)
+        }));
+    }
+    for (name, sites) in LAYOUTS {
+        trials.push(Trial::test(format!("layout::{name}"), || {
+            first_seed_passes(sites)
         }));
     }
     for &seed in REPEATED_SEEDS {
@@ -78,6 +94,15 @@ fn a_missing_event_names_its_operation() {
         });
         assert_eq!(coverage.missing_operation(), operation);
     }
+}
+
+fn first_seed_passes(sites: &[Shape]) -> Result<(), Failed> {
+    let seed = (0..10_000).find(|seed| Plan::draw(*seed).layout.sites == sites);
+    let case = Case {
+        seed: seed.ok_or("no seed draws this layout")?,
+        ..Case::default()
+    };
+    pass(&case).map(drop)
 }
 
 fn same_hash_twice(seed: u64) -> Result<(), Failed> {
