@@ -1,5 +1,5 @@
 //! See `holdfast_fuzz::segment::columns`.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 libfuzzer_sys::fuzz_target!(init: holdfast_fuzz::caught::allow(), |input: &[u8]| {
     holdfast_fuzz::segment::columns(input);

@@ -1,5 +1,5 @@
 //! See `holdfast_fuzz::log::record`.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 libfuzzer_sys::fuzz_target!(init: holdfast_fuzz::caught::allow(), |input: &[u8]| {
     holdfast_fuzz::log::record(input);

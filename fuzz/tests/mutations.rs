@@ -11,7 +11,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use holdfast_fuzz as fuzz;
+// The files in `fuzz_targets/` are compiled into this test, with the macro below in place of libFuzzer's.
+extern crate self as libfuzzer_sys;
+
+/// Defines the function `target`. `init` only replaces libFuzzer's panic hook, so it is not called.
+macro_rules! fuzz_target {
+    (init: $init:expr, $($target:tt)*) => {
+        const _: fn() = || $init;
+        $crate::fuzz_target!($($target)*);
+    };
+    (|$input:ident: &[u8]| $body:block) => {
+        pub(crate) fn target($input: &[u8]) $body
+    };
+}
+use fuzz_target;
 
 /// Maximum length of an input.
 const BYTES_MAX: usize = 64 << 10;
@@ -214,49 +227,54 @@ fn run(target: &str, form: Form, test: fn(&[u8])) {
 }
 
 macro_rules! targets {
-    ($($name:ident: $form:expr, $test:path;)*) => {
+    ($($name:ident: $form:expr;)*) => {
+        #[path = "../fuzz_targets"]
+        mod targets {
+            $(pub(crate) mod $name;)*
+        }
+
         $(
             #[test]
             fn $name() {
-                run(stringify!($name), $form, $test);
+                run(stringify!($name), $form, targets::$name::target);
             }
         )*
     };
 }
 
 targets! {
-    filter_expression: Form::Text, fuzz::filter::expression;
-    wal_record: Form::Edits { head: 0 }, fuzz::log::record;
-    wal_log: Form::Edits { head: 0 }, fuzz::log::directory;
-    journal_record: Form::Edits { head: 1 }, fuzz::journal::record;
-    journal_open: Form::Edits { head: 1 }, fuzz::journal::directory;
-    segment_columns: Form::Edits { head: 1 }, fuzz::segment::columns;
-    segment_keys: Form::Edits { head: 1 }, fuzz::segment::keys;
-    segment_deletes: Form::Edits { head: 1 }, fuzz::segment::deletes;
-    sealed_open: Form::Edits { head: 1 }, fuzz::segment::whole;
-    index_hnsw: Form::Edits { head: 1 }, fuzz::index::hnsw;
-    index_ivf: Form::Edits { head: 1 }, fuzz::index::ivf;
-    index_sparse: Form::Edits { head: 1 }, fuzz::index::sparse;
-    index_scalar: Form::Edits { head: 1 }, fuzz::index::scalar;
-    text_index: Form::Edits { head: 0 }, fuzz::text::index;
-    text_analyzer: Form::Text, fuzz::text::analyzer;
-    import_text: Form::Text, fuzz::import::text;
-    import_numpy: Form::Bytes, fuzz::import::numpy;
-    import_parquet: Form::Bytes, fuzz::import::parquet;
-    manifest_decode: Form::Edits { head: 0 }, fuzz::stored::manifest;
-    pointer_decode: Form::Edits { head: 0 }, fuzz::stored::pointer;
-    delete_log: Form::Edits { head: 1 }, fuzz::stored::delete_log;
-    encrypted_object: Form::Edits { head: 0 }, fuzz::stored::encrypted_object;
-    archive_object: Form::Edits { head: 1 }, fuzz::stored::archive_object;
-    catalog_decode: Form::Edits { head: 1 }, fuzz::stored::catalog;
-    proto_field_data: Form::Bytes, fuzz::wire::field_data;
-    placeholder: Form::Edits { head: 1 }, fuzz::wire::placeholder;
-    proto_schema: Form::Bytes, fuzz::wire::schema;
-    proto_template: Form::Bytes, fuzz::wire::template;
-    geometry_forms: Form::Bytes, fuzz::geometry::forms;
-    index_rtree: Form::Bytes, fuzz::geometry::rtree;
-    node_request: Form::Bytes, fuzz::node::request;
-    log_node: Form::Bytes, fuzz::node::log_node;
-    keyring_decode: Form::Bytes, fuzz::keyring::decode;
-    schedule_text: Form::Text, fuzz::schedule::texts;
+    filter_expression: Form::Text;
+    wal_record: Form::Edits { head: 0 };
+    wal_log: Form::Edits { head: 0 };
+    journal_record: Form::Edits { head: 1 };
+    journal_open: Form::Edits { head: 1 };
+    segment_columns: Form::Edits { head: 1 };
+    segment_keys: Form::Edits { head: 1 };
+    segment_deletes: Form::Edits { head: 1 };
+    sealed_open: Form::Edits { head: 1 };
+    index_hnsw: Form::Edits { head: 1 };
+    index_ivf: Form::Edits { head: 1 };
+    index_sparse: Form::Edits { head: 1 };
+    index_scalar: Form::Edits { head: 1 };
+    text_index: Form::Edits { head: 0 };
+    text_analyzer: Form::Text;
+    import_text: Form::Text;
+    import_numpy: Form::Bytes;
+    import_parquet: Form::Bytes;
+    manifest_decode: Form::Edits { head: 0 };
+    pointer_decode: Form::Edits { head: 0 };
+    delete_log: Form::Edits { head: 1 };
+    encrypted_object: Form::Edits { head: 0 };
+    archive_object: Form::Edits { head: 1 };
+    catalog_decode: Form::Edits { head: 1 };
+    proto_field_data: Form::Bytes;
+    placeholder: Form::Edits { head: 1 };
+    proto_schema: Form::Bytes;
+    proto_template: Form::Bytes;
+    geometry_forms: Form::Bytes;
+    index_rtree: Form::Bytes;
+    node_request: Form::Bytes;
+    log_node: Form::Bytes;
+    keyring_decode: Form::Bytes;
+    schedule_text: Form::Text;
 }

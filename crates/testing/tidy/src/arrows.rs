@@ -147,6 +147,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     // A specification: it shares no code with the product. A separate crate because of its one
     // external dependency.
     ("wal-model", ""),
+    // Has no code. Its dependencies give all test builds the same features.
+    ("features", "*"),
 ];
 
 /// Checks the dependencies of a workspace, as `cargo metadata --no-deps` describes them. Returns

@@ -18,7 +18,7 @@ fn every_invariant_holds_in_every_seed() {
         .filter(|run| !run.passed)
         .map(|run| {
             format!(
-                "{}\nrepeat it: cargo run -p holdfast-wal-turmoil -- --seed {} --trace",
+                "{}\nrepeat it: just turmoil --seed {} --trace",
                 run.output, run.seed
             )
         })
