@@ -11,14 +11,17 @@ test:
 quick:
     scripts/test quick
 
-# Run what CI leaves out, for hours, or parts of it: just release drills upgrade
+# Also run the tests of clusters, sites, earlier releases and the quorum log
+full:
+    scripts/test full
+
+# Test a release build for hours, or run some parts: just release drills upgrade
 release *parts:
     scripts/test release {{parts}}
 
 # Check format, lints and the rules of the repository
 check:
-    cargo fmt --all --check
-    cargo clippy --workspace --all-targets --features holdfast-fuzz/libfuzzer -- -D warnings
+    scripts/test lint
     cargo test -q -p holdfast-tidy
 
 # Run the tests of one crate: just unit expr
@@ -43,11 +46,12 @@ sim *words:
 
 # Run the quorum log on a simulated network: just turmoil --seeds 1000, or just turmoil --seed 17 --trace
 turmoil *words:
-    cargo run -p holdfast-wal-turmoil -- {{words}}
+    cargo build-for-tests -p holdfast-wal-turmoil
+    target/debug/holdfast-wal-turmoil {{words}}
 
 # Break clusters of real processes under load: just drill kill-primary --repeat 20, or just drill all
 drill *words:
-    cargo build -p holdfast -p holdfast-drill
+    cargo build-for-tests -p holdfast -p holdfast-drill
     target/debug/holdfast-drill run {{words}}
 
 # The same with a release build, for figures: just drill-release region-lost --repeat 20
@@ -61,12 +65,12 @@ moments count="500":
 
 # Run log-nodes as processes with random faults, by default for half an hour: just drill-log --seconds 600 --seed 7
 drill-log *flags="--seconds 1800":
-    cargo build -p holdfast -p holdfast-drill
+    cargo build-for-tests -p holdfast -p holdfast-drill
     target/debug/holdfast-drill log-faults {{flags}}
 
 # Upgrade from the release before under load, roll back, upgrade again and finish: just drill-upgrade --old BINARY
 drill-upgrade *flags:
-    cargo build -p holdfast
+    cargo build-for-tests -p holdfast
     tests/e2e/run drills/upgrade_drill.py {{flags}}
 
 # Run two regions over a slow link through seeding, switchovers and failovers: just drill-regions switchover
@@ -145,7 +149,7 @@ format:
 
 # Write the settings page and the files in configs/ again, from the code
 configs:
-    cargo build --bin holdfast
+    cargo build-for-tests -p holdfast
     python3 docs/tools/settings.py "${CARGO_TARGET_DIR:-target}/debug/holdfast"
 
 # Build the manual as a book with search, in target/book. Needs mdbook

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A bare Debian 12 in a temporary folder. scripts/try-service and scripts/try-cargo-install source this file.
+# A bare Debian 12 in a temporary folder. The scripts whose names begin with try- source this file.
 
 if [ "$(id -u)" -ne 0 ]; then
     echo "$0 needs root, for debootstrap and chroot" >&2
@@ -56,4 +56,12 @@ bare_debian() {
 client() {
     python3 -m venv "$work/client"
     "$work/client/bin/pip" install --quiet --disable-pip-version-check --no-compile "$(grep '^pymilvus==' tests/requirements.txt)"
+}
+
+# share_network: lets programs in $root find and trust the package registries as they do on this machine.
+share_network() {
+    local file
+    for file in /etc/hosts /etc/resolv.conf /etc/ssl/certs/ca-certificates.crt /usr/local/share/ca-certificates/*.crt; do
+        [ ! -e "$file" ] || cp "$file" "$root$file"
+    done
 }

@@ -1,0 +1,87 @@
+# shellcheck shell=bash
+# Installs the programs and packages that scripts/test needs.
+
+# What a minimal Debian lacks.
+need_programs() {
+    { command -v git && command -v curl && command -v openssl; } || debian git curl openssl ca-certificates
+}
+
+# The metadata store of a cluster. The tests start their own etcd processes.
+need_etcd() {
+    { command -v etcd && command -v etcdctl; } > /dev/null || debian etcd-server etcd-client || return 1
+    etcd --version | sed -n 1p
+}
+
+# Gives a process a wrong clock.
+need_faketime() {
+    compgen -G '/usr/lib*/faketime/libfaketimeMT.so.1' || compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' || debian libfaketime
+}
+
+# The browser in which the console is tested.
+need_chromium() {
+    command -v chromium || debian chromium fonts-dejavu-core
+}
+
+# Network namespaces and a packet filter, with which the drills cut connections. They need root.
+need_network() {
+    [ "$(id -u)" -ne 0 ] || { command -v ip && command -v nft; } > /dev/null || debian iproute2 nftables
+}
+
+# from_conda NAME "PROGRAM..." PACKAGE...: installs packages of conda-forge in target/NAME, unless the
+# programs are on the PATH. The caller puts target/NAME/bin there.
+from_conda() {
+    local folder=$target/$1 programs
+    read -ra programs <<< "$2"
+    shift 2
+    type -P "${programs[@]}" || micromamba create --yes --quiet --prefix "$folder" -c conda-forge "$@" || {
+        echo "install ${programs[*]}; or micromamba, which gets these from conda-forge: $*" >&2
+        return 1
+    }
+}
+
+make_venv() {
+    local python
+    command -v python3.11 python3 > /dev/null || debian python3-venv || return 1
+    python=$(command -v python3.11 || command -v python3)
+    if [ ! -x .venv/bin/pip ]; then
+        rm -rf .venv
+        if ! "$python" -m venv .venv; then
+            # On Debian this module is in a separate package.
+            rm -rf .venv
+            debian python3-venv || return 1
+            "$python" -m venv .venv || return 1
+        fi
+    fi
+    if ! cmp -s tests/requirements.txt .venv/requirements.installed; then
+        # Debian's pip needs two minutes of CPU time to resolve the versions. Modules are compiled
+        # on first use.
+        .venv/bin/pip install --quiet --disable-pip-version-check pip==26.3.1 || return 1
+        .venv/bin/pip install --quiet --no-compile -r tests/requirements.txt || return 1
+        cp tests/requirements.txt .venv/requirements.installed
+    fi
+    .venv/bin/python --version
+}
+
+# The Milvus SDK for Node, Azurite and the checkers of the console, in the versions of package-lock.json.
+node_packages() {
+    { command -v node && command -v npm; } > /dev/null || debian nodejs npm || return 1
+    local lock=tests/node/package-lock.json installed=tests/node/node_modules/installed.lock
+    if ! cmp -s "$lock" "$installed"; then
+        # Debian's npm fails on the `overrides` of package.json.
+        npx --yes npm@10.9.2 ci --loglevel error --prefix tests/node || return 1
+        cp "$lock" "$installed"
+    fi
+    node --version
+}
+
+# The programs that the end-to-end tests run beside Holdfast.
+need_test_programs() {
+    need_programs || return 1
+    [ -n "${HOLDFAST_ENDPOINT:-}" ] || { need_etcd && need_faketime && need_chromium && need_network; }
+}
+
+install_tools() {
+    step programs need_test_programs
+    step python-packages make_venv
+    step node-packages node_packages
+}

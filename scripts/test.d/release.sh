@@ -1,0 +1,125 @@
+# shellcheck shell=bash
+# The parts of `scripts/test release`, and the record of those that have passed.
+
+# `holdfast copy` from the servers on PyPI, each in an environment of its own.
+copy_drill() {
+    local source folder client sources=()
+    # milvus-lite 3 imports pymilvus without depending on it.
+    client=pymilvus==$(.venv/bin/pip show pymilvus | sed -n 's/^Version: //p')
+    for source in milvus:milvus==2.3.5 lite:milvus-lite==2.5.1 lite:milvus-lite==3.2.2; do
+        folder=$target/copy-sources/${source##*=}
+        .venv/bin/python -m venv "$folder" && "$folder/bin/pip" install --quiet "${source#*:}" "$client" 'setuptools<81' || return 1
+        sources+=("--${source%%:*}" "$folder")
+    done
+    tests/e2e/run drills/copy_drill.py "${sources[@]}"
+}
+
+# Root keys in a real Vault, which takes 400 MB.
+vault_keys() {
+    local PATH=$PATH:$target/vault/bin
+    from_conda vault vault vault=2.0.1 || return 1
+    e2e tests/e2e/external/test_vault.py
+}
+
+# Needs Rust's standard library for that target.
+arm_kernels() {
+    local arm=CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU
+    { command -v aarch64-linux-gnu-gcc && command -v qemu-aarch64; } || debian gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user || return 1
+    env "${arm}_LINKER=aarch64-linux-gnu-gcc" "${arm}_RUNNER=qemu-aarch64 -L /usr/aarch64-linux-gnu" \
+        cargo test -p holdfast-index --lib --target aarch64-unknown-linux-gnu kernel
+}
+
+memcheck() {
+    command -v valgrind || debian valgrind || return 1
+    scripts/memcheck-index && scripts/memcheck-index --asan
+}
+
+# The tests of recovery, with servers that encrypt every database. One is left out, because it
+# renames a collection into another database.
+encrypted() {
+    (umask 077 && head -c 32 /dev/urandom >"$logs/root.key")
+    HOLDFAST_ENCRYPTION__KEY_FILE=$(realpath "$logs/root.key") e2e -k "not every_command_means" \
+        tests/e2e/*/test_{backups,branches,moments,restores,second_bucket,window}*.py
+}
+
+release_parts=(e2e encrypted sdk vault cluster simulation moments log drills regions upgrade copy limits index arm helm package soak)
+
+release_part() {
+    case $1 in
+        e2e) HOLDFAST_LARGE=1 HOLDFAST_ERASURE_OF_LOGS=1 HOLDFAST_GEOMETRY_SHAPES=100 HOLDFAST_ROUND_TRIPS=200 step e2e e2e ;;
+        encrypted)
+            step encrypted encrypted
+            step encrypted-drills "$bin/holdfast-drill" run recovery --encrypted --json "$target/encrypted-drills.json"
+            ;;
+        sdk) step sdk rust_sdk ;;
+        vault) step vault vault_keys ;;
+        cluster)
+            # The other tests would wait behind the large index for the cluster's only worker.
+            step cluster cluster -k "not on_real_embeddings"
+            step secure-cluster cluster --secure -k "not on_real_embeddings"
+            step cluster-recall cluster -k on_real_embeddings
+            ;;
+        simulation) step simulation "$bin/holdfast-sim" --minutes "${HOLDFAST_SWEEP_MINUTES:-60}" ;;
+        moments) HOLDFAST_MOMENTS=500 step moments cargo test -p holdfast-testkit any_moment ;;
+        log)
+            quorum_log
+            step log-faults "$bin/holdfast-drill" log-faults --seconds 600
+            ;;
+        drills) step drills "$bin/holdfast-drill" run all --json "$target/drills.json" ;;
+        regions) step regions tests/e2e/run drills/region_drill.py ;;
+        upgrade) step upgrade tests/e2e/run drills/upgrade_drill.py ;;
+        copy) step copy copy_drill ;;
+        limits) step limits .venv/bin/python benches/limits --bin "$HOLDFAST_BIN" --short ;;
+        index)
+            step awkward-vectors cargo test -p holdfast-index --test awkward -- --ignored
+            step memcheck memcheck
+            ;;
+        arm) step arm arm_kernels ;;
+        helm) step chart chart ;;
+        package) step package scripts/package ;;
+        soak) step soak tests/e2e/run drills/soak.py ;;
+    esac
+}
+
+# release_once PART: runs a part unless it has passed earlier, according to the folder $record.
+release_once() {
+    local failures
+    if [ -e "$record/$1" ]; then
+        echo "$1: passed earlier with this binary" | tee -a "$logs/results"
+        return
+    fi
+    failures=$(wc -l < "$logs/failed")
+    release_part "$1"
+    [ "$(wc -l < "$logs/failed")" -ne "$failures" ] || touch "$record/$1"
+}
+
+# release [PART]...: runs the named parts, or else all that have not yet passed with this binary.
+release() {
+    local part record
+    for part; do
+        [[ " ${release_parts[*]} " == *" $part "* ]] || {
+            echo "there is no part $part; the parts are: ${release_parts[*]}" >&2
+            exit 2
+        }
+    done
+    install_tools
+    step compiler need_compiler
+    if [ -z "${HOLDFAST_BIN:-}" ]; then
+        # At once, because the drills turn on a feature for which the server would be compiled again.
+        step release-build cargo build --release -p holdfast -p holdfast-drill -p holdfast-mock-s3 -p holdfast-sim
+    fi
+    HOLDFAST_BIN=$(realpath "${HOLDFAST_BIN:-$target/release/holdfast}")
+    export HOLDFAST_BIN
+    bin=$(dirname "$HOLDFAST_BIN")
+    record=$target/release-tests/$(sha256sum < "$HOLDFAST_BIN" | cut -c 1-16)
+    mkdir -p "$record"
+    echo "the parts that pass are recorded in $record"
+    for part; do
+        rm -f "$record/$part"
+    done
+    [ $# -gt 0 ] || set -- "${release_parts[@]}"
+    keep_going=1
+    for part; do
+        release_once "$part"
+    done
+}
