@@ -16,10 +16,12 @@
 //! | [`members`] | looks for many values in arrays                      |
 //! | `elements`  | evaluates conditions on the elements of structs      |
 //! | [`ranges`]  | rules out all rows by the ranges of their values     |
+//! | [`dictionary`] | answers conditions without reading the rows       |
 //! | [`json`]    | extracts paths from JSON text                        |
 //! | [`spatial`] | evaluates conditions on geometries                   |
 //! | [`text`]    | looks for terms in texts                             |
 
+pub(crate) mod dictionary;
 pub(crate) mod elements;
 pub(crate) mod json;
 mod leaf;

@@ -16,7 +16,6 @@
 //! | `filtering`  | finds the rows that pass a filter                           |
 //! | `elements`   | finds the elements of structs that pass a filter            |
 //! | `filter_cache` | the rows that passed recent filters                       |
-//! | `fingerprints` | finds the rows of values of the partition key           |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `plan`       | chooses between index and scan, and estimates the cost      |
 //! | `search`     | runs vector searches                                        |
@@ -33,7 +32,6 @@ mod elements;
 mod expiry;
 mod filter_cache;
 mod filtering;
-mod fingerprints;
 mod indexes;
 mod lookups;
 mod max_sim;
@@ -70,7 +68,8 @@ use self::{
 };
 use crate::{
     DamagedSegment, GroupValue, Hit, Holder, IndexFile, SegmentError, SegmentStats,
-    fields::ReadSchema, file::keys::Keys, terms::TermCache, vectors::VectorColumn,
+    fields::ReadSchema, file::keys::Keys, filter::dictionary::Dictionaries, terms::TermCache,
+    vectors::VectorColumn,
 };
 
 /// A sealed segment. Only its set of deleted rows can change.
@@ -96,7 +95,7 @@ struct Core {
     /// What was counted for searches by text.
     terms: TermCache,
     filters: FilterCache,
-    fingerprints: fingerprints::Fingerprints,
+    dictionaries: Dictionaries,
     ranges: Ranges,
     unexpired: expiry::Unexpired,
     /// Names and bytes of the files that reads use, without indexes.
@@ -159,10 +158,11 @@ impl SealedSegment {
     }
 
     /// Memory for the set of deleted rows, the answers to filters, and the heads of files
-    /// that are read by ranges, in bytes. The segment's other data is in its files.
+    /// that are read by ranges, in bytes. Dictionaries reserve their own memory, and the segment's
+    /// other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let filters = FilterCache::bytes_max(self.len()) + self.core.fingerprint_bytes_max();
+        let filters = FilterCache::bytes_max(self.len());
         self.core.deletes.read().bytes() + filters + self.head_bytes()
     }
 

@@ -17,9 +17,14 @@ const BYTE_BYTES: usize = 2 * size_of::<Json>();
 
 /// The value at a path of a document. `None` if it is absent or the text is not JSON.
 pub(crate) fn at_path(text: &str, path: &[PathStep]) -> Option<Json> {
+    path_reader(path)(text)
+}
+
+/// Returns [`at_path`] for one path, prepared for many documents.
+pub(super) fn path_reader(path: &[PathStep]) -> impl Fn(&str) -> Option<Json> {
     let mut paths = Paths::default();
     paths.add(path);
-    paths.extract(text).into_iter().next().flatten()
+    move |text| paths.extract(text).into_iter().next().flatten()
 }
 
 /// The extracted values of a slice of a JSON column. Documents are parsed when they are first

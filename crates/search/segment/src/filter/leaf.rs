@@ -81,12 +81,7 @@ impl Evaluation<'_> {
             if let Value::List(items) = literal {
                 return self.compare_list(access, op, items, selected);
             }
-            let float_column = access.result_type() == Some(&DataType::Float);
-            let literal = match literal {
-                Value::Float(x) if float_column => Some(Scalar::Float(rounded(*x))),
-                other => Scalar::of_value(other),
-            };
-            let Some(literal) = literal else {
+            let Some(literal) = literal_for(literal, access.result_type()) else {
                 return Ok(Truth::unknown(self.rows));
             };
             let reader = self.access(access)?;
@@ -159,15 +154,7 @@ impl Evaluation<'_> {
                 _ => None,
             }));
         }
-        Ok(self.each(selected, |row| {
-            Some(match reader.get(row)? {
-                Scalar::Int(i) => values.contains_int(i),
-                Scalar::Float(x) => values.contains_float(x),
-                Scalar::Str(s) => values.contains_str(s),
-                Scalar::Bool(b) => values.contains_bool(b),
-                Scalar::Other => false,
-            })
-        }))
+        Ok(self.each(selected, |row| Some(is_member(reader.get(row)?, values))))
     }
 
     fn like(
@@ -177,10 +164,7 @@ impl Evaluation<'_> {
         selected: &[u64],
     ) -> Result<Truth, SegmentError> {
         let reader = self.reader(operand)?;
-        Ok(self.each(selected, |row| match reader.get(row)? {
-            Scalar::Str(text) => Some(pattern.matches(text)),
-            _ => (!pattern.is_regex()).then_some(false),
-        }))
+        Ok(self.each(selected, |row| is_like(reader.get(row)?, pattern)))
     }
 
     fn call(
@@ -192,22 +176,7 @@ impl Evaluation<'_> {
         let readers = arguments.iter().map(|argument| self.reader(argument));
         let readers: Vec<Reader<'_>> = readers.collect::<Result<_, _>>()?;
         Ok(self.each(selected, |row| {
-            let argument = |at: usize| readers.get(at)?.get(row);
-            match (function, argument(0)?) {
-                (Function::StartsWith, Scalar::Str(text)) => match argument(1)? {
-                    Scalar::Str(prefix) => Some(text.starts_with(prefix)),
-                    _ => None,
-                },
-                (Function::BloomMatch(set), Scalar::Int(i)) => Some(set.may_have_int(i)),
-                (Function::BloomMatch(set), Scalar::Str(s)) => Some(set.may_have_text(s)),
-                (Function::RandomSample(sample), Scalar::Int(key)) => {
-                    Some(sample.rank_of_int(key) < sample.share)
-                }
-                (Function::RandomSample(sample), Scalar::Str(key)) => {
-                    Some(sample.rank_of_text(key) < sample.share)
-                }
-                _ => None,
-            }
+            call_holds(function, |at| readers.get(at)?.get(row))
         }))
     }
 
@@ -272,10 +241,50 @@ impl Evaluation<'_> {
 }
 
 /// Values of different types are not equal, and NaN is not equal to anything. Both have no order.
-fn holds(op: CompareOp, left: Scalar<'_>, right: Scalar<'_>) -> bool {
+pub(super) fn holds(op: CompareOp, left: Scalar<'_>, right: Scalar<'_>) -> bool {
     match left.compare(right) {
         Some(order) => op.holds(order),
         None => op == CompareOp::Ne,
+    }
+}
+
+pub(super) fn is_member(value: Scalar<'_>, values: &InList) -> bool {
+    match value {
+        Scalar::Int(i) => values.contains_int(i),
+        Scalar::Float(x) => values.contains_float(x),
+        Scalar::Str(s) => values.contains_str(s),
+        Scalar::Bool(b) => values.contains_bool(b),
+        Scalar::Other => false,
+    }
+}
+
+/// For a value that is no text, `like` is false and a regular expression is unknown.
+pub(super) fn is_like(value: Scalar<'_>, pattern: &LikePattern) -> Option<bool> {
+    match value {
+        Scalar::Str(text) => Some(pattern.matches(text)),
+        _ => (!pattern.is_regex()).then_some(false),
+    }
+}
+
+/// The result of a function. `argument` returns the value at a position of its arguments.
+pub(super) fn call_holds<'a>(
+    function: &Function,
+    argument: impl Fn(usize) -> Option<Scalar<'a>>,
+) -> Option<bool> {
+    match (function, argument(0)?) {
+        (Function::StartsWith, Scalar::Str(text)) => match argument(1)? {
+            Scalar::Str(prefix) => Some(text.starts_with(prefix)),
+            _ => None,
+        },
+        (Function::BloomMatch(set), Scalar::Int(i)) => Some(set.may_have_int(i)),
+        (Function::BloomMatch(set), Scalar::Str(s)) => Some(set.may_have_text(s)),
+        (Function::RandomSample(sample), Scalar::Int(key)) => {
+            Some(sample.rank_of_int(key) < sample.share)
+        }
+        (Function::RandomSample(sample), Scalar::Str(key)) => {
+            Some(sample.rank_of_text(key) < sample.share)
+        }
+        _ => None,
     }
 }
 
@@ -287,22 +296,31 @@ fn enough(mode: ContainsMode, mut found: impl Iterator<Item = bool>) -> bool {
 }
 
 /// The range of a row's elements. `None` if the row is null.
-fn list_range(list: &ListArray, row: usize) -> Option<std::ops::Range<usize>> {
+pub(super) fn list_range(list: &ListArray, row: usize) -> Option<std::ops::Range<usize>> {
     let offsets = list.value_offsets();
     (!list.is_null(row)).then(|| offsets[row] as usize..offsets[row + 1] as usize)
 }
 
 /// Converts literals for the comparison with elements of this type.
-fn prepared<'a>(values: &'a [Value], element: Option<&DataType>) -> Vec<Option<Scalar<'a>>> {
+pub(super) fn prepared<'a>(
+    values: &'a [Value],
+    element: Option<&DataType>,
+) -> Vec<Option<Scalar<'a>>> {
     values
         .iter()
-        .map(|value| match value {
-            Value::Float(x) if element == Some(&DataType::Float) => {
-                Some(Scalar::Float(rounded(*x)))
-            }
-            other => Scalar::of_value(other),
-        })
+        .map(|value| literal_for(value, element))
         .collect()
+}
+
+/// Converts a literal for the comparison with values of this type. `None` for null and lists.
+pub(super) fn literal_for<'a>(
+    value: &'a Value,
+    data_type: Option<&DataType>,
+) -> Option<Scalar<'a>> {
+    match value {
+        Value::Float(x) if data_type == Some(&DataType::Float) => Some(Scalar::Float(rounded(*x))),
+        other => Scalar::of_value(other),
+    }
 }
 
 /// Compares numbers by value. The recursion is as deep as the literal, which the parser limits.

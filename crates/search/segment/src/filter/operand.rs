@@ -71,7 +71,7 @@ impl<'a> Scalar<'a> {
         self.compare(other).is_some_and(Ordering::is_eq)
     }
 
-    fn arith(op: ArithOp, left: Self, right: Self) -> Option<Self> {
+    pub(super) fn arith(op: ArithOp, left: Self, right: Self) -> Option<Self> {
         match (left, right) {
             (Self::Int(a), Self::Int(b)) => op.integers(a, b).map(Self::Int),
             _ => op.floats(left.float()?, right.float()?).map(Self::Float),

@@ -19,7 +19,8 @@ use holdfast_types::{
 
 use super::codes::LazyCodes;
 use crate::{
-    SearchSpec, SegmentError, fields, filter,
+    SearchSpec, SegmentError, fields,
+    filter::{self, TextMatches, dictionary::Dictionaries},
     table::{self, RowChunk},
     terms::TermCache,
     vectors::{self, VectorColumn},
@@ -46,6 +47,7 @@ pub(crate) struct Chunk {
     /// Timestamp of each row's earliest delete. Changed only under the segment's write lock.
     deleted: Box<[AtomicU64]>,
     bytes: usize,
+    dictionaries: Dictionaries,
     /// What was counted for searches by text.
     pub(super) terms: TermCache,
 }
@@ -103,6 +105,7 @@ impl Chunk {
             scalars,
             codes: vectors.iter().map(|_| LazyCodes::default()).collect(),
             vectors,
+            dictionaries: Dictionaries::new(deleted.len()),
             deleted,
             bytes,
             terms: TermCache::default(),
@@ -186,8 +189,43 @@ impl Chunk {
         &self.scalars
     }
 
+    /// Those of `rows` for which the filter is true.
+    pub(super) fn passing(
+        &self,
+        schema: &CollectionSchema,
+        filter: &Predicate,
+        texts: &TextMatches<'_>,
+        rows: BitSet,
+        cancel: &Cancel,
+    ) -> Result<BitSet, SegmentError> {
+        let columns = |field| Ok(vec![fields::column(&self.scalars, schema, field)?]);
+        self.dictionaries.build_due(filter, schema, columns, cancel);
+        let scan = |filter: &Predicate, rows: BitSet| {
+            self.dictionaries.record_scan(filter, schema, rows.count());
+            let batch = self.to_filter(schema, filter)?;
+            let slice = filter::Slice {
+                batch: &batch,
+                schema,
+                first_row: self.base,
+                texts,
+            };
+            let words = filter::passing(filter, slice, rows.words(), cancel)?;
+            Ok(BitSet::from_words(words, self.len()))
+        };
+        let conditions = filter.conjuncts();
+        let (rows, rest) = self
+            .dictionaries
+            .apply(conditions, schema, rows, scan, cancel)?;
+        match rest[..] {
+            [] => Ok(rows),
+            [only] => scan(only, rows),
+            _ if rest.len() == conditions.len() => scan(filter, rows),
+            _ => scan(&Predicate::And(rest.into_iter().cloned().collect()), rows),
+        }
+    }
+
     /// The batch for evaluating `predicate`.
-    pub(super) fn to_filter(
+    fn to_filter(
         &self,
         schema: &CollectionSchema,
         predicate: &Predicate,

@@ -427,17 +427,10 @@ impl GrowingSegment {
             if words.iter().all(|word| *word == 0) {
                 continue;
             }
+            let mut bits = BitSet::from_words(words, chunk.len());
             if let Some(filter) = filter {
-                let batch = chunk.to_filter(&schema, filter)?;
-                let rows = filter::Slice {
-                    batch: &batch,
-                    schema: &schema,
-                    first_row: chunk.base(),
-                    texts: &texts,
-                };
-                words = filter::passing(filter, rows, &words, cancel)?;
+                bits = chunk.passing(&schema, filter, &texts, bits, cancel)?;
             }
-            let bits = BitSet::from_words(words, chunk.len());
             if bits.count() > 0 {
                 allowed.push((chunk.clone(), bits));
             }

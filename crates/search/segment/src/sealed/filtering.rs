@@ -1,4 +1,4 @@
-//! Finds the rows that pass a filter: from the cache, by indexes, or from the columns.
+//! Finds the rows that pass a filter: from the cache, by indexes or dictionaries, or from the columns.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
 use roaring::RoaringBitmap;
 
-use super::{Core, FilterCache, SealedSegment, filter_cache, visibility::RowSet};
+use super::{Core, FilterCache, Scalars, SealedSegment, filter_cache, visibility::RowSet};
 use crate::{
     SearchSpec, SegmentError,
     by_element::elements_of,
@@ -31,13 +31,18 @@ impl SealedSegment {
         if self.core.filters.get(filter, schema.version).is_some() {
             return Some(0);
         }
-        if !FilterCache::admits(filter, &schema, rows) {
+        let dictionaries = &self.core.dictionaries;
+        if !FilterCache::admits(filter, &schema, rows) || dictionaries.is_build_due(filter, &schema)
+        {
             return None;
         }
         let (mut conjuncts, mut sum) = (filter.conjuncts(), 0_u64);
         while let Some(condition) = conjuncts.first() {
             let (cost, answered) = match self.look_up(conjuncts, |lists| lists.count()) {
                 Some((listed, answered)) => (listed as u64 * LISTED_ROW_COST, answered),
+                None if let Some(lookup) = dictionaries.lookup(condition, &schema) => {
+                    (lookup.cost(rows)? as u64 * LISTED_ROW_COST, 1)
+                }
                 None => (filter::cost_for(condition, rows)?, 1),
             };
             sum = sum.saturating_add(cost).saturating_add(rows as u64 / 16);
@@ -83,7 +88,11 @@ impl SealedSegment {
             return Ok(visible);
         };
         let (cache, schema) = (&self.core.filters, self.schema());
-        let mut passing = match cache.get(filter, schema.version) {
+        let cached = cache.get(filter, schema.version);
+        if cached.is_none() {
+            self.core.build_dictionaries(filter, cancel);
+        }
+        let mut passing = match cached {
             Some(passing) => passing,
             None if self.deleted() <= self.len() / 2
                 && FilterCache::admits(filter, &schema, self.len()) =>
@@ -136,17 +145,26 @@ impl SealedSegment {
     ) -> Result<Arc<BitSet>, SegmentError> {
         let (mut bits, rest) = self.filter_by_indexes(rows, filter, cancel)?;
         if let Some(rest) = rest {
-            let texts = self.text_matches(&rest, cancel)?;
-            for chunk in 0..self.core.scalars.chunks() {
-                let passing = self
-                    .core
-                    .passing_in_chunk(chunk, &rest, &texts, &bits, cancel)?;
-                if let Some(words) = passing {
-                    bits = with_words(bits, self.core.scalars.rows_of(chunk).start, &words);
-                }
-            }
+            bits = self.scan(&rest, bits, cancel)?;
         }
         Ok(Arc::new(bits))
+    }
+
+    /// Those of `rows` for which the filter is true, by reading their columns.
+    fn scan(
+        &self,
+        filter: &Predicate,
+        mut rows: BitSet,
+        cancel: &Cancel,
+    ) -> Result<BitSet, SegmentError> {
+        let core = &*self.core;
+        let texts = self.text_matches(filter, cancel)?;
+        for chunk in 0..core.scalars.chunks() {
+            if let Some(words) = core.passing_in_chunk(chunk, filter, &texts, &rows, cancel)? {
+                rows = with_words(rows, core.scalars.rows_of(chunk).start, &words);
+            }
+        }
+        Ok(rows)
     }
 
     /// The text matches of a filter, with the rows that the text indexes know.
@@ -161,7 +179,7 @@ impl SealedSegment {
         })
     }
 
-    /// Evaluates those conditions of the filter that indexes or the primary keys can answer.
+    /// Evaluates those conditions of the filter that indexes, dictionaries or the primary keys can answer.
     /// Returns the rows of `visible` that pass them, and the rest of the filter.
     pub(super) fn filter_by_indexes(
         &self,
@@ -172,8 +190,9 @@ impl SealedSegment {
         let core = &*self.core;
         let rows = core.keys.len();
         let mut bits = visible.into_bits(rows);
-        let mut rest: Vec<Predicate> = Vec::new();
-        let primary = core.read_schema.get().primary().id;
+        let mut rest: Vec<&Predicate> = Vec::new();
+        let schema = core.read_schema.get();
+        let primary = schema.primary().id;
         let mut conjuncts = filter.conjuncts();
         while let Some(condition) = conjuncts.first() {
             cancel.check()?;
@@ -188,9 +207,6 @@ impl SealedSegment {
             } else if let Some(passing) = self.eval_by_index(condition, cancel) {
                 bits.and(&BitSet::from_rows(&passing, rows));
                 1
-            } else if let Some(passing) = core.rows_by_fingerprints(condition) {
-                bits.and(&passing);
-                1
             } else {
                 if let Some(candidates) = self.element_candidates(condition, cancel) {
                     bits.and(&BitSet::from_rows(&candidates, rows));
@@ -202,11 +218,14 @@ impl SealedSegment {
                 if let Some(candidates) = self.spatial_candidates(condition, cancel) {
                     bits.and(&candidates);
                 }
-                rest.push(condition.clone());
+                rest.push(condition);
                 1
             };
             conjuncts = &conjuncts[answered..];
         }
+        let scan = |condition: &Predicate, rows| self.scan(condition, rows, cancel);
+        let (bits, rest) = core.dictionaries.apply(rest, &schema, bits, scan, cancel)?;
+        let mut rest: Vec<Predicate> = rest.into_iter().cloned().collect();
         rest.sort_by_cached_key(filter::cost);
         let rest = match rest.len() {
             0 => None,
@@ -245,6 +264,14 @@ impl SealedSegment {
 }
 
 impl Core {
+    /// Builds the dictionaries that are due for this filter. That takes about as long as a scan.
+    pub(super) fn build_dictionaries(&self, filter: &Predicate, cancel: &Cancel) {
+        let schema = self.read_schema.get();
+        let columns = |field| self.scalars.columns(&schema, field);
+        self.dictionaries
+            .build_due(filter, &schema, columns, cancel);
+    }
+
     /// All rows with these keys.
     pub(super) fn rows_of(&self, keys: &PkList) -> BitSet {
         let mut bits = BitSet::new(self.keys.len());
@@ -271,11 +298,17 @@ impl Core {
         // Chunks start at whole words, which was checked when the segment was opened.
         let words = rows.start / 64..rows.end.div_ceil(64);
         let selected = &bits.words()[words];
-        if truth::count(selected) == 0 {
+        let selected_rows = truth::count(selected);
+        if selected_rows == 0 {
             return Ok(None);
         }
         let schema = self.read_schema.get();
         let batch = self.batch_to_filter(chunk, filter, &schema)?;
+        // A segment that is read by ranges gets no dictionaries: a build needs its whole column at once.
+        if matches!(self.scalars, Scalars::Whole(_)) {
+            self.dictionaries
+                .record_scan(filter, &schema, selected_rows);
+        }
         let rows = filter::Slice {
             batch: &batch,
             schema: &schema,

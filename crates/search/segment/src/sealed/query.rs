@@ -173,7 +173,10 @@ impl SealedSegment {
         };
         let (mut bits, rest) = match spec.filter.as_deref() {
             None => (visible.into_bits(self.len()), None),
-            Some(filter) => self.filter_by_indexes(visible, filter, cancel)?,
+            Some(filter) => {
+                core.build_dictionaries(filter, cancel);
+                self.filter_by_indexes(visible, filter, cancel)?
+            }
         };
         if let Some(after) = &spec.after {
             clear_before(&mut bits, core.keys.after(after));

@@ -1,0 +1,223 @@
+//! The dictionaries of a sealed segment, or of a chunk of a growing one.
+//!
+//! A dictionary is built once filters have spent about as long on reading its values row by row as
+//! the build takes. So a filter that occurs once builds nothing, and builds that turn out to be in
+//! vain add only a constant factor to the time of the filters.
+
+use std::sync::Arc;
+
+use arrow_array::ArrayRef;
+use holdfast_expr::{FieldAccess, Predicate};
+use holdfast_index::{BitSet, Cancel};
+use holdfast_types::{CollectionSchema, FieldId};
+use parking_lot::Mutex;
+
+use super::{Dictionary, Lookup, plan};
+use crate::{SegmentError, filter};
+
+/// Fewer rows than this are always read one by one.
+const ROWS_MIN: usize = 64;
+/// The most fields and paths that are remembered. The least recently used one is forgotten first.
+pub(super) const PATHS_MAX: usize = 64;
+/// A filter with more fields and paths than this causes no builds, so that it does not displace the
+/// dictionaries of all other filters.
+const PATHS_OF_FILTER_MAX: usize = 16;
+/// The most dictionaries that one read builds. Each takes a pass over its column.
+const BUILDS_OF_READ_MAX: usize = 2;
+/// The time to build a dictionary for one row, in the unit of [`filter::cost`].
+const BUILD_COST: u64 = 64;
+/// After a build was given up, the next one waits for this many times as much reading.
+const BACKOFF: u64 = 4;
+
+/// The dictionaries of rows that never change, and the work that filters have done without one.
+#[derive(Debug)]
+pub(crate) struct Dictionaries {
+    rows: usize,
+    /// The most recently used slot comes first.
+    slots: Mutex<Vec<Slot>>,
+}
+
+/// What is known about one field or path.
+#[derive(Debug)]
+struct Slot {
+    access: FieldAccess,
+    /// Rows that are older than a field have its default value, which is part of the schema.
+    schema_version: i32,
+    /// The cost of the conditions that were evaluated row by row since the last attempt to build.
+    spent: u64,
+    /// The value of `spent` at which the next build begins.
+    threshold: u64,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Absent,
+    /// One read builds the dictionary. Other reads do not wait for it.
+    Building,
+    Built(Arc<Dictionary>),
+}
+
+impl Slot {
+    fn is_due(&self) -> bool {
+        matches!(self.state, State::Absent) && self.spent >= self.threshold
+    }
+}
+
+impl Dictionaries {
+    pub(crate) fn new(rows: usize) -> Self {
+        Self {
+            rows,
+            slots: Mutex::default(),
+        }
+    }
+
+    /// The lookup of the rows for which a condition is true, if dictionaries answer all of it.
+    pub(crate) fn lookup<'p>(
+        &self,
+        condition: &'p Predicate,
+        schema: &CollectionSchema,
+    ) -> Option<Lookup<'p>> {
+        plan::lookup(condition, true, &|access| match &touch(
+            &mut self.slots.lock(),
+            access,
+            schema,
+        )?
+        .state
+        {
+            State::Built(dictionary) => Some(Arc::clone(dictionary)),
+            State::Absent | State::Building => None,
+        })
+    }
+
+    /// Keeps those of `rows` that pass the conditions which dictionaries answer, and returns the other
+    /// conditions. `scan` evaluates a condition row by row; it gets the cheap conditions first if a
+    /// lookup is expensive for each row that is left.
+    pub(crate) fn apply<'p>(
+        &self,
+        conditions: impl IntoIterator<Item = &'p Predicate>,
+        schema: &CollectionSchema,
+        mut rows: BitSet,
+        scan: impl Fn(&Predicate, BitSet) -> Result<BitSet, SegmentError>,
+        cancel: &Cancel,
+    ) -> Result<(BitSet, Vec<&'p Predicate>), SegmentError> {
+        let mut lookups = Vec::new();
+        let mut unanswered = Vec::new();
+        for condition in conditions {
+            match self.lookup(condition, schema) {
+                Some(lookup) => lookups.push(lookup),
+                None => unanswered.push(condition),
+            }
+        }
+        let lookup = Lookup::all(lookups);
+        if lookup.cost(self.rows).is_none() {
+            for cheap in unanswered.extract_if(.., |it| filter::cost_for(it, self.rows).is_some()) {
+                rows = scan(cheap, rows)?;
+            }
+        }
+        lookup.retain(&mut rows, cancel)?;
+        Ok((rows, unanswered))
+    }
+
+    /// Records that a filter was evaluated row by row, for this many rows.
+    pub(crate) fn record_scan(&self, filter: &Predicate, schema: &CollectionSchema, rows: usize) {
+        if self.rows < ROWS_MIN {
+            return;
+        }
+        let mut costs: Vec<(&FieldAccess, u64)> = Vec::new();
+        for condition in filter.conjuncts().iter().filter(|it| plan::gains(it)) {
+            let cost = u64::from(filter::cost(condition)) * rows as u64;
+            condition.visit_accesses(&mut |access| {
+                if let Some((_, known)) = costs.iter_mut().find(|(it, _)| *it == access) {
+                    *known = cost.max(*known);
+                } else if costs.len() <= PATHS_OF_FILTER_MAX {
+                    costs.push((access, cost));
+                }
+            });
+        }
+        if costs.is_empty() || costs.len() > PATHS_OF_FILTER_MAX {
+            return;
+        }
+        let mut slots = self.slots.lock();
+        slots.retain(|slot| slot.schema_version >= schema.version);
+        for (access, cost) in costs {
+            if let Some(slot) = touch(&mut slots, access, schema) {
+                slot.spent = slot.spent.saturating_add(cost);
+                continue;
+            }
+            let slot = Slot {
+                access: access.clone(),
+                schema_version: schema.version,
+                spent: cost,
+                threshold: BUILD_COST * self.rows as u64,
+                state: State::Absent,
+            };
+            slots.truncate(PATHS_MAX - 1);
+            slots.insert(0, slot);
+        }
+    }
+
+    /// Whether [`Self::build_due`] would build a dictionary for this filter.
+    pub(crate) fn is_build_due(&self, filter: &Predicate, schema: &CollectionSchema) -> bool {
+        first_due(&mut self.slots.lock(), filter, schema).is_some()
+    }
+
+    /// Builds the dictionaries for this filter that earlier reads have paid for. `columns` returns the
+    /// chunks of a field's column. If a build is given up, the filter is evaluated row by row, which
+    /// also reports any error.
+    pub(crate) fn build_due(
+        &self,
+        filter: &Predicate,
+        schema: &CollectionSchema,
+        columns: impl Fn(FieldId) -> Result<Vec<ArrayRef>, SegmentError>,
+        cancel: &Cancel,
+    ) {
+        for _ in 0..BUILDS_OF_READ_MAX {
+            let Some(access) = self.claim_build(filter, schema) else {
+                return;
+            };
+            let chunks = columns(access.field).ok();
+            let built = chunks.and_then(|chunks| Dictionary::build(&access, &chunks, cancel));
+            if let Some(slot) = touch(&mut self.slots.lock(), &access, schema) {
+                slot.state = built.map_or(State::Absent, |it| State::Built(Arc::new(it)));
+                slot.spent = 0;
+                slot.threshold = slot.threshold.saturating_mul(BACKOFF);
+            }
+        }
+    }
+
+    fn claim_build(&self, filter: &Predicate, schema: &CollectionSchema) -> Option<FieldAccess> {
+        let mut slots = self.slots.lock();
+        let slot = first_due(&mut slots, filter, schema)?;
+        slot.state = State::Building;
+        Some(slot.access.clone())
+    }
+}
+
+/// Finds the slot of a field or path, and makes it the most recently used one.
+fn touch<'s>(
+    slots: &'s mut [Slot],
+    access: &FieldAccess,
+    schema: &CollectionSchema,
+) -> Option<&'s mut Slot> {
+    let at = slots
+        .iter()
+        .position(|slot| slot.schema_version == schema.version && slot.access == *access)?;
+    slots[..=at].rotate_right(1);
+    slots.first_mut()
+}
+
+/// A slot that the filter reads, and whose dictionary should be built now.
+fn first_due<'s>(
+    slots: &'s mut [Slot],
+    filter: &Predicate,
+    schema: &CollectionSchema,
+) -> Option<&'s mut Slot> {
+    slots.iter_mut().find(|slot| {
+        let mut is_read = false;
+        if slot.is_due() && slot.schema_version == schema.version {
+            filter.visit_accesses(&mut |access| is_read |= *access == slot.access);
+        }
+        is_read
+    })
+}

@@ -1,0 +1,251 @@
+//! Translates conditions into lookups. Each gives the same answers as [`crate::filter::leaf`].
+//!
+//! A condition can be true, false or unknown, so `not` is no complement. It asks its child for the
+//! rows in which that is false.
+
+use std::{ops::Range, sync::Arc};
+
+use holdfast_expr::{
+    CompareOp, ContainsMode, FieldAccess, Function, InList, LikePattern, Operand, PathStep,
+    Predicate,
+};
+use holdfast_types::{DataType, Value};
+
+use super::{CodeSet, Dictionary, Entry, Kind, Lookup, Postings};
+use crate::filter::{
+    self, leaf,
+    operand::{Scalar, rounded},
+};
+
+/// A path that takes more memory than this gets no dictionary, because each segment would remember it.
+const PATH_BYTES_MAX: usize = 512;
+
+/// Whether dictionaries could answer a condition, and faster than the columns do.
+pub(super) fn gains(condition: &Predicate) -> bool {
+    // A column of numbers is compared with a bound about as fast as its codes are.
+    let is_bound_of_number = filter::cost(condition) <= 1
+        && matches!(condition, Predicate::Compare { left: Operand::Column(_), op, .. } if !op.is_equality());
+    !is_bound_of_number
+        && !condition.has(&|part| match part {
+            Predicate::Const(_) | Predicate::And(_) | Predicate::Or(_) | Predicate::Not(_) => false,
+            leaf => subject(leaf).is_none(),
+        })
+}
+
+/// The lookup of the rows in which a condition has the result `wanted`. `None` if a dictionary is
+/// missing, or can't answer its part.
+pub(super) fn lookup<'p>(
+    condition: &'p Predicate,
+    wanted: bool,
+    dictionary_of: &dyn Fn(&FieldAccess) -> Option<Arc<Dictionary>>,
+) -> Option<Lookup<'p>> {
+    match condition {
+        Predicate::Const(value) if *value == wanted => Some(Lookup::all(Vec::new())),
+        Predicate::Const(_) => Some(Lookup::any(Vec::new())),
+        Predicate::Not(child) => lookup(child, !wanted, dictionary_of),
+        Predicate::And(children) | Predicate::Or(children) => {
+            let children = children.iter().map(|it| lookup(it, wanted, dictionary_of));
+            let children = children.collect::<Option<_>>()?;
+            if matches!(condition, Predicate::And(_)) == wanted {
+                Some(Lookup::all(children))
+            } else {
+                Some(Lookup::any(children))
+            }
+        }
+        leaf => {
+            let access = subject(leaf)?;
+            Some(leaf_lookup(leaf, access, wanted, dictionary_of(access)?))
+        }
+    }
+}
+
+/// The one field or path that a leaf reads, if a dictionary of it can answer the leaf.
+fn subject(leaf: &Predicate) -> Option<&FieldAccess> {
+    let is_ordered = |value: &Value| Scalar::of_value(value).is_some_and(|it| it.equals(it));
+    let is_supported = match leaf {
+        Predicate::Compare {
+            right: Operand::Literal(value),
+            ..
+        } => is_ordered(value),
+        Predicate::Contains { values, .. } => values.iter().all(is_ordered),
+        Predicate::Call { function, .. } => !matches!(function, Function::RandomSample(_)),
+        // A dictionary does not tell a null column from the document `null`.
+        Predicate::IsNull { access } | Predicate::Exists { access } => {
+            access.data_type != DataType::Json || !access.path.is_empty()
+        }
+        Predicate::Compare { .. }
+        | Predicate::In { .. }
+        | Predicate::Like { .. }
+        | Predicate::BoolColumn(_) => true,
+        Predicate::Const(_)
+        | Predicate::And(_)
+        | Predicate::Or(_)
+        | Predicate::Not(_)
+        | Predicate::Elements { .. }
+        | Predicate::Spatial { .. }
+        | Predicate::TextMatch { .. } => false,
+    };
+    let mut first = None;
+    let mut is_single = true;
+    leaf.visit_accesses(&mut |access| is_single &= *first.get_or_insert(access) == access);
+    first.filter(|access| is_supported && is_single && can_have_dictionary(access))
+}
+
+fn can_have_dictionary(access: &FieldAccess) -> bool {
+    let step_bytes = |step: &PathStep| match step {
+        PathStep::Key(key) => size_of::<PathStep>() + key.len(),
+        PathStep::Index(_) => size_of::<PathStep>(),
+    };
+    !access.data_type.has_vectors()
+        && access.data_type != DataType::Geometry
+        && access.path.iter().map(step_bytes).sum::<usize>() <= PATH_BYTES_MAX
+}
+
+fn leaf_lookup<'p>(
+    leaf: &'p Predicate,
+    access: &FieldAccess,
+    wanted: bool,
+    dictionary: Arc<Dictionary>,
+) -> Lookup<'p> {
+    let values = &dictionary.values;
+    let nulls = values.codes_of_kind(Kind::Null);
+    let not_null = nulls.end..values.len();
+    let value_type = access.data_type.element_or_self();
+    let true_codes = match leaf {
+        Predicate::IsNull { .. } | Predicate::Exists { .. } => {
+            let wants_null = matches!(leaf, Predicate::IsNull { .. }) == wanted;
+            let codes = if wants_null { nulls } else { not_null };
+            return Lookup::Values(dictionary, codes.into());
+        }
+        Predicate::Contains { mode, values, .. } => {
+            let elements = leaf::prepared(values, Some(value_type));
+            let found = containing(&dictionary, *mode, elements.into_iter().flatten());
+            if wanted {
+                return found;
+            }
+            let known = Lookup::Values(dictionary, not_null.into());
+            return Lookup::all(vec![known, Lookup::Except(Box::new(found))]);
+        }
+        Predicate::Compare {
+            left: Operand::Column(_),
+            op,
+            right: Operand::Literal(value),
+        } if let Some(literal) = leaf::literal_for(value, Some(value_type)) => {
+            comparing(values, not_null, *op, literal)
+        }
+        Predicate::In {
+            operand: Operand::Column(_),
+            values: list,
+        } if list.len() <= dictionary.codes.len() || *value_type == DataType::Float => {
+            members(values, list, value_type)
+        }
+        Predicate::Like {
+            operand: Operand::Column(_),
+            pattern: LikePattern::Prefix(prefix),
+        } => values.codes_with_prefix(prefix).into(),
+        Predicate::BoolColumn(_) => values.codes_equal_to(Scalar::Bool(true)).into(),
+        _ => {
+            return Lookup::Tested {
+                dictionary,
+                leaf,
+                wanted,
+            };
+        }
+    };
+    if wanted {
+        return Lookup::Values(dictionary, true_codes);
+    }
+    let not_false = CodeSet::union(true_codes.into_ranges().into_iter().chain([nulls]));
+    let false_codes = not_false.complement(values.len());
+    Lookup::Values(dictionary, false_codes)
+}
+
+/// The codes for which a comparison with a literal is true.
+fn comparing(
+    values: &Postings,
+    not_null: Range<usize>,
+    op: CompareOp,
+    literal: Scalar<'_>,
+) -> CodeSet {
+    let comparable = values.codes_of_kind(Kind::of(literal));
+    let equal = values.codes_equal_to(literal);
+    match op {
+        CompareOp::Eq => equal.into(),
+        CompareOp::Ne => CodeSet::union([not_null.start..equal.start, equal.end..not_null.end]),
+        CompareOp::Lt => (comparable.start..equal.start).into(),
+        CompareOp::Le => (comparable.start..equal.end).into(),
+        CompareOp::Gt => (equal.end..comparable.end).into(),
+        CompareOp::Ge => (equal.start..comparable.end).into(),
+    }
+}
+
+/// The codes of the values that are in a list.
+fn members(values: &Postings, list: &InList, value_type: &DataType) -> CodeSet {
+    let precision: fn(f64) -> f64 = if *value_type == DataType::Float {
+        rounded
+    } else {
+        std::convert::identity
+    };
+    let members = [false, true]
+        .into_iter()
+        .filter(|it| list.contains_bool(*it))
+        .map(Scalar::Bool)
+        .chain(list.ints().iter().map(|it| Scalar::Int(*it)))
+        .chain(list.floats().iter().map(|it| Scalar::Float(precision(*it))))
+        .chain(list.strs().iter().map(|it| Scalar::Str(it)));
+    CodeSet::union(members.map(|member| values.codes_equal_to(member)))
+}
+
+/// The lookup of the rows whose list has enough of these elements.
+fn containing<'v>(
+    dictionary: &Arc<Dictionary>,
+    mode: ContainsMode,
+    elements: impl Iterator<Item = Scalar<'v>>,
+) -> Lookup<'static> {
+    let with_any = |codes: CodeSet| Lookup::Elements(Arc::clone(dictionary), codes);
+    let ranges = elements.map(|element| dictionary.elements.codes_equal_to(element));
+    if mode == ContainsMode::Any {
+        return with_any(CodeSet::union(ranges));
+    }
+    let mut ranges: Vec<_> = ranges.collect();
+    if ranges.is_empty() {
+        let lists = dictionary.values.codes_of_kind(Kind::List);
+        return Lookup::Values(Arc::clone(dictionary), lists.into());
+    }
+    ranges.sort_unstable_by_key(|range| (range.start, range.end));
+    ranges.dedup();
+    Lookup::all(ranges.into_iter().map(|it| with_any(it.into())).collect())
+}
+
+/// The result of a leaf of [`Lookup::Tested`] in the rows that have this code.
+pub(super) fn test(leaf: &Predicate, values: &Postings, code: usize) -> Option<bool> {
+    let value = |operand| value_of(operand, values.entries[code], &values.texts);
+    match leaf {
+        Predicate::Compare { left, op, right } => {
+            Some(leaf::holds(*op, value(left)?, value(right)?))
+        }
+        Predicate::In { operand, values } => Some(leaf::is_member(value(operand)?, values)),
+        Predicate::Like { operand, pattern } => leaf::is_like(value(operand)?, pattern),
+        Predicate::Call {
+            function,
+            arguments,
+        } => leaf::call_holds(function, |at| value(arguments.get(at)?)),
+        _ => unreachable!("all other leaves are looked up by their codes"),
+    }
+}
+
+/// The value of an operand in a row whose field or path has this entry.
+fn value_of<'a>(operand: &'a Operand, entry: Entry, texts: &'a str) -> Option<Scalar<'a>> {
+    match operand {
+        Operand::Literal(value) => Scalar::of_value(value),
+        Operand::Column(_) => entry.scalar(texts),
+        Operand::Arith { op, left, right } => {
+            let left = value_of(left, entry, texts)?;
+            Scalar::arith(*op, left, value_of(right, entry, texts)?)
+        }
+        Operand::ArrayLength(_) => match entry {
+            Entry::List { len } => Some(Scalar::Int(len.into())),
+            _ => None,
+        },
+    }
+}

@@ -1,0 +1,344 @@
+//! Dictionaries answer as the rows do, are built only when they pay, and keep to their memory.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
+use holdfast_expr::Predicate;
+use holdfast_index::{BitSet, Cancel, MemorySource};
+use holdfast_types::{CollectionSchema, DataType, FieldSchema, Lsn, PkList, Timestamp, columns};
+use proptest::{collection::vec, option, prelude::*, sample::select};
+
+use super::{Dictionaries, Dictionary, cache::PATHS_MAX, plan};
+use crate::{
+    QuerySpec, fields, filter,
+    fixture::{self, ID, field, predicate, schema_of},
+};
+
+/// Values that are written the same in JSON and in filters.
+#[rustfmt::skip]
+const SCALARS: &[&str] = &[
+    "0", "-0.0", "1", "1.0", "2", "2.5", "-3", "9007199254740992", "9007199254740993", "9007199254740992.0",
+    "9223372036854775807", "1e300", r#""""#, r#""1""#, r#""a""#, r#""ab""#, r#""b""#, r#""é""#, "true", "false",
+];
+const OPERATORS: &[&str] = &["==", "!=", "<", "<=", ">", ">="];
+
+struct Table {
+    schema: Arc<CollectionSchema>,
+    batch: RecordBatch,
+}
+
+impl Table {
+    /// Rows with the JSON field `j`.
+    fn of_documents(documents: impl IntoIterator<Item = Option<String>>) -> Self {
+        let json = FieldSchema {
+            nullable: true,
+            ..field(101, "j", DataType::Json)
+        };
+        let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), json]);
+        let documents: ArrayRef = Arc::new(StringArray::from_iter(documents));
+        let ids = Arc::new(Int64Array::from_iter_values(0..documents.len() as i64));
+        let batch = RecordBatch::try_new(columns::row_schema(&schema), vec![ids, documents]);
+        Self {
+            schema,
+            batch: batch.unwrap(),
+        }
+    }
+
+    /// 2,000 rows in which `j["a"]` has ten values.
+    fn of_digits() -> Self {
+        Self::of_documents((0..2_000).map(|row| Some(format!(r#"{{"a":{}}}"#, row % 10))))
+    }
+
+    /// Compares the rows in which a filter is true, and those in which it is false, with the row-by-row
+    /// evaluation. Few candidates make a lookup take other methods than many do.
+    fn check(&self, filter: &Predicate) {
+        let rows = self.batch.num_rows();
+        let truth = filter::eval(filter, &self.batch, &self.schema).unwrap();
+        let mut built = std::collections::HashMap::new();
+        filter.visit_accesses(&mut |access| {
+            let column = fields::column(&self.batch, &self.schema, access.field).unwrap();
+            let chunks = [column.slice(0, 7), column.slice(7, rows - 7)];
+            let build = || Arc::new(Dictionary::build(access, &chunks, &Cancel::new()).unwrap());
+            built.entry(access.clone()).or_insert_with(build);
+        });
+        let text = filter.to_text(&self.schema);
+        for wanted in [true, false] {
+            let lookup = plan::lookup(filter, wanted, &|access| built.get(access).cloned());
+            let lookup = lookup.unwrap_or_else(|| panic!("no lookup for {text}"));
+            for step in [1, 3, 97] {
+                let mut found = BitSet::new(rows);
+                (0..rows).step_by(step).for_each(|row| found.set(row));
+                let expected = found.ones().filter(|row| truth.get(*row) == Some(wanted));
+                let expected: Vec<usize> = expected.collect();
+                lookup.retain(&mut found, &Cancel::new()).unwrap();
+                assert_eq!(
+                    found.ones().collect::<Vec<_>>(),
+                    expected,
+                    "{text} is {wanted}"
+                );
+            }
+        }
+    }
+
+    /// Does what a read does, and returns whether dictionaries have answered it.
+    fn read(&self, dictionaries: &Dictionaries, filter: &str, cancel: &Cancel) -> bool {
+        let filter = predicate(&self.schema, filter);
+        let columns = |id| Ok(vec![fields::column(&self.batch, &self.schema, id)?]);
+        dictionaries.build_due(&filter, &self.schema, columns, cancel);
+        let is_answered = dictionaries.lookup(&filter, &self.schema).is_some();
+        if !is_answered {
+            dictionaries.record_scan(&filter, &self.schema, self.batch.num_rows());
+        }
+        is_answered
+    }
+}
+
+/// Objects whose keys may be missing or repeated.
+fn object(value: impl Strategy<Value = String>) -> impl Strategy<Value = String> {
+    let member = (select(&["a", "b"][..]), value).prop_map(|(k, v)| format!(r#""{k}":{v}"#));
+    vec(member, 0..5).prop_map(|members| format!("{{{}}}", members.join(",")))
+}
+
+fn document() -> impl Strategy<Value = String> {
+    let only_in_json = ["null", "18446744073709551615", r#""\u0061""#];
+    let scalar = select([SCALARS, &only_in_json].concat()).prop_map(str::to_owned);
+    let list = |item| vec(item, 0..5).prop_map(|it: Vec<String>| format!("[{}]", it.join(",")));
+    let item = prop_oneof![5 => scalar.clone(), 1 => list(scalar.clone().boxed())].boxed();
+    let value = prop_oneof![3 => scalar, 2 => list(item.clone()), 1 => object(item)].boxed();
+    prop_oneof![9 => object(value.clone()), 1 => value]
+}
+
+fn json_filter() -> impl Strategy<Value = String> {
+    let paths = select(&[r#"j["a"]"#, r#"j["b"]"#, r#"j["a"]["b"]"#, r#"j["a"][1]"#][..]);
+    let forms = select(
+        &[
+            "PATH OP ONE",
+            "PATH OP ONE and PATH < 2.5",
+            "PATH in [SOME]",
+            "PATH not in [SOME]",
+            "PATH is null",
+            "exists PATH",
+            r#"PATH like "a%""#,
+            r#"PATH like "%b""#,
+            r#"PATH =~ "^a""#,
+            "PATH / 2 OP 0",
+            "array_length(PATH) OP 2",
+            "json_contains(PATH, ONE)",
+            "json_contains_any(PATH, [SOME])",
+            "json_contains_all(PATH, [SOME])",
+        ][..],
+    );
+    let values = (select(SCALARS), vec(select(SCALARS), 0..4));
+    let leaf =
+        (forms, paths, select(OPERATORS), values).prop_map(|(form, path, op, (one, some))| {
+            // Booleans have no order.
+            let op = if one.parse::<bool>().is_ok() && op != "!=" {
+                "=="
+            } else {
+                op
+            };
+            let text = form.replace("PATH", path).replace("OP", op);
+            text.replace("ONE", one).replace("SOME", &some.join(","))
+        });
+    leaf.prop_recursive(3, 6, 2, |inner| {
+        prop_oneof![
+            inner.clone().prop_map(|it| format!("not ({it})")),
+            (inner.clone(), inner.clone()).prop_map(|(a, b)| format!("({a}) and ({b})")),
+            (inner.clone(), inner).prop_map(|(a, b)| format!("({a}) or ({b})")),
+        ]
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn filters_on_json_give_the_answers_of_the_rows(
+        documents in vec(option::weighted(0.95, document()), 200..260),
+        filters in vec(json_filter(), 1..60),
+    ) {
+        let table = Table::of_documents(documents);
+        for filter in filters {
+            table.check(&predicate(&table.schema, &filter));
+        }
+    }
+}
+
+#[test]
+fn filters_on_declared_fields_give_the_answers_of_the_rows() {
+    let schema = fixture::every_type(DataType::Int64);
+    let batch = fixture::rows(&schema, &(0..400).collect::<Vec<_>>(), 1);
+    let table = Table { schema, batch };
+    let check = |filter: &str| table.check(&predicate(&table.schema, filter));
+    // A value that some row has, as a user would write it.
+    let stored = |name: &str| {
+        let field = table.schema.fields.iter().find(|it| it.name == name);
+        let column = fields::column(&table.batch, &table.schema, field.unwrap().id).unwrap();
+        let lists = arrow_array::cast::AsArray::as_list_opt::<i32>(&column);
+        let cells = crate::Cell::of_column(lists.map_or(&column, |it| it.values())).unwrap();
+        let mut texts = cells.into_iter().filter_map(|cell| match cell {
+            crate::Cell::Null => None,
+            crate::Cell::Int(value) => Some(value.to_string()),
+            // Only its rounding makes this literal equal to the stored value.
+            crate::Cell::Float(value) if name == "f32" => {
+                Some(format!("{:?}", value * (1.0 + 1e-12)))
+            }
+            crate::Cell::Float(value) => Some(format!("{value:?}")),
+            crate::Cell::Text(value) => Some(format!("{value:?}")),
+        });
+        [texts.next().unwrap(), texts.next_back().unwrap()]
+    };
+    for operand in [
+        "i8", "i16", "i32", "i64", "f32", "f64", "text", "ints[1]", "texts[0]",
+    ] {
+        let [a, b] = stored(operand.split('[').next().unwrap());
+        for op in OPERATORS {
+            check(&format!("{operand} {op} {a}"));
+        }
+        check(&format!("{operand} in [{a}, {b}] or flag"));
+    }
+    for list in ["ints", "texts"] {
+        let [a, b] = stored(list);
+        check(&format!("array_contains({list}, {a})"));
+        check(&format!("array_contains_any({list}, [{a}, {b}])"));
+        check(&format!("array_contains_all({list}, [{a}, {b}, {a}])"));
+        check(&format!("array_length({list}) > 1 or {list} is null"));
+    }
+    check("i32 % 3 == 1 and f32 * 2 > 0.5 and text is not null");
+    check(&format!(
+        "i32 in {:?}",
+        (0..1_000).step_by(2).collect::<Vec<_>>()
+    ));
+}
+
+/// Spare memory up to a limit.
+#[derive(Debug, Default)]
+struct Spare {
+    limit: AtomicU64,
+    used: Arc<AtomicU64>,
+    refusals: AtomicU64,
+}
+
+struct Reserved(Arc<AtomicU64>, u64);
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+impl MemorySource for Spare {
+    fn reserve(&self, _: u64, _: &Cancel) -> Result<Box<dyn Send>, String> {
+        Err("dictionaries take only spare memory".to_owned())
+    }
+
+    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>> {
+        if self.used.load(Relaxed) + bytes > self.limit.load(Relaxed) {
+            self.refusals.fetch_add(1, Relaxed);
+            return None;
+        }
+        self.used.fetch_add(bytes, Relaxed);
+        Some(Box::new(Reserved(Arc::clone(&self.used), bytes)))
+    }
+}
+
+fn spare(limit: u64) -> (Arc<Spare>, Cancel) {
+    let spare = Arc::new(Spare::default());
+    spare.limit.store(limit, Relaxed);
+    (Arc::clone(&spare), Cancel::new().with_memory(spare))
+}
+
+#[test]
+fn the_second_read_of_a_segment_builds_a_dictionary_that_ends_with_the_segment() {
+    let table = Table::of_digits();
+    let (memory, cancel) = spare(u64::MAX);
+    let growing = fixture::growing(&table.schema, 1);
+    growing.append(&table.batch, Timestamp(1), Lsn(1)).unwrap();
+    let sealed = fixture::open(&table.schema, 1, growing.seal(&Cancel::new()).unwrap());
+    let spec = |digit: u32| QuerySpec {
+        filter: Some(predicate(
+            &table.schema,
+            &format!(r#"j["a"] == {digit} and id >= 10"#),
+        )),
+        ..fixture::query_spec()
+    };
+    let bytes_per_row = || memory.used.load(Relaxed) / 2_000;
+
+    assert_eq!(growing.count(&spec(1), &cancel).unwrap(), 199);
+    assert_eq!(sealed.count(&spec(1), &cancel).unwrap(), 199);
+    assert_eq!(bytes_per_row(), 0);
+    assert_eq!(sealed.filter_cost(&spec(2).filter.unwrap()), None);
+
+    assert_eq!(growing.count(&spec(2), &cancel).unwrap(), 199);
+    assert_eq!(bytes_per_row(), 8);
+    sealed.delete(
+        &PkList::from_array(&Int64Array::from(vec![12])).unwrap(),
+        Timestamp(2),
+    );
+    let found = fixture::ints_of(&sealed.query(&spec(2), &cancel).unwrap());
+    assert_eq!(found, (22..2_000).step_by(10).collect::<Vec<_>>());
+    assert_eq!(bytes_per_row(), 16);
+    assert!(sealed.filter_cost(&spec(3).filter.unwrap()).is_some());
+
+    drop((growing, sealed));
+    assert_eq!(memory.used.load(Relaxed), 0);
+}
+
+#[test]
+fn without_memory_builds_become_rare_and_succeed_once_there_is_some() {
+    let table = Table::of_digits();
+    let dictionaries = Dictionaries::new(2_000);
+    let (memory, cancel) = spare(1_000);
+    let is_answered = |_| table.read(&dictionaries, r#"j["a"] == 1"#, &cancel);
+    assert!(!(0..100).any(is_answered));
+    assert_eq!(memory.refusals.load(Relaxed), 4);
+    memory.limit.store(1 << 20, Relaxed);
+    assert!((0..100).any(is_answered));
+}
+
+#[test]
+fn long_distinct_texts_get_no_dictionary_but_repeated_ones_do() {
+    let document = |row| {
+        Some(format!(
+            r#"{{"own":"{row:0999}","shared":"{:0999}"}}"#,
+            row % 3
+        ))
+    };
+    let table = Table::of_documents((0..100).map(document));
+    let dictionaries = Dictionaries::new(100);
+    let (memory, cancel) = spare(u64::MAX);
+    assert!(!(0..5).any(|_| table.read(&dictionaries, r#"j["own"] == "x""#, &cancel)));
+    assert_eq!(memory.used.load(Relaxed), 0);
+    assert!((0..5).any(|_| table.read(&dictionaries, r#"j["shared"] == "x""#, &cancel)));
+}
+
+#[test]
+fn filters_on_ever_new_keys_displace_only_unused_dictionaries() {
+    let table = Table::of_digits();
+    let dictionaries = Dictionaries::new(2_000);
+    let read = |filter: &str| table.read(&dictionaries, filter, &Cancel::new());
+    let on_key = |key: usize| format!(r#"j["k{key}"] == 1"#);
+    for key in [0, 1] {
+        assert!(!read(&on_key(key)) && read(&on_key(key)));
+    }
+    let wide: Vec<String> = (2..200).map(on_key).collect();
+    assert!(!read(&wide.join(" or ")) && read(&on_key(1)));
+    for key in 2..=PATHS_MAX {
+        assert!(read(&on_key(0)) && !read(&on_key(key)));
+    }
+    assert!(read(&on_key(0)) && !read(&on_key(1)));
+}
+
+#[test]
+fn a_dictionary_does_not_outlive_its_schema() {
+    let mut table = Table::of_digits();
+    let dictionaries = Dictionaries::new(2_000);
+    let (memory, cancel) = spare(u64::MAX);
+    assert!((0..2).any(|_| table.read(&dictionaries, r#"j["a"] == 1"#, &cancel)));
+    Arc::make_mut(&mut table.schema).version += 1;
+    assert!(!table.read(&dictionaries, r#"j["a"] == 1"#, &cancel));
+    assert_eq!(memory.used.load(Relaxed), 0);
+}
