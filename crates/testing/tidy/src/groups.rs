@@ -17,8 +17,8 @@ pub const GROUPS: &[&str] = &[
     "roles",
     "ops",
     "holdfast",
-    "testing",
     "fuzz",
+    "testing",
 ];
 
 /// Checks the dependencies of a workspace, as `cargo metadata --no-deps` describes them. Returns
