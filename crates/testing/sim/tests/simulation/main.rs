@@ -5,7 +5,7 @@ mod model;
 use std::{path::Path, process::ExitCode};
 
 use holdfast_sim::{
-    Plan, Record, Scenario, Shape,
+    Kind, Plan, Record, Scenario, Shape,
     coverage::{self, Coverage},
     run::{Case, Report},
     sweep::{describe_failure, run_child},
@@ -16,7 +16,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 const SEEDS: &[u64] = &[102, 110, 114];
 /// Three combined nodes.
 const REPEATED_SEEDS: &[u64] = &[101];
-/// The other layouts. Each runs with the first seed that draws it.
+/// The other layouts. Each runs with the shortest of its first plans that have a fault.
 const LAYOUTS: &[(&str, &[Shape])] = &[
     ("separate_roles", &[Shape::Separate]),
     ("two_sites", &[Shape::Folder, Shape::Bucket]),
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     }
     for (name, sites) in LAYOUTS {
         trials.push(Trial::test(format!("layout::{name}"), || {
-            first_seed_passes(sites)
+            short_seed_passes(sites)
         }));
     }
     for &seed in REPEATED_SEEDS {
@@ -96,8 +96,14 @@ fn a_missing_event_names_its_operation() {
     }
 }
 
-fn first_seed_passes(sites: &[Shape]) -> Result<(), Failed> {
-    let seed = (0..10_000).find(|seed| Plan::draw(*seed).layout.sites == sites);
+fn short_seed_passes(sites: &[Shape]) -> Result<(), Failed> {
+    let has_fault = |plan: &Plan| plan.steps.iter().any(|it| it.operation.kind == Kind::Fault);
+    let seed = (0..10_000)
+        .map(|seed| (seed, Plan::draw(seed)))
+        .filter(|(_, plan)| plan.layout.sites == sites && has_fault(plan))
+        .take(8)
+        .min_by_key(|(_, plan)| plan.steps.len())
+        .map(|(seed, _)| seed);
     let case = Case {
         seed: seed.ok_or("no seed draws this layout")?,
         ..Case::default()
