@@ -109,8 +109,8 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
         names += &format!(" console={}", console_url(&config, http_address));
     }
     let install = |recorder| host.install_recorder(recorder);
-    let endpoints = Endpoints::install(&config.role_names(), VERSION, &config.auth, install)
-        .context("metrics")?;
+    let endpoints =
+        Endpoints::install(&config.role_names(), VERSION, &config, install).context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let mut stop = host.stop_signal()?;

@@ -58,7 +58,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config, stop_at_eof: bool) -> a
     let http_address = http.local_addr()?;
     let install = |recorder| host.install_recorder(recorder);
     let endpoints =
-        Endpoints::install("standalone", VERSION, &config.auth, install).context("metrics")?;
+        Endpoints::install("standalone", VERSION, &config, install).context("metrics")?;
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let signal = host.stop_signal()?;

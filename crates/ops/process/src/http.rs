@@ -1,6 +1,7 @@
 //! The HTTP endpoints: health, readiness, metrics, status, version, API keys, commands, the console.
 
 mod activity;
+mod commands;
 mod console;
 mod guard;
 mod sso;
@@ -17,7 +18,7 @@ use axum::{
     middleware,
     routing::get,
 };
-use holdfast_access::{Gate, Options, credentials::HEADER_BYTES_MAX};
+use holdfast_access::{Gate, credentials::HEADER_BYTES_MAX};
 use holdfast_admin::{
     AdminService, Api,
     report::{Report, Reporter},
@@ -25,6 +26,7 @@ use holdfast_admin::{
 use holdfast_admission::{Entrance, audit::AuditLog};
 use holdfast_recovery::MetadataProblem;
 use holdfast_runtime::Shutdown;
+use holdfast_settings::Config;
 use holdfast_tls::Listener;
 use metrics::gauge;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -92,6 +94,7 @@ pub struct Endpoints {
     /// The routes of the public port, if this process has one.
     pub(crate) public_api: Arc<OnceLock<Router>>,
     guard: Guard,
+    public_port: commands::PublicPort,
     activity: activity::Samples,
 }
 
@@ -104,7 +107,7 @@ impl Endpoints {
     pub fn install(
         roles: &str,
         version: &'static str,
-        auth: &Options,
+        config: &Config,
         install: impl FnOnce(Box<dyn metrics::Recorder + Send + Sync>) -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
         let recorder = PrometheusBuilder::new()
@@ -131,7 +134,8 @@ impl Endpoints {
             reporter: Arc::default(),
             public_api: Arc::default(),
             activity: activity::Samples::default(),
-            guard: Guard::new(auth, api.clone()),
+            guard: Guard::new(&config.auth, api.clone()),
+            public_port: commands::PublicPort::of(config),
             api,
         })
     }
@@ -236,9 +240,11 @@ impl Endpoints {
             .merge(sso::routes())
             .with_state(self.clone());
         let browsers = middleware::from_fn_with_state(self.clone(), console::browsers);
+        let restricted = middleware::from_fn_with_state(self.public_port, commands::admit);
+        let commands = self.api.http_routes().route_layer(restricted);
         let guarded = middleware::from_fn_with_state(self.guard, guard::admit);
         let reading = middleware::from_fn(read_after_refusal);
-        let app = console.merge(app.merge(self.api.http_routes()).layer(guarded));
+        let app = console.merge(app.merge(commands).layer(guarded));
         let app = app.layer(browsers).layer(reading);
         // Uses the same server as the public port, because axum's own waits forever for request
         // headers.

@@ -135,7 +135,7 @@ fn why_closed(config: &Config, is_local: bool) -> Option<&'static str> {
 }
 
 /// Whether a request names this machine. A page whose own name was pointed at it does not.
-fn is_for_localhost(request: &Request) -> bool {
+pub(super) fn is_for_localhost(request: &Request) -> bool {
     is_localhost(request.uri(), request.headers())
 }
 
