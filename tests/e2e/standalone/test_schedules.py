@@ -115,3 +115,23 @@ def test_a_failed_backup_holds_up_no_deletion_and_a_stalled_one_is_named(start_s
         operator.run(*delete)
     schedule(operator, "add", "often", "--every", "1h", "--keep", "last=1", "--to", str(operator.folder))
     wait_until("it is named", lambda: "backup stalled is" in operator.run("backup", "schedule", "list"), 60, 0.3)
+
+
+def test_the_schedule_of_a_replacement_server_spares_the_backups_of_the_lost_one(start_server, tmp_path):
+    operator = Operator(start_server(), tmp_path / "backups")
+    with closing(MilvusClient(operator.server.uri)) as client:
+        client.create_collection("books", dimension=2, consistency_level="Strong")
+        client.insert("books", [{"id": 1, "vector": [1.0, 1.0]}])
+        before = fingerprint(client, "books")
+    operator.create(of_lost_server := "daily-20200101T000000Z")
+    operator.server.kill9()
+    shutil.rmtree(operator.server.data_dir)
+    operator.server.start()
+    operator.create(own := "daily-20200102T000000Z")
+
+    schedule(operator, "add", "daily", "--every", "1d", "--keep", "last=1", "--to", str(operator.folder))
+    # The oldest backup expires first.
+    wait_until("its own old backup has expired", lambda: own not in backups(operator), 90)
+    operator.restore("collection books", of_lost_server)
+    with closing(MilvusClient(operator.server.uri)) as client:
+        assert fingerprint(client, "books") == before

@@ -33,6 +33,8 @@ pub struct BackedUpState {
     pub ts: Timestamp,
     /// The version of this program.
     pub release: String,
+    /// The cluster and the timeline of this server. `None` for a state that is not stored as a backup.
+    pub server: Option<String>,
     /// The databases.
     pub databases: Vec<Arc<DatabaseMeta>>,
     /// The collections.
@@ -201,6 +203,7 @@ impl Location {
             name: backup.name.clone(),
             ts: state.ts,
             release: state.release.clone(),
+            server: state.server.clone(),
             databases: state.databases.iter().map(|d| (**d).clone()).collect(),
             collections,
             logins: state.logins,

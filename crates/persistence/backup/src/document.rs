@@ -33,6 +33,8 @@ pub struct Backup {
     pub ts: Timestamp,
     /// The version of Holdfast that made it.
     pub release: String,
+    /// The cluster and the timeline of the server that made it. `None` if the backup does not say.
+    pub server: Option<String>,
     /// The databases.
     pub databases: Vec<DatabaseMeta>,
     /// The collections.
@@ -181,6 +183,7 @@ impl Backup {
             name,
             ts,
             release,
+            server,
             databases,
             collections,
             logins,
@@ -193,6 +196,7 @@ impl Backup {
             name: name.clone(),
             timestamp: ts.0,
             release: release.clone(),
+            server: server.clone(),
             databases: databases.iter().map(database_to_bytes).collect(),
             collections: collections.iter().map(collection_to_wire).collect(),
             had_logins: match logins {
@@ -235,6 +239,7 @@ impl Backup {
             name,
             timestamp,
             release,
+            server,
             databases,
             collections,
             had_logins,
@@ -249,6 +254,7 @@ impl Backup {
             name,
             ts: Timestamp(timestamp),
             release,
+            server,
             databases: databases.collect::<Result<_, _>>()?,
             collections: collections.collect::<Result<_, _>>()?,
             logins: match had_logins {

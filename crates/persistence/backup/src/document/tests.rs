@@ -73,6 +73,7 @@ fn sample() -> Backup {
         }],
         logins: Logins::Unknown,
         next_id: None,
+        server: None,
         users: None,
     }
 }

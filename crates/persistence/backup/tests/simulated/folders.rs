@@ -141,6 +141,7 @@ impl World {
             release: "test".to_owned(),
             logins: holdfast_types::backup::Logins::Off,
             next_id: 1_000_000,
+            server: None,
             users: None,
             databases: self
                 .target

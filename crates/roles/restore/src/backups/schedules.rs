@@ -203,7 +203,7 @@ impl RestoreService {
     }
 
     /// A backup of a schedule that is to be deleted. Only partial ones and those before its newest good one are, and
-    /// none that a job is using.
+    /// none that a job is using or that another server has completed.
     async fn next_expired(
         &self,
         schedule: &Schedule,
@@ -220,20 +220,27 @@ impl RestoreService {
             times.filter(|ms| *ms <= newest_ms).collect()
         };
         let mut backups = BTreeMap::new();
+        let this_server = self.server_id().await?;
         // Without rules nothing expires, and there may be thousands.
         complete.retain(|_| schedule.retention != Retention::default());
         for name in complete {
             let Some(ms) = schedule.time_of(&name) else {
                 continue;
             };
-            let coverage = match location.read(&name).await {
-                // It expires like a whole one.
+            let backup = match location.read(&name).await {
                 Err(unreadable) if matches!(unreadable.code, Code::Corrupt | Code::Unsupported) => {
-                    Coverage::default()
+                    None
                 }
-                backup => Coverage::of(&backup?),
+                backup => Some(backup?),
             };
-            if ms <= newest_ms || coverage.is_partial() {
+            let is_own = match backup.as_ref().and_then(|it| it.server.as_ref()) {
+                Some(server) => *server == this_server,
+                // Names have whole seconds.
+                None => ms / 1_000 >= schedule.created_ms / 1_000,
+            };
+            // An unreadable backup expires like a whole one.
+            let coverage = backup.as_ref().map(Coverage::of).unwrap_or_default();
+            if is_own && (ms <= newest_ms || coverage.is_partial()) {
                 backups.insert(ms, coverage);
             }
         }

@@ -8,7 +8,9 @@ use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration}
 
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection, LeftOut};
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta};
+use holdfast_meta::{
+    CatalogSnapshot, CollectionMeta, DatabaseMeta, format_level::cluster_id_in, keys,
+};
 use holdfast_node_api::read::Guarantee;
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
 use holdfast_types::{
@@ -55,6 +57,18 @@ pub(crate) struct Selection {
 }
 
 impl RestoreService {
+    /// What tells the backups of this server from those of others. A server that was bootstrapped
+    /// counts as another one, because it may lack rows that the backups of its predecessor have.
+    pub(super) async fn server_id(&self) -> Result<String, Failure> {
+        let stored = self.parts.manifests.meta().get(keys::CLUSTER_ID).await?;
+        let cluster = stored.and_then(|it| cluster_id_in(&it.value));
+        let cluster = cluster.map_or(0, u128::from_be_bytes);
+        Ok(format!(
+            "{cluster:032x}/{}",
+            self.window.history.timeline().await?
+        ))
+    }
+
     /// The present state of what a backup is to contain, and the damaged collections that it lacks.
     ///
     /// # Errors
@@ -191,6 +205,7 @@ impl RestoreService {
                 logins: Logins::Unknown,
                 users: None,
                 next_id: self.parts.catalog.next_id().await?,
+                server: Some(self.server_id().await?),
             },
             pins: pins.into_iter().flatten().collect(),
             left_out: Vec::new(),

@@ -173,6 +173,7 @@ impl RestoreService {
             logins: Logins::Unknown,
             users: None,
             next_id: self.parts.catalog.next_id().await?,
+            server: None,
         };
         Ok(PinnedState {
             state,
