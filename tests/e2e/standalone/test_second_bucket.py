@@ -155,3 +155,54 @@ def test_it_reads_nothing_from_the_first_bucket_and_is_never_ahead_of_it(start_s
         assert last_record(second, 0) == 8
         proxy.unavailable_for = ()
         wait_for_second([server], second)
+
+
+@pytest.mark.parametrize("writes_meanwhile", [0, 5])
+def test_a_restored_volume_snapshot_leaves_the_later_writes_in_the_second_bucket(
+    start_server, tmp_path, writes_meanwhile
+):
+    second, server = tmp_path / "second", start_server()
+    server.stop()
+    server.env[LOCATION] = str(second)
+    with closing(MilvusClient(server.start().uri)) as client:
+        books = Ledger(client, "books")
+        books.write(client)
+        wait_for_second([server], second)
+    server.stop()
+    shutil.copytree(server.data_dir, tmp_path / "snapshot")
+    with closing(MilvusClient(server.start().uri)) as client:
+        books.write(client)
+        books.write(client)
+        wait_for_second([server], second)
+    server.kill9()
+    shutil.rmtree(server.data_dir)
+    shutil.copytree(tmp_path / "snapshot", server.data_dir)
+
+    # With enough writes, the server's log is longer than the second bucket's before the two are compared.
+    del server.env[LOCATION]
+    with closing(MilvusClient(server.start().uri)) as client:
+        for _ in range(writes_meanwhile):
+            books.write(client)
+        wait_for_archive(server)
+    server.stop()
+    server.env[LOCATION] = str(second)
+
+    def is_refused():
+        return "it has later records" in str(report(server)["second_bucket"])
+
+    server.start()
+    wait_until("the second bucket is refused", is_refused)
+    server.stop()
+    for path in server.data_dir.glob("objects/archive/**/*-*"):
+        path.unlink()
+    server.start()
+    wait_until("it is refused without the server's own records too", is_refused)
+    server.kill9()
+
+    shutil.rmtree(server.data_dir)
+    done = bootstrap(second, server.data_dir)
+    assert done.returncode == 0, done.stderr + done.stdout
+    with closing(MilvusClient(server.start().uri)) as client:
+        assert keys(client, "books") == list(range(30))
+        books.write(client)
+        wait_for_second([server], second)

@@ -9,6 +9,7 @@
 //! | module        | responsibility                                                   |
 //! |---------------|------------------------------------------------------------------|
 //! | `claim`       | which stores may be a second bucket, and of whom                 |
+//! | `divergence`  | refuses a second bucket that has records which the server lost   |
 //! | `state`       | the metadata that it has, and the history that a change makes    |
 //! | `definitions` | the lane of the definitions                                      |
 //! | `records`     | the lane of a channel's archive                                  |
@@ -27,6 +28,7 @@
 
 mod claim;
 mod definitions;
+mod divergence;
 mod files;
 mod first_rows;
 mod garbage;

@@ -104,6 +104,9 @@ impl Records {
         let second = Archive::new(Arc::clone(&session.second), timeline, channel);
         let listing = second.list().await?;
         let (mut copied, mut missing) = (listing.last(), listing.last_missing());
+        if copied > Lsn(0) {
+            Box::pin(session.check_not_diverged(channel, copied)).await?;
+        }
         let key = keys::channel_checkpoint(channel);
         let stored = present.iter().find(|item| item.key == key);
         let checkpoint = stored.map_or(Lsn(0), |item| state::checkpoint(&key, &item.value).0);

@@ -1,0 +1,96 @@
+//! Notices that a server has gone back to an older state without a bootstrap, as after the restore of
+//! a volume snapshot. The second bucket then has the only copy of the later records, and the server gives
+//! their positions to other records.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
+use tokio::time::timeout;
+
+use super::{Session, claim};
+use crate::archive::{Archive, ArchivedRecord};
+
+/// How long the owner of a channel may take to say what its log has.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// What the server knows about the last record of the second bucket.
+enum Comparison {
+    /// It has the same record.
+    Same,
+    /// Its log ends earlier, or has another record at that position.
+    Diverged,
+    /// One side no longer has the record.
+    Unknown,
+}
+
+impl Session<'_> {
+    /// Refuses a second bucket whose archive of a channel, which ends at `last`, is no prefix of the log.
+    pub(super) async fn check_not_diverged(
+        &self,
+        channel: ChannelId,
+        last: Lsn,
+    ) -> Result<(), Failure> {
+        // The server deletes its record after the recovery window, so a marker keeps the result.
+        let marker = format!("second-bucket.diverged/{}.{channel}.{last}", self.timeline);
+        match self.compare_record(channel, last).await? {
+            Comparison::Same => return Ok(()),
+            _ if self.second.has_named(&marker).await? => {}
+            Comparison::Unknown => return Ok(()),
+            Comparison::Diverged => self.second.put_named(&marker, Bytes::new()).await?,
+        }
+        Err(claim::has_more(&format!("records of channel {channel}")))
+    }
+
+    async fn compare_record(&self, channel: ChannelId, lsn: Lsn) -> Result<Comparison, Failure> {
+        let archive = |store| Archive::new(Arc::clone(store), self.timeline, channel);
+        let first = archive(self.parts.manifests.store());
+        let ours = if first.list().await?.last() >= lsn {
+            read_payload(&first, lsn).await?
+        } else {
+            // The first store may have been wiped, so only the log can tell.
+            let asking = timeout(ANSWER_MAX, self.parts.server.last_record(channel));
+            let silent = |_| {
+                Failure::new(
+                    Code::Unavailable,
+                    format!("the owner of channel {channel} does not answer"),
+                )
+            };
+            if asking.await.map_err(silent)?? < lsn {
+                return Ok(Comparison::Diverged);
+            }
+            let reading = self.parts.server.archived_records(channel, first, lsn);
+            match timeout(ANSWER_MAX, reading).await.map_err(silent)? {
+                Ok(records) if records.is_empty() => {
+                    let why = format!("record {lsn} of channel {channel} is not yet archived");
+                    return Err(Failure::new(Code::Unavailable, why));
+                }
+                read => first_payload(read)?,
+            }
+        };
+        Ok(
+            match ours.zip(read_payload(&archive(&self.second), lsn).await?) {
+                Some((ours, theirs)) if ours == theirs => Comparison::Same,
+                Some(_) => Comparison::Diverged,
+                None => Comparison::Unknown,
+            },
+        )
+    }
+}
+
+async fn read_payload(archive: &Archive, lsn: Lsn) -> Result<Option<Bytes>, Failure> {
+    let read = archive.read(lsn).try_next().await;
+    first_payload(
+        read.map(Option::unwrap_or_default)
+            .map_err(|error| error.to_failure()),
+    )
+}
+
+/// The bytes of the first record that was read. `None` if that record is deleted or damaged.
+fn first_payload(read: Result<Vec<ArchivedRecord>, Failure>) -> Result<Option<Bytes>, Failure> {
+    match read {
+        Err(failure) if matches!(failure.code, Code::Corrupt | Code::SnapshotTooOld) => Ok(None),
+        read => Ok(read?.into_iter().next().map(|record| record.payload)),
+    }
+}
