@@ -6,8 +6,8 @@ use anyhow::{Context as _, bail, ensure};
 use holdfast_proto::{
     kv::pair,
     milvus::schema::{
-        CollectionSchema, DataType, FieldData, FieldSchema, FloatArray, LongArray, ScalarField,
-        StringArray, VectorField, field_data::Field, scalar_field::Data, vector_field,
+        CollectionSchema, DataType, FieldData, FieldSchema, FloatArray, JsonArray, LongArray,
+        ScalarField, StringArray, VectorField, field_data::Field, scalar_field::Data, vector_field,
     },
 };
 use holdfast_types::Pk;
@@ -17,6 +17,8 @@ use crate::model::Spec;
 
 /// The dimension of the vectors. Their elements are small integers, so distances are exact.
 pub(crate) const DIM: usize = 4;
+/// The field that holds the dynamic keys.
+const DYNAMIC_FIELD: &str = "$meta";
 /// Each partition has its own range of keys. The default one is number 0.
 const PARTITION_KEYS: i64 = 1_000_000;
 
@@ -36,6 +38,8 @@ pub struct Row {
     pub text: String,
     /// A vector.
     pub vector: Vec<f32>,
+    /// The dynamic key `tags`: an object that repeats the key and the serial number.
+    pub tags: Value,
     /// The nullable fields `added_N` that it was written or read with.
     pub added: BTreeMap<i64, Option<i64>>,
 }
@@ -51,6 +55,7 @@ impl Row {
             vector: [key % 7, key % 11, serial % 13, serial % 5]
                 .map(|x| x as f32)
                 .to_vec(),
+            tags: json!({"key": key, "serials": [serial]}),
             added: fields
                 .iter()
                 .map(|field| (*field, Some(serial * 1000 + field)))
@@ -72,6 +77,8 @@ impl Row {
                 vector: elements
                     .map(|x| Some(x.as_f64()? as f32))
                     .collect::<Option<_>>()?,
+                // An export has the dynamic keys in one column.
+                tags: row.get(DYNAMIC_FIELD).unwrap_or(row)["tags"].clone(),
                 added: row.as_object()?.iter().filter_map(added).collect(),
             })
         };
@@ -86,10 +93,12 @@ impl Row {
             note,
             text,
             vector,
+            tags,
             added,
         } = self;
         let mut row =
             json!({"key": key, "serial": serial, "note": note, "text": text, "vector": vector});
+        row["tags"] = tags.clone();
         if !spec.auto_id {
             row["id"] = json!(key);
         }
@@ -122,14 +131,24 @@ impl Row {
         else {
             bail!("the answer has no vectors");
         };
+        let Some(Field::Scalars(ScalarField {
+            data: Some(Data::JsonData(documents)),
+            ..
+        })) = values(DYNAMIC_FIELD)
+        else {
+            bail!("the answer has no dynamic keys");
+        };
+        let documents = documents.data.iter().map(|it| serde_json::from_slice(it));
+        let documents: Vec<Value> = documents.collect::<Result<_, _>>()?;
         let lengths = [
+            documents.len(),
             serials.len(),
             notes.len(),
             texts.data.len(),
             vectors.data.len() / DIM,
         ];
         ensure!(
-            lengths == [keys.len(); 4],
+            lengths == [keys.len(); 5],
             "{} keys have {lengths:?} values",
             keys.len()
         );
@@ -147,6 +166,7 @@ impl Row {
                 note: notes[at],
                 text: texts.data[at].clone(),
                 vector: vectors.data[at * DIM..][..DIM].to_vec(),
+                tags: documents[at]["tags"].clone(),
                 added: columns.iter().filter_map(added).collect(),
             }
         };
@@ -194,12 +214,24 @@ pub(crate) fn to_columns(rows: &[Row], spec: Spec) -> Vec<FieldData> {
         data: Some(vector_field::Data::FloatVector(elements)),
         ..VectorField::default()
     };
+    let document = |row: &Row| json!({"tags": row.tags}).to_string().into();
+    let documents = JsonArray {
+        data: rows.iter().map(document).collect(),
+    };
     let mut columns = vec![
         numbers("key", &|row| row.key),
         numbers("serial", &|row| row.serial),
         numbers("note", &|row| row.note),
         column("text", DataType::VarChar, scalars(Data::StringData(texts))),
         column("vector", DataType::FloatVector, Field::Vectors(vectors)),
+        FieldData {
+            is_dynamic: true,
+            ..column(
+                DYNAMIC_FIELD,
+                DataType::Json,
+                scalars(Data::JsonData(documents)),
+            )
+        },
     ];
     if !spec.auto_id {
         columns.push(numbers("id", &|row| row.key));
@@ -275,6 +307,7 @@ pub(crate) fn schema(name: &str, spec: Spec) -> CollectionSchema {
     CollectionSchema {
         name: name.to_owned(),
         fields,
+        enable_dynamic_field: true,
         ..CollectionSchema::default()
     }
 }

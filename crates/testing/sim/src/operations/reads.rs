@@ -53,7 +53,7 @@ async fn get(cx: Context) -> Done {
     let first = cx.pick(cx.model.keys(&read.table))?;
     let keys: Vec<i64> = (first..first + 6).collect();
     let field = if read.table.spec.auto_id || cx.chance(0.3) {
-        "key"
+        ["key", "tags['key']"][first as usize % 2]
     } else {
         "id"
     };
@@ -304,7 +304,9 @@ impl Client {
     /// The same at any level.
     pub async fn check_level(&self, table: &Table, level: ConsistencyLevel) -> Done {
         let read = Read::begin(self, table, level);
-        let rows = self.query(read.request("serial > 0", "*")).await?;
+        let rows = self
+            .query(read.request("tags['serials'][0] > 0", "*"))
+            .await?;
         read.check(&rows, &read.view(), &|_| true);
         Ok(())
     }
