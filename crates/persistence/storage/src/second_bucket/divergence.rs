@@ -7,12 +7,12 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Session, claim};
 use crate::archive::{Archive, ArchivedRecord};
 
-/// How long the owner of a channel may take to say what its log has.
+/// How long the owner of a channel may take to answer, or to archive a record.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// What the server knows about the last record of the second bucket.
@@ -60,14 +60,21 @@ impl Session<'_> {
             if asking.await.map_err(silent)?? < lsn {
                 return Ok(Comparison::Diverged);
             }
-            let reading = self.parts.server.archived_records(channel, first, lsn);
-            match timeout(ANSWER_MAX, reading).await.map_err(silent)? {
-                Ok(records) if records.is_empty() => {
-                    let why = format!("record {lsn} of channel {channel} is not yet archived");
-                    return Err(Failure::new(Code::Unavailable, why));
-                }
-                read => first_payload(read)?,
+            let read = || {
+                timeout(
+                    ANSWER_MAX,
+                    self.parts
+                        .server
+                        .archived_records(channel, first.clone(), lsn),
+                )
+            };
+            let mut records = read().await.map_err(silent)?;
+            // Either the record is about to be archived, or the log has trimmed it and it never will be.
+            if records.as_ref().is_ok_and(Vec::is_empty) {
+                sleep(ANSWER_MAX).await;
+                records = read().await.map_err(silent)?;
             }
+            first_payload(records)?
         };
         Ok(
             match ours.zip(read_payload(&archive(&self.second), lsn).await?) {
