@@ -8,7 +8,9 @@
 //! |-----------|----------------------------------------------|
 //! | `samples` | makes queries from the rows                  |
 //! | `fit`     | finds the cheapest rules that reach a recall |
+//! | `direction` | raises the target of queries that are unlike all samples |
 
+mod direction;
 mod fit;
 mod samples;
 
@@ -17,6 +19,7 @@ use std::{array::from_fn, borrow::Cow, sync::OnceLock};
 use bytes::Bytes;
 
 pub(crate) use self::{
+    direction::SharedDirection,
     fit::{Observed, Trace},
     samples::{Sample, Samples},
 };
@@ -37,6 +40,8 @@ const MISSED: [f32; 5] = [0.01, 0.02, 0.05, 0.1, 0.3];
 pub(crate) const JUDGED: usize = 10;
 /// The natural logarithm of the factor by which a step widens a search. Three steps double it.
 const STEP: f32 = std::f32::consts::LN_2 / 3.0;
+/// A step that is wider than any index.
+const SCAN_STEP: f32 = 96.0;
 /// About how much confidence grows with the logarithm of the width.
 const CONFIDENCE_PER_WIDTH: f32 = 0.7;
 /// The part of that which is granted for the width alone. It steadies a judgement by few hits.
@@ -55,6 +60,12 @@ pub struct RecallTarget {
     pub recall: f32,
     /// The number of nearest rows that count.
     pub limit: usize,
+}
+
+impl RecallTarget {
+    /// From this recall on, an index compares the codes of all its rows. That also finds the rows to
+    /// which a graph has no good links.
+    pub const SCAN: f32 = 0.999_95;
 }
 
 /// The beam width or the number of lists at a step.
@@ -186,6 +197,9 @@ impl Calibration {
 
     /// The rule for finding this share of the `limit` nearest rows.
     pub(crate) fn rule(&self, recall: f32, limit: usize) -> Rule {
+        if recall >= RecallTarget::SCAN {
+            return Rule::of_numbers([0.0, 0.0, SCAN_STEP, SCAN_STEP]);
+        }
         let (missed, limit) = ((1.0 - recall).max(f32::EPSILON), limit as f32);
         let limits = LIMITS.map(|limit| limit as f32);
         let ((row, down), (column, right)) = (locate(&limits, limit), locate(&MISSED, missed));

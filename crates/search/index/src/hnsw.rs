@@ -12,6 +12,7 @@
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
 //! | [`search`]      | one search: chooses between walks and a scan                               |
+//! | [`beyond`]      | searches in a range with a lower bound                                     |
 //! | [`sign_codes`]  | 1-bit codes of the rows, which are derived in memory                       |
 //! | [`sign_scan`]   | rules out most rows of a scan by those                                     |
 //! | [`rescore`]     | compares candidates exactly                                                |
@@ -27,6 +28,7 @@
 //! | [`pool`]        | the nearest nodes that a walk has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
+mod beyond;
 mod blind_spots;
 mod block_walk;
 mod blocks;

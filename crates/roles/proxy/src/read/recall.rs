@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_index::RecallTarget;
 use holdfast_node_api::read::HitLists;
 use holdfast_segment::{Explanation, Hit, SearchSpec};
 use holdfast_types::{CollectionId, Failure, FieldId};
@@ -122,7 +123,13 @@ impl Watched {
         let mut reference = spec.clone();
         reference.queries = chosen.iter().map(|&at| spec.queries[at].clone()).collect();
         (reference.params.ef, reference.params.nprobe) = (None, None);
-        reference.params.recall = Some(REFERENCE_RECALL);
+        // The usual reference may miss the same rows as the searches do.
+        let needs_scan = !self.class.is_fixed && self.state.lock().correction.is_large();
+        reference.params.recall = Some(if needs_scan {
+            RecallTarget::SCAN
+        } else {
+            REFERENCE_RECALL
+        });
         let found = chosen.iter().map(|&at| found[at].clone()).collect();
         tokio::spawn(Box::pin(self.repeat(
             proxy.clone(),

@@ -74,3 +74,45 @@ impl NodeDistance for ExactDistances<'_> {
         }
     }
 }
+
+/// Distances by codes, except for the nodes that may be nearer than a bound. Those are exact, so that a
+/// walk never takes a node beyond the bound for a nearer one.
+pub(super) struct ExactUpTo<'a> {
+    by_codes: &'a CodeDistances<'a>,
+    by_vectors: &'a ExactDistances<'a>,
+    /// The bound, plus an allowance for the error of codes.
+    reach: f32,
+}
+
+impl<'a> ExactUpTo<'a> {
+    pub(super) fn new(
+        bound: f32,
+        by_codes: &'a CodeDistances<'a>,
+        by_vectors: &'a ExactDistances<'a>,
+    ) -> Self {
+        /// The allowance, in standard deviations.
+        const DEVIATIONS: f32 = 6.0;
+        Self {
+            by_codes,
+            by_vectors,
+            reach: bound + DEVIATIONS * by_codes.deviation(bound),
+        }
+    }
+}
+
+impl NodeDistance for ExactUpTo<'_> {
+    #[inline(always)]
+    fn distance(&self, node: u32) -> f32 {
+        let estimate = self.by_codes.distance(node);
+        if estimate > self.reach {
+            return estimate;
+        }
+        self.by_vectors.prefetch(node);
+        self.by_vectors.distance(node)
+    }
+
+    #[inline(always)]
+    fn prefetch(&self, node: u32) {
+        self.by_codes.prefetch(node);
+    }
+}

@@ -531,10 +531,12 @@ impl HnswIndex {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
         };
-        let (ef, target) = match effort {
+        let (ef, target) = match tuning.effort_for(query, effort) {
             HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
             HnswEffort::Recall(target) if within.from == Bound::Unbounded => (k, Some(target)),
-            HnswEffort::Recall(target) => (tuning.width(k, self.width_in_range(target)), None),
+            HnswEffort::Recall(target) => {
+                (tuning.width(k, self.width_in_range(target)), Some(target))
+            }
         };
         let search = Search {
             index: self,

@@ -10,12 +10,12 @@ use super::{
     block_walk::{NearestPool, PassingPool, walk_blocks, width_for},
     distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
-    rescore::{MARGIN_SAMPLE, Rescore},
+    rescore::Rescore,
     sign_scan,
     tuning::Tuning,
     walk::{
-        Candidate, FilteredWalkParams, NodeDistance, NodeFilter, RangeWalkParams, Side, nearest,
-        nearest_beyond, nearest_of, nearest_passing,
+        Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_of,
+        nearest_passing,
     },
 };
 use crate::{
@@ -30,8 +30,6 @@ use crate::{
 
 /// Up to this number of rows, comparing all of them is as fast as a walk.
 const SCAN_ROWS_MAX: usize = 128;
-/// A walk in a range may compute at least this number of distances before a scan replaces it.
-const BUDGET_MIN: usize = 1024;
 /// Number of rows that a scan of codes compares in the time in which a walk expands one node and
 /// reads its block. Measured with 384 dimensions.
 const ROWS_PER_EXPANSION: usize = 20;
@@ -60,7 +58,7 @@ pub(super) struct Search<'a> {
     pub(super) query: &'a QueryVector,
     pub(super) k: usize,
     pub(super) ef: usize,
-    /// If set, it decides the beam width, and `ef` is `k`.
+    /// If set, it decides the beam width, and `ef` is `k` unless the range has a lower bound.
     pub(super) target: Option<RecallTarget>,
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
@@ -91,12 +89,13 @@ impl Scan for Search<'_> {
 }
 
 /// The hits, and how they were found.
-type Answer = Result<(Estimates, SearchMethod), Cancelled>;
+pub(super) type Answer = Result<(Estimates, SearchMethod), Cancelled>;
 
 impl Search<'_> {
-    fn hits(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
+    pub(super) fn hits(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
         let index = self.index;
-        if index.len() <= SCAN_ROWS_MAX.max(self.ef.saturating_mul(VECTORS_PER_PLACE)) {
+        let width = self.target.map_or(self.ef, |_| self.k);
+        if index.len() <= SCAN_ROWS_MAX.max(width.saturating_mul(VECTORS_PER_PLACE)) {
             return self.scan(exact);
         }
         let by_vectors = ExactDistances {
@@ -119,8 +118,11 @@ impl Search<'_> {
                 None => self.scan(exact),
             };
         };
-        if beyond {
-            return self.hits_beyond(&by_vectors, &by_codes);
+        if let Bound::Included(bound) | Bound::Excluded(bound) = self.within.from {
+            return match self.hits_after_nearer_rows(bound, &wide, &by_codes, exact)? {
+                Some(answer) => Ok(answer),
+                None => self.hits_beyond_by_codes(bound, &by_vectors, &by_codes),
+            };
         }
         // The more hits, the closer together the last of them are, and the more of them are estimated
         // too far.
@@ -192,22 +194,6 @@ impl Search<'_> {
         }
     }
 
-    /// The hits in a range with a lower bound. The walk compares distances with the bound, so they must
-    /// be exact. `distance` is the one by which near-duplicates are ruled out.
-    fn hits_beyond(&self, by_vectors: &ExactDistances<'_>, distance: &dyn NodeDistance) -> Answer {
-        let Some(mut nearest) = self.walk_beyond(by_vectors)? else {
-            return self.scan(by_vectors.exact);
-        };
-        nearest.truncate(self.k.max(MARGIN_SAMPLE));
-        for candidate in &mut nearest {
-            candidate.distance = distance.distance(candidate.node);
-        }
-        let mut rescore = Rescore::new(self, by_vectors.exact, distance)?;
-        rescore.add(&nearest)?;
-        rescore.add_near_duplicates()?;
-        Ok((rescore.into_hits(), SearchMethod::Graph))
-    }
-
     /// Whether the nearest node, and most of the others, have several near-duplicates.
     fn mostly_in_groups(&self, found: &[Candidate]) -> bool {
         let in_group =
@@ -217,7 +203,7 @@ impl Search<'_> {
     }
 
     /// Whether a scan takes no longer than a walk with this beam width.
-    fn scan_is_as_cheap(&self, width: usize) -> bool {
+    pub(super) fn scan_is_as_cheap(&self, width: usize) -> bool {
         self.index.len() <= width.saturating_mul(ROWS_PER_PLACE)
     }
 
@@ -344,45 +330,6 @@ impl Search<'_> {
         Ok(self.if_enough(found, allowed))
     }
 
-    /// The nearest allowed nodes whose distance is not below the range. `None` if a scan is the
-    /// better choice.
-    fn walk_beyond<D: NodeDistance>(
-        &self,
-        distance: &D,
-    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-        let index = self.index;
-        let allowed = self.allowed();
-        if allowed == 0 {
-            return Ok(Some(Vec::new()));
-        }
-        if self.scan_is_as_cheap(self.ef) {
-            return Ok(None);
-        }
-        let params = RangeWalkParams {
-            settled: self.settled(allowed),
-            k: self.k,
-            budget: allowed.max(BUDGET_MIN),
-        };
-        // The upper bound is not used here. Nodes beyond it count as found and are removed at the
-        // end.
-        let near_end = DistanceRange {
-            from: self.within.from,
-            to: Bound::Unbounded,
-        };
-        let side = |node: u32, distance: f32| {
-            if !self.allows(node) {
-                Side::Refused
-            } else if near_end.contains(distance) {
-                Side::Beyond
-            } else {
-                Side::Nearer
-            }
-        };
-        let start = index.start(distance);
-        let graph = (index.base(), self.blind_spots);
-        nearest_beyond(graph, start, &params, distance, side, self.cancel)
-    }
-
     /// Number of rows that are allowed.
     pub(super) fn allowed(&self) -> usize {
         match self.allow {
@@ -396,7 +343,7 @@ impl Search<'_> {
     /// A walk with beam width ef explores ef nodes around the query. If a share p of all nodes is
     /// allowed, then measurements show that ef * sqrt(p) allowed nodes must be settled for the same
     /// recall.
-    fn settled(&self, allowed: usize) -> usize {
+    pub(super) fn settled(&self, allowed: usize) -> usize {
         let share = allowed as f64 / self.index.len() as f64;
         ((self.ef as f64 * share.sqrt()).ceil() as usize).max(self.k)
     }
@@ -434,7 +381,7 @@ impl Search<'_> {
     }
 
     /// Compares every allowed row exactly.
-    fn scan(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
+    pub(super) fn scan(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
         let mut top = TopK::new(self.k, self.index.len());
         for (i, data_row) in self.allowed_rows().into_iter().enumerate() {
             if i % ROWS_PER_POLL == 0 {

@@ -9,13 +9,15 @@ use super::{
     block_walk::{NearestPool, walk_blocks},
     distances::CodeDistances,
     index::HnswIndex,
+    target::HnswEffort,
     walk::{Candidate, NodeDistance, nearest},
 };
 use crate::{
+    calibration::SharedDirection,
     kernel::{dense, floats, ordered},
-    rows::FloatRows,
+    rows::{FloatRows, float_query},
     search::{Cancel, Cancelled},
-    vectors::VectorData,
+    vectors::{QueryVector, VectorData},
 };
 
 /// Number of rows that serve as queries.
@@ -35,6 +37,8 @@ const BLOCKS_LOSS_MAX: f64 = 0.025;
 /// A query is far from the rows if the squared distance to its first hit is this many times that of a
 /// typical link.
 const FAR_FACTOR: f32 = 4.0;
+/// With a smaller relative deviation of the rows' lengths, inner products order rows as angles do.
+const LENGTH_VARIATION_MIN: f32 = 0.02;
 
 /// How searches adapt to the rows of an index.
 pub(super) struct Tuning {
@@ -46,6 +50,8 @@ pub(super) struct Tuning {
     pub(super) blocks_serve: bool,
     /// The distance of a first hit from which a query is far. For inner products, a query of unit length.
     far: f32,
+    /// The mean and the typical length of the rows, if their lengths differ and the metric is IP.
+    direction: Option<(Vec<f32>, f32)>,
 }
 
 impl Tuning {
@@ -62,6 +68,7 @@ impl Tuning {
             enough: 0,
             blocks_serve: true,
             far: f32::INFINITY,
+            direction: None,
         })
     }
 
@@ -78,6 +85,8 @@ impl Tuning {
         };
         let (mut by_links, mut by_blocks) = (0, 0);
         let (mut links, mut length) = (Vec::new(), 0.0);
+        let mut mean = vec![0.0; rows.dim()];
+        let mut mean_square = 0.0;
         for i in 0..QUERIES {
             let node = ((2 * i + 1) * index.len() / (2 * QUERIES)) as u32;
             let query = row(node);
@@ -87,12 +96,18 @@ impl Tuning {
             let neighbours = index.base().of(node as usize).iter();
             links.extend(neighbours.map(|&to| dense::l2_f32(&query, &row(to))));
             length += floats::dot(&query, &query).sqrt() / QUERIES as f32;
+            mean_square += floats::dot(&query, &query) / QUERIES as f32;
+            for (mean, x) in mean.iter_mut().zip(&query) {
+                *mean += x / QUERIES as f32;
+            }
         }
+        let lengths_differ = mean_square > length * length * (1.0 + LENGTH_VARIATION_MIN.powi(2));
         links.sort_unstable_by(f32::total_cmp);
         let far = FAR_FACTOR * links.get(links.len() / 2).unwrap_or(&f32::INFINITY);
         let share = |missed: usize| missed as f64 / (QUERIES * HITS) as f64;
         Ok(Self {
             metric,
+            direction: (metric == Metric::Ip && lengths_differ).then_some((mean, length)),
             // The share that is missed falls at least as fast as the beam grows.
             enough: (NARROW as f64 * share(by_links) / MISSED_MAX) as usize,
             blocks_serve: share(by_blocks) <= share(by_links) + BLOCKS_LOSS_MAX,
@@ -118,6 +133,20 @@ impl Tuning {
             false => ef / 3,
         };
         ef.max(ef.saturating_add(extra).min(enough))
+    }
+
+    /// The effort that gives this query what `effort` gives a query like the rows.
+    pub(super) fn effort_for(&self, query: &QueryVector, mut effort: HnswEffort) -> HnswEffort {
+        if let (HnswEffort::Recall(target), Some((mean, row_length))) =
+            (&mut effort, &self.direction)
+        {
+            let direction = SharedDirection {
+                mean,
+                row_length: *row_length,
+            };
+            target.recall = direction.target_for(&float_query(query, self.metric), target.recall);
+        }
+        effort
     }
 
     /// Whether the query is far from all rows, by the distance of its first hit. Links lead to rows

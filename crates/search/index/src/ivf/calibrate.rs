@@ -2,19 +2,22 @@
 
 use std::{borrow::Cow, ops::RangeInclusive};
 
+use holdfast_types::Metric;
+
 use super::{index::IvfIndex, probe, search::IvfSearch};
 use crate::{
     allow::AllowedRows,
     calibration::{
         self, Calibration, Evidence, JUDGED, LIMITS, Observed, ROWS_MIN, Rule, Sample, Samples,
-        Trace, step_of, width_at,
+        SharedDirection, Trace, step_of, width_at,
     },
     error::BuildError,
     file::Kind,
     flat::Rescore,
     kernel::with_distance,
+    rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor},
-    vectors::VectorData,
+    vectors::{QueryVector, VectorData},
 };
 
 /// Fewer lists say nothing about how the hits are spread.
@@ -81,6 +84,19 @@ impl IvfIndex {
         self.rule(recall, k, passing)
             .typical_width()
             .min(self.lists())
+    }
+
+    /// The target at which a search for this query reaches `recall`.
+    pub(super) fn target_for(&self, query: &QueryVector, recall: f32) -> f32 {
+        // The scale is the inverse of a typical length. Unit vectors are ordered as by their angles.
+        if self.metric() != Metric::Ip || (self.space.scale - 1.0).abs() < 1e-3 {
+            return recall;
+        }
+        let direction = SharedDirection {
+            mean: &self.space.mean,
+            row_length: self.space.scale.recip(),
+        };
+        direction.target_for(&float_query(query, Metric::Ip), recall)
     }
 
     pub(super) fn rule(&self, recall: f32, k: usize, passing: usize) -> Rule {

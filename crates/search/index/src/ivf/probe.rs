@@ -209,6 +209,10 @@ pub(super) fn candidates(
     effort: Effort,
     cancel: &Cancel,
 ) -> Result<Option<Candidates>, ReadError> {
+    let recall = search
+        .recall
+        .filter(|_| search.nprobe.is_none() && effort == Effort::Asked)
+        .map(|recall| index.target_for(query, recall));
     let Some(query) = Query::new(index, query) else {
         return Ok(None);
     };
@@ -220,9 +224,6 @@ pub(super) fn candidates(
     let to = scaled(search.within.to, f32::INFINITY);
     let all = index.nlist.min(index.lists());
     let has_start = from > f32::NEG_INFINITY;
-    let recall = search
-        .recall
-        .filter(|_| search.nprobe.is_none() && effort == Effort::Asked);
     let rule = recall.map(|recall| index.rule(recall, search.k, search.passing));
     // The hits in a range may be too few to judge by.
     let (rule, default) = match rule {

@@ -3,6 +3,8 @@
 //! Two cumulative sums (CUSUM) tell a lasting difference from chance. Their unit is the square root of the
 //! share that may be missed, because the recall of single queries scatters in proportion to that.
 
+use holdfast_index::RecallTarget;
+
 /// Means are over about this number of samples.
 const WINDOW: f32 = 200.0;
 /// After a correction, all earlier samples count as this many.
@@ -20,8 +22,12 @@ const SURPLUS_BELOW: f32 = 0.7;
 /// The steps of the factor.
 const RAISE: f32 = 2.0;
 const LOWER: f32 = 1.25;
-/// No target is raised above this, so that repeated searches still find more than others.
+/// From this factor on, the calibration of the indexes is clearly wrong for these queries.
+const LARGE_FACTOR: f32 = 8.0;
+/// If this target is not enough, more effort does not help, and the indexes scan all their codes.
 const TARGET_MAX: f32 = 0.999;
+/// After this many samples of scans, searches try the highest target again.
+const SCAN_SAMPLES: u32 = 2_000;
 
 /// What the samples of one class of searches have shown.
 #[derive(Default)]
@@ -34,11 +40,16 @@ pub(super) struct Correction {
     surplus: f32,
     /// Below 1 until the first correction.
     factor: f32,
+    /// The number of samples for which searches go on scanning.
+    scans_left: u32,
 }
 
 impl Correction {
     /// The target to give indexes, so that searches reach `target`.
     pub(super) fn applied_to(&self, target: f32) -> f32 {
+        if self.scans_left > 0 {
+            return RecallTarget::SCAN;
+        }
         (1.0 - (1.0 - target) / self.factor())
             .min(TARGET_MAX)
             .max(target)
@@ -53,6 +64,10 @@ impl Correction {
             self.recall += difference / self.samples;
             self.variance += (difference * (recall - self.recall) - self.variance) / self.samples;
             self.target += (target - self.target) / self.samples;
+            if self.scans_left > 0 {
+                self.scans_left -= 1;
+                continue;
+            }
             let (missed, unit) = (1.0 - recall, allowed.sqrt());
             let shortfall = ((missed - allowed - TOLERANCE) / unit).min(SAMPLE_MAX);
             self.shortfall = (self.shortfall + shortfall).max(0.0);
@@ -65,11 +80,18 @@ impl Correction {
             return false;
         }
         (self.shortfall, self.surplus) = (0.0, 0.0);
-        let can_rise = self.applied_to(target) < TARGET_MAX;
-        if can_rise {
-            (self.factor, self.samples) = (self.factor() * RAISE, self.samples.min(WINDOW_KEPT));
+        self.samples = self.samples.min(WINDOW_KEPT);
+        if self.is_large() && self.applied_to(target) >= TARGET_MAX {
+            self.scans_left = SCAN_SAMPLES;
+        } else {
+            self.factor = self.factor() * RAISE;
         }
-        can_rise
+        true
+    }
+
+    /// Whether several corrections were necessary.
+    pub(super) fn is_large(&self) -> bool {
+        self.factor >= LARGE_FACTOR
     }
 
     /// Indexes are asked to miss this many times fewer hits than targets allow.
@@ -117,10 +139,16 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_query_changes_nothing_and_hopeless_ones_reach_a_bound() {
+    fn one_bad_query_changes_nothing_and_hopeless_ones_are_scanned_for_a_while() {
         let mut correction = Correction::default();
         assert!(!correction.add(0.98, [0.0]));
-        assert_eq!((0..100).filter(|_| correction.add(0.98, [0.5])).count(), 5);
+        assert_eq!((0..100).filter(|_| correction.add(0.98, [0.5])).count(), 6);
+        assert_eq!(correction.applied_to(0.98), RecallTarget::SCAN);
+        let scans = (0..).take_while(|_| {
+            correction.add(0.98, [1.0]);
+            correction.applied_to(0.98) == RecallTarget::SCAN
+        });
+        assert!((1_900..2_000).contains(&scans.take(3_000).count()));
         assert_eq!(correction.applied_to(0.98), TARGET_MAX);
     }
 }

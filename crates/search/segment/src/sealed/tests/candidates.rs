@@ -192,7 +192,7 @@ fn a_segment_whose_estimates_are_far_off_is_searched_again() {
 }
 
 #[test]
-fn a_search_with_a_lower_bound_names_the_vectors_that_it_walks_through() {
+fn a_search_with_a_lower_bound_names_the_vectors_of_both_pages_and_walks_by_codes() {
     let schema = dense();
     let v = schema.field("v").unwrap();
     let segments = &segments(&schema, Metric::L2)[..1];
@@ -204,5 +204,8 @@ fn a_search_with_a_lower_bound_names_the_vectors_that_it_walks_through() {
     let (hits, work, named) = together(segments, &spec, LARGE);
     assert_eq!((work[0].method, hits[0].len()), (Method::Graph, 10));
     assert!(hits[0].iter().all(|hit| !page.contains(hit)));
-    assert!(named as u64 > work[0].distances / 2, "{named} vectors");
+    assert!(
+        (20..work[0].distances / 2).contains(&(named as u64)),
+        "{named} vectors"
+    );
 }
