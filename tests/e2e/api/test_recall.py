@@ -131,3 +131,36 @@ def test_lists_with_long_rows_do_not_displace_the_list_of_the_query(client, name
     fill(client, name, rows, "DISKANN", "IP")
     assert recalls(search(client, name, OWN, nprobe=12), -OWN @ rows.T).mean() >= 0.95
     assert recalls(search(client, name, OWN), -OWN @ rows.T).mean() >= 0.95
+
+
+@pytest.mark.parametrize(("index_type", "params"), [("HNSW", {"efConstruction": 64}), ("IVF_RABITQ", {})])
+def test_the_target_holds_for_inner_products_with_queries_that_point_away(client, name, index_type, params):
+    # With more dimensions, so small a graph would be scanned for any hard query.
+    rows = (ROWS[:, :16] + 1) * np.random.default_rng(2).lognormal(0, 0.3, (len(ROWS), 1)).astype("f")
+    fill(client, name, rows, index_type, "IP", **params)
+    for queries in (OWN[:100, :16] - 1, OWN[:100, :16]):
+        assert recalls(search(client, name, queries), -queries @ rows.T).mean() >= 0.97
+
+
+def test_pages_by_offset_repeat_no_row_and_show_what_an_earlier_page_has_missed(client, name):
+    fill(client, name, ROWS, "HNSW", M=8, efConstruction=32)
+    # Too few queries for the server to correct the target between two pages.
+    queries, params = PAIRS[:16], {"params": {"recall": 0.7}}
+    pages = [client.search(name, list(queries), limit=10, offset=10 * page, search_params=params) for page in range(6)]
+    shown = [[key for page in pages for key in page[query].ids] for query in range(len(queries))]
+    assert {len(set(keys)) for keys in shown} == {60}
+    best = np.argsort(l2(queries))[:, :10]
+    on_any_page = np.mean([np.isin(true, keys) for true, keys in zip(best, shown, strict=True)])
+    assert on_any_page > recalls(pages[0], l2(queries)).mean()
+
+
+def test_the_pages_of_an_iterator_have_the_nearest_rows_that_pass(client, name):
+    fill(client, name, ROWS, "HNSW", efConstruction=64)
+    found = 0
+    for query, distances in zip(OWN[:10], l2(OWN[:10], ROWS[:9_000]), strict=True):
+        # The last pages have too many rows before them for the method of the first ones.
+        pages = client.search_iterator(name, [query], batch_size=50, filter="id < 9000", limit=500)
+        keys = [key for _ in range(10) for key in pages.next().ids()]
+        assert len(set(keys)) == 500 and max(keys) < 9_000
+        found += np.isin(keys, np.argsort(distances)[:500]).sum()
+    assert found >= 0.98 * 5_000

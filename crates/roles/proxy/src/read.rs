@@ -12,6 +12,7 @@
 //! | `output`      | output fields: from names to columns, and from columns to the wire |
 //! | `plan`        | the parameters of a search                                         |
 //! | `window`      | limits and offsets                                                 |
+//! | `pages`       | makes the pages of an approximate search fit together              |
 //! | `effort`      | how much effort a search asks of an index                          |
 //! | `recall`      | measures the recall of searches, and corrects their targets        |
 //! | `plan_cache`  | the plans and filters of recent searches                           |
@@ -58,6 +59,7 @@ pub(crate) mod model;
 pub(crate) mod nearest;
 mod order_by;
 pub(crate) mod output;
+mod pages;
 pub(crate) mod plan;
 pub(crate) mod plan_cache;
 mod prefetch;

@@ -36,6 +36,7 @@ use crate::{
         nearest::Compared,
         order_by,
         output::Output,
+        pages,
         plan::{self, SearchPlan},
         plan_cache::{PlanCache, Planned},
         protect::protect,
@@ -347,7 +348,11 @@ async fn run(
     }
     let prefetching = view.prefetching(proxy, search, output);
     let view = prefetching.as_ref().unwrap_or(view);
-    let mut found = hits(proxy, view, search).await?;
+    let mut found = if pages::is_later_page(search) {
+        Box::pin(pages::hits(proxy, view, search)).await?
+    } else {
+        hits(proxy, view, search).await?
+    };
     let recalls = match search.plan.shows_recall {
         true => Box::pin(recall::calculate(proxy, view, search, &found)).await?,
         false => Vec::new(),
