@@ -1,5 +1,7 @@
 """The search parameter `explain`."""
 
+import re
+
 import bulk
 import numpy as np
 import pytest
@@ -66,3 +68,30 @@ def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort
         return hits[0]["entity"]["$explain"][0]["distances"]
 
     assert distances(**{effort: 200}) > 1.5 * distances(ef=64)
+
+
+def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(client, name):
+    vectors = np.random.default_rng(2).standard_normal((6_000, 8), dtype=np.float32)
+    client.create_collection(name, 8, metric_type="L2", consistency_level="Strong")
+    ids = np.arange(len(vectors))
+    rows = [{"id": i, "vector": it, "user": i % 50, "page": i % 7, "x": float(it[0])} for i, it in enumerate(vectors)]
+    client.insert(name, rows)
+    client.flush(name)
+    wait_for_indexes(client, name)
+    query = vectors[vectors[:, 0].argmax()]
+    nearest = np.argsort(((vectors - query) ** 2).sum(axis=1))
+
+    def steps(text, passing):
+        hits = client.search(name, [query], text, 5, search_params={"params": {"ef": 200, "explain": True}})[0]
+        assert hits.ids == nearest[passing[nearest]][:5].tolist(), text
+        (work,) = hits[0]["entity"]["$explain"]
+        return [(re.search("user|page|x", step["condition"])[0], step["method"]) for step in work["filter"]]
+
+    assert steps("user == 1", ids % 50 == 1) == [("user", "scan")]
+    assert steps("user == 1", ids % 50 == 1) == [("user", "cache")]
+    assert steps("user == 2", ids % 50 == 2) == [("user", "dictionary")]
+    assert steps("page > 3", ids % 7 > 3) == [("page", "post-filter")]
+    both = (ids % 7 > 2) & (ids % 50 == 3)
+    assert steps("page > 2 and user == 3", both) == [("user", "dictionary"), ("page", "dictionary")]
+    # Half of the rows pass, but none near the query.
+    assert steps("x < 0", vectors[:, 0] < 0) == [("x", "scan")]

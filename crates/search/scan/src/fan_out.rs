@@ -9,11 +9,14 @@ use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SegmentError, TermSpec, gather};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx, SegmentId};
 
-use crate::{CancelOnDrop, Readable, memory::within_budget, ranges};
+use crate::{
+    CancelOnDrop, Readable, memory::within_budget, ranges, readable::read_files,
+    search::SHORT_COST_MAX,
+};
 
 /// A fetch is short if it has at most this many values, and [`SHORT_BYTES_MAX`].
-const SHORT_VALUES_MAX: usize = 2_048;
-const SHORT_BYTES_MAX: u64 = 128 << 10;
+pub(crate) const SHORT_VALUES_MAX: usize = 2_048;
+pub(crate) const SHORT_BYTES_MAX: u64 = 128 << 10;
 
 pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     pool: &CpuPool,
@@ -46,6 +49,37 @@ pub(crate) async fn read_each<S: Readable, Q: Send + Sync + 'static, T: Send + '
     run_on_each(pool, segments, move |s, cancel| any(&s, &spec, cancel)).await
 }
 
+/// Like [`read_each`], but on the caller's thread if the query is known to be short.
+pub(crate) async fn query_each<S: Readable, T: Send + 'static>(
+    pool: &CpuPool,
+    segments: Vec<Arc<S>>,
+    spec: &Arc<QuerySpec>,
+    any: fn(&S, &QuerySpec, &Cancel) -> Result<T, Failure>,
+    sealed: fn(&SealedSegment, &QuerySpec, &Cancel) -> Result<T, SegmentError>,
+) -> Result<Vec<T>, Failure> {
+    /// What a segment costs even if it has no matching row.
+    const SEGMENT_COST: u64 = SHORT_COST_MAX / 32;
+    let query = Arc::clone(spec);
+    let cancel = within_budget(pool, Cancel::new());
+    let tried = pool.run_short(move || {
+        let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
+            let segment = segment.sealed()?;
+            let cost = read_files(segment, || Ok(segment.query_cost(&query))).ok()??;
+            left.checked_sub(cost)?.checked_sub(SEGMENT_COST)
+        });
+        match left {
+            Some(_) => {
+                ControlFlow::Break(segments.iter().map(|it| any(it, &query, &cancel)).collect())
+            }
+            None => ControlFlow::Continue(segments),
+        }
+    });
+    match tried.await? {
+        ControlFlow::Break(done) => done,
+        ControlFlow::Continue(segments) => read_each(pool, segments, spec, any, sealed).await,
+    }
+}
+
 /// Number of matching rows of all segments.
 ///
 /// # Errors
@@ -58,7 +92,7 @@ pub async fn count<S: Readable>(
     segments: Vec<Arc<S>>,
     spec: &Arc<QuerySpec>,
 ) -> Result<u64, Failure> {
-    let parts = read_each(pool, segments, spec, S::count, SealedSegment::count).await?;
+    let parts = query_each(pool, segments, spec, S::count, SealedSegment::count).await?;
     Ok(parts.into_iter().sum())
 }
 

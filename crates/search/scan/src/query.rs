@@ -3,14 +3,23 @@
 //! First each segment finds its rows. Fields are read only of those that are returned, in steps for
 //! which there is memory.
 
-use std::{collections::BTreeMap, future::ready, ops::Range, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
 
 use futures::FutureExt;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
 use holdfast_segment::{FoundRow, QuerySpec, Rows, SealedSegment, merge_rows, newest_of_each_key};
 use holdfast_types::{Coded, CollectionSchema, DataType, Failure, FieldId, FieldSchema, RowIdx};
 
-use crate::{Readable, fan_out::read_each, ranges};
+use crate::{
+    Readable,
+    fan_out::{SHORT_BYTES_MAX, SHORT_VALUES_MAX, query_each},
+    ranges,
+};
 
 /// Memory that one step may need if all its values are as large as the schema allows.
 const STEP_BYTES: u64 = 8 << 20;
@@ -47,25 +56,59 @@ impl Query {
         segments: Vec<Arc<S>>,
     ) -> Result<Rows, Failure> {
         let (spec, limit) = (&self.spec, self.spec.limit);
-        let found = read_each(pool, segments.clone(), spec, S::find, SealedSegment::find).await?;
+        let found = query_each(pool, segments.clone(), spec, S::find, SealedSegment::find).await?;
         if let Some(segments) = ranges::if_any(segments.iter()) {
             let found = pool.run(move || newest_of_each_key(found, limit)).await?;
             let step = |rows| self.read_step_by_ranges(pool, &segments, &found, rows);
             return Box::pin(self.read(found.len(), |_, _| None, step)).await;
         }
-        pool.run(move || {
-            let found = newest_of_each_key(found, limit);
-            let columns = self.spec.columns(&self.schema);
-            let step =
-                |rows: Range<usize>| ready(self.read_step(&segments, &found[rows], &columns));
-            let text_bytes = |at: usize, field| {
-                let (segment, found) = &found[at];
-                segments[*segment].text_bytes(found.row, field)
-            };
-            let read = self.read(found.len(), text_bytes, step).now_or_never();
-            read.expect("no step waits")
-        })
-        .await?
+        let tried = pool.run_short(move || {
+            if self.is_short(&segments, &found) {
+                ControlFlow::Break(self.read_local(&segments, found))
+            } else {
+                ControlFlow::Continue(move || self.read_local(&segments, found))
+            }
+        });
+        match tried.await? {
+            ControlFlow::Break(done) => done,
+            ControlFlow::Continue(read) => pool.run(read).await?,
+        }
+    }
+
+    /// Whether the rows that each segment has found are few, and have few bytes.
+    fn is_short<S: Readable>(&self, segments: &[Arc<S>], found: &[Vec<FoundRow>]) -> bool {
+        let columns = self.spec.columns(&self.schema);
+        let row_bytes = |segment: &S, row: RowIdx| -> u64 {
+            let fields = columns.iter().filter_map(|id| self.schema.field_by_id(*id));
+            fields
+                .map(|it| {
+                    segment
+                        .text_bytes(row, it.id)
+                        .unwrap_or_else(|| it.value_bytes_max())
+                })
+                .sum()
+        };
+        let bytes = (segments.iter().zip(found))
+            .flat_map(|(segment, rows)| rows.iter().map(|it| row_bytes(segment, it.row)));
+        found.iter().map(Vec::len).sum::<usize>() * columns.len() <= SHORT_VALUES_MAX
+            && bytes.sum::<u64>() <= SHORT_BYTES_MAX
+    }
+
+    /// Reads the rows that each segment has found, if no segment is read by ranges.
+    fn read_local<S: Readable>(
+        &self,
+        segments: &[Arc<S>],
+        found: Vec<Vec<FoundRow>>,
+    ) -> Result<Rows, Failure> {
+        let found = newest_of_each_key(found, self.spec.limit);
+        let columns = self.spec.columns(&self.schema);
+        let step = |rows: Range<usize>| ready(self.read_step(segments, &found[rows], &columns));
+        let text_bytes = |at: usize, field| {
+            let (segment, found) = &found[at];
+            segments[*segment].text_bytes(found.row, field)
+        };
+        let read = self.read(found.len(), text_bytes, step).now_or_never();
+        read.expect("no step waits")
     }
 
     /// The `found` rows with their fields, as far as `bytes_max` and the memory go. `read_step` reads

@@ -27,7 +27,7 @@ use crate::{
 const SPREAD_QUERIES: usize = 8;
 /// A search that compares at most this many vector elements is short: less than half a
 /// millisecond.
-const SHORT_COST_MAX: u64 = 1 << 21;
+pub(crate) const SHORT_COST_MAX: u64 = 1 << 21;
 /// With this number of candidates, about 3 MiB, the comparison does not wait for further segments.
 const WAITING_CANDIDATES_MAX: usize = 1 << 18;
 
@@ -100,6 +100,10 @@ async fn prepare_filter<S: Readable>(
     let Some(filter) = spec.filter.clone().filter(|_| has_sealed()) else {
         return Ok(SHORT_COST_MAX);
     };
+    // An explanation says how the filter was evaluated, so the search itself must do that.
+    if spec.explain.is_some() {
+        return Ok(0);
+    }
     let segments = segments.to_vec();
     let job = move || {
         let sealed: Vec<&SealedSegment> = segments.iter().filter_map(|it| it.sealed()).collect();

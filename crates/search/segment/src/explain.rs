@@ -1,10 +1,16 @@
 //! What a search did in each segment, for clients that ask for an explanation.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io::Write, sync::Arc, time::Duration};
 
+use holdfast_expr::Predicate;
 use holdfast_index::SearchMethod;
-use holdfast_types::SegmentId;
+use holdfast_types::{CollectionSchema, SegmentId};
 use parking_lot::Mutex;
+
+/// An explanation lists at most this many steps of a filter for each segment.
+const FILTER_STEPS_MAX: usize = 16;
+/// The text of a longer condition is cut off.
+const CONDITION_BYTES_MAX: usize = 120;
 
 /// How a segment found the nearest rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +76,7 @@ pub struct SearchWork {
     pub method: Method,
     /// Rows of the segment, dead ones included.
     pub rows: u64,
-    /// Visible rows that passed the filter.
+    /// Visible rows that passed the filter, apart from conditions with [`FilterMethod::PostFilter`].
     pub passed: u64,
     /// Distances that were computed or estimated. Not counted for inverted lists.
     pub distances: u64,
@@ -78,14 +84,112 @@ pub struct SearchWork {
     pub time: Duration,
 }
 
+/// How a segment evaluated a condition of a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FilterMethod {
+    /// The ranges of the segment's values showed that no row passes.
+    ValueRanges,
+    /// An earlier read had the same filter.
+    Cache,
+    /// The primary keys or an index listed the rows.
+    Index,
+    /// A dictionary of the field or JSON path listed the rows.
+    Dictionary,
+    /// Only the nearest rows were tested, because many rows pass.
+    PostFilter,
+    /// All rows that earlier conditions had left were tested.
+    Scan,
+}
+
+impl FilterMethod {
+    /// Every method.
+    pub const ALL: [Self; 6] = [
+        Self::ValueRanges,
+        Self::Cache,
+        Self::Index,
+        Self::Dictionary,
+        Self::PostFilter,
+        Self::Scan,
+    ];
+
+    /// The name that clients see.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ValueRanges => "value ranges",
+            Self::Cache => "cache",
+            Self::Index => "index",
+            Self::Dictionary => "dictionary",
+            Self::PostFilter => "post-filter",
+            Self::Scan => "scan",
+        }
+    }
+}
+
+/// The evaluation of one condition in one segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilterStep {
+    /// The segment.
+    pub segment: SegmentId,
+    /// Whether the segment is in the memory of a stream-node.
+    pub is_growing: bool,
+    /// How the condition was evaluated.
+    pub method: FilterMethod,
+    /// The text of the condition, or its beginning.
+    pub condition: String,
+}
+
+/// Records the steps of a filter in one segment. The default records nothing.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FilterTrace<'a>(Option<(&'a Explanation, SegmentKey)>);
+
+impl<'a> FilterTrace<'a> {
+    /// The trace of a search in a sealed segment.
+    pub(crate) fn sealed(spec: &'a crate::SearchSpec, segment: SegmentId) -> Self {
+        Self(spec.explain.as_ref().map(|it| (it, (segment, false))))
+    }
+
+    /// The trace of a search in a growing segment.
+    pub(crate) fn growing(spec: &'a crate::SearchSpec, segment: SegmentId) -> Self {
+        Self(spec.explain.as_ref().map(|it| (it, (segment, true))))
+    }
+
+    /// Adds a step for each conjunct of `filter`, the cheapest first.
+    pub(crate) fn add(self, method: FilterMethod, filter: &Predicate, schema: &CollectionSchema) {
+        let Some((explanation, (segment, is_growing))) = self.0 else {
+            return;
+        };
+        for condition in crate::filter::cheapest_first(filter.conjuncts()) {
+            let mut text = std::io::Cursor::new([0; CONDITION_BYTES_MAX]);
+            let is_cut = write!(text, "{}", condition.to_text(schema)).is_err();
+            let text = String::from_utf8_lossy(&text.get_ref()[..text.position() as usize]);
+            explanation.add_filter_step(FilterStep {
+                segment,
+                is_growing,
+                method,
+                condition: format!("{text}{}", if is_cut { "…" } else { "" }),
+            });
+        }
+    }
+}
+
+/// A segment's id, and whether the segment is growing.
+type SegmentKey = (SegmentId, bool);
+
 /// Collects the work of one search. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Explanation(Arc<Mutex<BTreeMap<(SegmentId, bool), SearchWork>>>);
+pub struct Explanation(Arc<Mutex<Collected>>);
+
+#[derive(Debug, Default)]
+struct Collected {
+    work: BTreeMap<SegmentKey, SearchWork>,
+    filter_steps: BTreeMap<SegmentKey, Vec<FilterStep>>,
+}
 
 impl Explanation {
     /// Adds work to what the same segment has done for this search.
     pub fn add(&self, work: SearchWork) {
-        let mut all = self.0.lock();
+        let all = &mut self.0.lock().work;
         all.entry((work.segment, work.is_growing))
             .and_modify(|sum| {
                 sum.method = sum.method.max(work.method);
@@ -99,6 +203,29 @@ impl Explanation {
     /// The work so far, by segment.
     #[must_use]
     pub fn segments(&self) -> Vec<SearchWork> {
-        self.0.lock().values().copied().collect()
+        self.0.lock().work.values().copied().collect()
+    }
+
+    /// Appends a step to those of its segment, unless the segment has taken the same step before.
+    pub fn add_filter_step(&self, step: FilterStep) {
+        let all = &mut self.0.lock().filter_steps;
+        let steps = all.entry((step.segment, step.is_growing)).or_default();
+        // A search that asks a segment twice finds its own answer in the cache.
+        let is_repeated = |earlier: &FilterStep| {
+            earlier.condition == step.condition
+                && (earlier.method == step.method || step.method == FilterMethod::Cache)
+        };
+        if steps.len() < FILTER_STEPS_MAX && !steps.iter().any(is_repeated) {
+            steps.push(step);
+        }
+    }
+
+    /// The steps of the filter in the segment that did this work, in their order.
+    #[must_use]
+    pub fn filter_steps(&self, work: &SearchWork) -> Vec<FilterStep> {
+        let all = &self.0.lock().filter_steps;
+        all.get(&(work.segment, work.is_growing))
+            .cloned()
+            .unwrap_or_default()
     }
 }

@@ -289,7 +289,19 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-fn cheapest_first(children: &[Predicate]) -> Vec<&Predicate> {
+/// The condition that all of these hold. `None` if there is none.
+pub(crate) fn all_of(conditions: &[&Predicate]) -> Option<Predicate> {
+    match conditions {
+        [] => None,
+        [only] => Some(Predicate::clone(only)),
+        _ => Some(Predicate::And(
+            conditions.iter().copied().cloned().collect(),
+        )),
+    }
+}
+
+/// The order in which conditions are evaluated row by row.
+pub(crate) fn cheapest_first(children: &[Predicate]) -> Vec<&Predicate> {
     let mut sorted: Vec<&Predicate> = children.iter().collect();
     sorted.sort_by_cached_key(|child| cost(child));
     sorted

@@ -25,6 +25,7 @@
 //! | `cancel`                     | ends work that nobody waits for                           |
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
+//! | `shredding`                  | columns for the frequent keys of JSON fields              |
 //! | `scratch`                    | builds files and columns in temporary files               |
 //! | `timestamps`                 | gives stored rows their timestamp                         |
 //! | `grouping`                   | grouping searches                                         |
@@ -65,6 +66,7 @@ pub mod query_vector;
 mod rows;
 mod scratch;
 pub mod sealed;
+mod shredding;
 mod sparse_column;
 pub mod spec;
 pub mod summary;
@@ -80,7 +82,7 @@ pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
 pub use cancel::{CancelOnDrop, cancellable};
 pub use cell::Cell;
 pub use error::{DamagedSegment, SegmentError};
-pub use explain::{Explanation, Method, SearchWork};
+pub use explain::{Explanation, FilterMethod, FilterStep, Method, SearchWork};
 pub use fields::default_column;
 pub use filter::eval;
 pub use functions::{analyzers, function_output, min_hasher};

@@ -126,3 +126,9 @@ pub fn newest_of_each_key(
     rows.truncate(limit.unwrap_or(usize::MAX));
     rows
 }
+
+/// An endless sample of the row numbers below `rows`. Its steps follow the golden ratio, so that every
+/// prefix is spread evenly, and does not fall into step with a period of the rows.
+pub(crate) fn spread(rows: usize) -> impl Iterator<Item = usize> {
+    (1_u32..).map(move |i| ((u64::from(i.wrapping_mul(0x9e37_79b9)) * rows as u64) >> 32) as usize)
+}

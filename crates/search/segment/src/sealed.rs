@@ -16,6 +16,7 @@
 //! | `filtering`  | finds the rows that pass a filter                           |
 //! | `elements`   | finds the elements of structs that pass a filter            |
 //! | `filter_cache` | the rows that passed recent filters                       |
+//! | `post_filter` | tests slow conditions only on the nearest rows             |
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `plan`       | chooses between index and scan, and estimates the cost      |
 //! | `search`     | runs vector searches                                        |
@@ -37,6 +38,7 @@ mod lookups;
 mod max_sim;
 mod open;
 mod plan;
+mod post_filter;
 mod pruning;
 mod query;
 mod ranged;

@@ -17,6 +17,7 @@ use holdfast_types::{
 use crate::{
     SegmentError, SegmentFile, SegmentFiles, SegmentStats, fields, file,
     scratch::{self, Scratch},
+    shredding::{self, ShreddedKey},
     sparse_column, table,
     vectors::{VectorColumn, array_bytes, lists},
 };
@@ -174,6 +175,8 @@ struct Scalars {
     arrow: SchemaRef,
     /// The timestamps first.
     columns: Vec<(Field, Vec<ArrayRef>)>,
+    /// The keys of JSON fields whose columns follow those of the fields.
+    shredded: Vec<ShreddedKey>,
     addresses: Vec<(usize, usize)>,
 }
 
@@ -191,11 +194,15 @@ impl Scalars {
             let nulls = arrays.iter().any(|array| array.null_count() > 0);
             columns.push((table::field_of(schema, id, nulls)?, arrays));
         }
-        let fields: Vec<Field> = columns.iter().map(|(f, _)| f.clone()).collect();
+        let addresses = addresses(sources, source_rows);
+        let shredded = keys_to_shred(schema, sources, &columns, &addresses);
+        let mut fields: Vec<Field> = columns.iter().map(|(f, _)| f.clone()).collect();
+        fields.extend(shredded.iter().map(ShreddedKey::arrow_field));
         Ok(Self {
             arrow: Arc::new(Schema::new(fields)),
             columns,
-            addresses: addresses(sources, source_rows),
+            shredded,
+            addresses,
         })
     }
 
@@ -212,7 +219,12 @@ impl Scalars {
             cancel.check()?;
             let arrays = self.columns.iter();
             let arrays = arrays.map(|(_, parts)| gathered(parts, addresses));
-            let arrays = arrays.collect::<Result<_, _>>()?;
+            let mut arrays = arrays.collect::<Result<Vec<_>, _>>()?;
+            for keys in self.shredded.chunk_by(|a, b| a.field == b.field) {
+                let documents = columns::position(&self.arrow, keys[0].field)
+                    .ok_or(SegmentError::UnknownField(keys[0].field))?;
+                arrays.extend(shredding::shred(keys, arrays[documents].as_string()));
+            }
             Ok(RecordBatch::try_new(Arc::clone(&self.arrow), arrays)?)
         };
         let mut batches = self.addresses.chunks(step).map(batch);
@@ -282,6 +294,31 @@ impl Scalars {
         };
         Ok((keys, Timestamp(min), Timestamp(max)))
     }
+}
+
+/// Chooses the keys of JSON fields that get columns of their own.
+fn keys_to_shred(
+    schema: &CollectionSchema,
+    sources: &[Source],
+    columns: &[(Field, Vec<ArrayRef>)],
+    addresses: &[(usize, usize)],
+) -> Vec<ShreddedKey> {
+    let mut keys = Vec::new();
+    for (column, parts) in columns {
+        let field = columns::field_id(column).and_then(|id| schema.field_by_id(id));
+        if let Some(field) = field.filter(|field| field.data_type == DataType::Json) {
+            keys.extend(shredding::frequent_keys(field.id, addresses.len(), |row| {
+                let (part, at) = addresses[row];
+                parts[part].as_string::<i32>().value(at)
+            }));
+        }
+    }
+    let scalars = columns.iter().flat_map(|(_, parts)| parts);
+    let vectors = sources.iter().flat_map(|it| it.vectors.iter().flatten());
+    let arrays = scalars.chain(vectors.map(|(_, column)| column.values()));
+    let bytes: usize = arrays.map(|array| array_bytes(&**array)).sum();
+    let rows: usize = columns[0].1.iter().map(|part| part.len()).sum();
+    shredding::within_budget(keys, bytes / rows.max(1))
 }
 
 fn gathered(parts: &[ArrayRef], addresses: &[(usize, usize)]) -> Result<ArrayRef, SegmentError> {

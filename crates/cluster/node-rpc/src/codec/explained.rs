@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_proto::internal::node as pb;
-use holdfast_segment::{Method, SearchWork};
+use holdfast_segment::{FilterMethod, FilterStep, Method, SearchWork};
 use holdfast_types::{Failure, SegmentId};
 
 use super::{Malformed, WireMessage, present};
@@ -33,6 +33,31 @@ impl WireMessage for SearchWork {
             passed: wire.passed,
             distances: wire.distances,
             time: Duration::from_nanos(wire.nanoseconds),
+        })
+    }
+}
+
+impl WireMessage for FilterStep {
+    type Wire = pb::FilterStep;
+
+    fn into_wire(self) -> Result<pb::FilterStep, Failure> {
+        Ok(pb::FilterStep {
+            segment: self.segment.0,
+            is_growing: self.is_growing,
+            method: self.method.name().to_owned(),
+            condition: self.condition,
+        })
+    }
+
+    fn from_wire(wire: pb::FilterStep) -> Result<Self, Malformed> {
+        let method = FilterMethod::ALL
+            .into_iter()
+            .find(|m| m.name() == wire.method);
+        Ok(Self {
+            segment: SegmentId(wire.segment),
+            is_growing: wire.is_growing,
+            method: present("method", method)?,
+            condition: wire.condition,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! The hits of a search, by column: a list of numbers costs a fraction of a list of messages.
 
 use holdfast_proto::internal::node as pb;
-use holdfast_segment::{Explanation, Hit, RowRef, SearchWork};
+use holdfast_segment::{Explanation, FilterStep, Hit, RowRef, SearchWork};
 use holdfast_types::{Failure, Pk, PkList, Timestamp, limits::MAX_NQ};
 
 use super::{
@@ -14,8 +14,17 @@ impl WireMessage for Vec<Vec<Hit>> {
     type Wire = pb::Hits;
 
     fn into_answer(self, explanation: Option<&Explanation>) -> Result<pb::Hits, Failure> {
+        let Some(explanation) = explanation else {
+            return self.into_wire();
+        };
+        let work = explanation.segments();
+        let steps: Vec<_> = work
+            .iter()
+            .flat_map(|it| explanation.filter_steps(it))
+            .collect();
         Ok(pb::Hits {
-            work: list_to_wire(explanation.map_or_else(Vec::new, Explanation::segments))?,
+            filter_steps: list_to_wire(steps)?,
+            work: list_to_wire(work)?,
             ..self.into_wire()?
         })
     }
@@ -25,9 +34,14 @@ impl WireMessage for Vec<Vec<Hit>> {
         explanation: Option<&Explanation>,
     ) -> Result<Self, Malformed> {
         let work: Vec<SearchWork> = list::<SearchWork, _>("work", std::mem::take(&mut wire.work))?;
+        let steps: Vec<FilterStep> =
+            list::<FilterStep, _>("filter_steps", std::mem::take(&mut wire.filter_steps))?;
         let hits = Self::from_wire(wire)?;
         if let Some(explanation) = explanation {
             work.into_iter().for_each(|work| explanation.add(work));
+            for step in steps {
+                explanation.add_filter_step(step);
+            }
         }
         Ok(hits)
     }
@@ -84,6 +98,7 @@ impl WireMessage for Vec<Vec<Hit>> {
             groups,
             elements,
             work: Vec::new(),
+            filter_steps: Vec::new(),
         })
     }
 
@@ -97,6 +112,7 @@ impl WireMessage for Vec<Vec<Hit>> {
             groups,
             elements,
             work: _,
+            filter_steps: _,
         } = wire;
         let keys: PkList = required("keys", keys)?;
         let rows: Vec<RowRef> = required("rows", rows)?;

@@ -273,9 +273,17 @@ fn the_work_of_a_search_is_added_to_the_explanation_of_its_caller() {
         time: std::time::Duration::from_micros(7),
     };
     let (at_node, at_caller) = (Explanation::default(), Explanation::default());
+    let step = holdfast_segment::FilterStep {
+        segment: work.segment,
+        is_growing: true,
+        method: holdfast_segment::FilterMethod::Dictionary,
+        condition: "page == 1".to_owned(),
+    };
     at_node.add(work);
+    at_node.add_filter_step(step.clone());
     let wire = HitLists::new().into_answer(Some(&at_node)).unwrap();
     HitLists::from_answer(wire, Some(&at_caller)).unwrap();
+    assert_eq!(at_caller.filter_steps(&work), [step]);
     assert_eq!(
         format!("{:?}", at_caller.segments()),
         format!("{:?}", [work])

@@ -41,11 +41,14 @@ function wanted(by, text) {
 function explained(explanation) {
   /** @type {Row[]} */
   const segments = typeof explanation === "string" ? parseJson(explanation) : explanation;
+  /** @param {{condition: string, method: string}} step */
+  const filterStep = (step) => `${step.condition} (${step.method})`;
   return pagedTable(segments, [
     ["Segment", (it) => textOf(it.segment)],
     ["State", (it) => badge(it.state)],
     ["Method", (it) => it.method],
     ["Rows", (it) => number(it.rows), "number"],
+    ["Filter", (it) => it.filter.map(filterStep).join("; ") || muted("–")],
     ["Passed the filter", (it) => number(it.rows_passed), "number"],
     ["Distances", (it) => (it.distances === null ? muted("–") : number(it.distances)), "number"],
     ["Time", (it) => duration(it.microseconds / 1000), "number"],

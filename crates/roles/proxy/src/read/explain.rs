@@ -10,7 +10,11 @@ const FIELD: &str = "$explain";
 
 /// A JSON column for this many hits. The first has the work of all segments, the others null.
 pub(super) fn column(explanation: &Explanation, hits: usize) -> schema::FieldData {
-    let segments: Value = explanation.segments().iter().map(to_json).collect();
+    let segments: Value = explanation
+        .segments()
+        .iter()
+        .map(|work| to_json(work, explanation))
+        .collect();
     let values = std::iter::once(segments).chain(std::iter::repeat(Value::Null));
     let data = values.take(hits).map(|v| v.to_string().into()).collect();
     schema::FieldData {
@@ -24,11 +28,15 @@ pub(super) fn column(explanation: &Explanation, hits: usize) -> schema::FieldDat
     }
 }
 
-fn to_json(work: &SearchWork) -> Value {
+fn to_json(work: &SearchWork, explanation: &Explanation) -> Value {
+    let steps = explanation.filter_steps(work).into_iter();
+    let steps =
+        steps.map(|step| json!({"condition": step.condition, "method": step.method.name()}));
     json!({
         "segment": work.segment.0,
         "state": if work.is_growing { "growing" } else { "sealed" },
         "method": work.method.name(),
+        "filter": Value::from_iter(steps),
         "rows": work.rows,
         "rows_passed": work.passed,
         "distances": (work.method != Method::InvertedLists).then_some(work.distances),

@@ -357,9 +357,12 @@ impl View {
                 .query(request)
                 .instrument(child_span("query-node: query"))
         )?;
+        let bytes = flushed.batch.get_array_memory_size() + fresh.batch.get_array_memory_size();
         proxy
             .pool
-            .run(move || merge_rows(vec![flushed, fresh], spec.limit))
+            .run_sized(bytes as u64, move || {
+                merge_rows(vec![flushed, fresh], spec.limit)
+            })
             .await?
             .map_err(Failure::from)
     }

@@ -10,7 +10,7 @@ use std::{
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt64Array};
 use arrow_select::concat::concat;
-use holdfast_expr::Predicate;
+use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel, FlatCodes};
 use holdfast_types::{
     CollectionSchema, FieldId, Pk, Timestamp, TtlCutoff, columns, schema::TIMESTAMP_FIELD,
@@ -19,7 +19,9 @@ use holdfast_types::{
 
 use super::codes::LazyCodes;
 use crate::{
-    SearchSpec, SegmentError, fields,
+    FilterMethod, SearchSpec, SegmentError,
+    explain::FilterTrace,
+    fields,
     filter::{self, TextMatches, dictionary::Dictionaries},
     table::{self, RowChunk},
     terms::TermCache,
@@ -196,11 +198,14 @@ impl Chunk {
         filter: &Predicate,
         texts: &TextMatches<'_>,
         rows: BitSet,
+        trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
-        let columns = |field| Ok(vec![fields::column(&self.scalars, schema, field)?]);
-        self.dictionaries.build_due(filter, schema, columns, cancel);
+        let column = |it: &FieldAccess, _| fields::column(&self.scalars, schema, it.field);
+        self.dictionaries
+            .build_due(filter, schema, 1, column, cancel);
         let scan = |filter: &Predicate, rows: BitSet| {
+            trace.add(FilterMethod::Scan, filter, schema);
             self.dictionaries.record_scan(filter, schema, rows.count());
             let batch = self.to_filter(schema, filter)?;
             let slice = filter::Slice {
@@ -215,7 +220,7 @@ impl Chunk {
         let conditions = filter.conjuncts();
         let (rows, rest) = self
             .dictionaries
-            .apply(conditions, schema, rows, scan, cancel)?;
+            .apply(conditions, schema, rows, scan, trace, cancel)?;
         match rest[..] {
             [] => Ok(rows),
             [only] => scan(only, rows),

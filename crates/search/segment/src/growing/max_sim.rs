@@ -19,8 +19,8 @@ impl GrowingSegment {
         field: &FieldSchema,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
-        let (chunks, filter) = (self.snapshot(), spec.filter.as_deref());
-        let allowed = self.allowed(&chunks, filter, spec.at, spec.ttl_before, cancel)?;
+        let chunks = self.snapshot();
+        let allowed = self.allowed_by_search(&chunks, spec, cancel)?;
         let mut searched = Vec::with_capacity(allowed.len());
         for (chunk, bits) in &allowed {
             // If the field was added after these rows, none of them has a vector.

@@ -12,6 +12,7 @@ use crate::{
     FoundRow, Hit, Holder, MatchingRows, Method, QuerySpec, Rows, SearchSpec, SearchWork,
     SegmentError, TermSpec,
     by_element::{Numbering, elements_of},
+    explain::FilterTrace,
     filter::{self, TextMatches},
     grouping, rows, table,
     vectors::{self, VectorColumn},
@@ -19,6 +20,29 @@ use crate::{
 
 /// The allowed rows of each chunk.
 type AllowedChunks = Vec<(Arc<Chunk>, BitSet)>;
+
+/// Which rows a read may return.
+#[derive(Clone, Copy)]
+struct Selection<'a> {
+    /// The rows of the keys that a query names, in ascending order.
+    only: Option<&'a [u32]>,
+    filter: Option<&'a Predicate>,
+    at: Timestamp,
+    ttl_before: Option<TtlCutoff>,
+    trace: FilterTrace<'a>,
+}
+
+impl<'a> Selection<'a> {
+    fn of_query(spec: &'a QuerySpec, only: Option<&'a [u32]>) -> Self {
+        Self {
+            only,
+            filter: spec.filter.as_deref(),
+            at: spec.at,
+            ttl_before: spec.ttl_before,
+            trace: FilterTrace::default(),
+        }
+    }
+}
 
 /// Adds the hits of a chunk whose numbers begin at `base`, and keeps the `k` nearest of all, in order.
 fn keep_nearest(found: &mut Vec<Neighbor>, near: &[Neighbor], base: u32, k: usize) {
@@ -60,13 +84,7 @@ impl GrowingSegment {
             return self.search_lists(spec, field, cancel);
         }
         let chunks = self.snapshot();
-        let allowed = self.allowed(
-            &chunks,
-            spec.filter.as_deref(),
-            spec.at,
-            spec.ttl_before,
-            cancel,
-        )?;
+        let allowed = self.allowed_by_search(&chunks, spec, cancel)?;
         let (mut total, mut numbering) = (0, Numbering::default());
         // A matrix product is faster than codes.
         let is_batch = spec.queries.len() >= BATCH_QUERIES && spec.group_by.is_none();
@@ -228,12 +246,9 @@ impl GrowingSegment {
     /// [`SegmentError::Cancelled`].
     pub fn find(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<Vec<FoundRow>, SegmentError> {
         let (chunks, of_keys) = self.snapshot_of(spec.keys.as_ref());
-        let allowed = self.allowed_of(
+        let allowed = self.allowed(
             &chunks,
-            of_keys.as_deref(),
-            spec.filter.as_deref(),
-            spec.at,
-            spec.ttl_before,
+            Selection::of_query(spec, of_keys.as_deref()),
             cancel,
         )?;
         let mut found: Vec<FoundRow> = Vec::new();
@@ -261,12 +276,9 @@ impl GrowingSegment {
     /// As for [`Self::query`]. `fields` and `limit` have no effect.
     pub fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, SegmentError> {
         let (chunks, of_keys) = self.snapshot_of(spec.keys.as_ref());
-        let allowed = self.allowed_of(
+        let allowed = self.allowed(
             &chunks,
-            of_keys.as_deref(),
-            spec.filter.as_deref(),
-            spec.at,
-            spec.ttl_before,
+            Selection::of_query(spec, of_keys.as_deref()),
             cancel,
         )?;
         let schema = self.read_schema.get();
@@ -298,12 +310,9 @@ impl GrowingSegment {
         cancel: &Cancel,
     ) -> Result<MatchingRows, SegmentError> {
         let (chunks, of_keys) = self.snapshot_of(spec.keys.as_ref());
-        let allowed = self.allowed_of(
+        let allowed = self.allowed(
             &chunks,
-            of_keys.as_deref(),
-            spec.filter.as_deref(),
-            spec.at,
-            spec.ttl_before,
+            Selection::of_query(spec, of_keys.as_deref()),
             cancel,
         )?;
         let mut rows = BitSet::new(chunks.last().map_or(0, |last| last.base() + last.len()));
@@ -377,27 +386,37 @@ impl GrowingSegment {
         (state.chunks.clone(), rows)
     }
 
-    pub(super) fn allowed(
+    /// The visible rows that pass the filter of a search.
+    pub(super) fn allowed_by_search(
         &self,
         chunks: &[Arc<Chunk>],
-        filter: Option<&Predicate>,
-        at: Timestamp,
-        ttl_before: Option<TtlCutoff>,
+        spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<AllowedChunks, SegmentError> {
-        self.allowed_of(chunks, None, filter, at, ttl_before, cancel)
+        let selection = Selection {
+            only: None,
+            filter: spec.filter.as_deref(),
+            at: spec.at,
+            ttl_before: spec.ttl_before,
+            trace: FilterTrace::growing(spec, self.id),
+        };
+        self.allowed(chunks, selection, cancel)
     }
 
-    /// The allowed rows of each chunk that has any. With `only`, no other rows are allowed.
-    fn allowed_of(
+    /// The selected rows of each chunk that has any.
+    fn allowed(
         &self,
         chunks: &[Arc<Chunk>],
-        only: Option<&[u32]>,
-        filter: Option<&Predicate>,
-        at: Timestamp,
-        ttl_before: Option<TtlCutoff>,
+        selection: Selection<'_>,
         cancel: &Cancel,
     ) -> Result<AllowedChunks, SegmentError> {
+        let Selection {
+            only,
+            filter,
+            at,
+            ttl_before,
+            trace,
+        } = selection;
         let schema = self.read_schema.get();
         let texts = match filter {
             Some(filter) => TextMatches::prepare(filter, &schema, cancel, |_| None)?,
@@ -429,7 +448,7 @@ impl GrowingSegment {
             }
             let mut bits = BitSet::from_words(words, chunk.len());
             if let Some(filter) = filter {
-                bits = chunk.passing(&schema, filter, &texts, bits, cancel)?;
+                bits = chunk.passing(&schema, filter, &texts, bits, trace, cancel)?;
             }
             if bits.count() > 0 {
                 allowed.push((chunk.clone(), bits));

@@ -35,7 +35,7 @@ impl SealedSegment {
         for chunk in 0..core.scalars.chunks() {
             let of_chunk = core.scalars.rows_of(chunk);
             let selected = &rows.words()[of_chunk.start / 64..of_chunk.end.div_ceil(64)];
-            let batch = core.batch_to_filter(chunk, condition, &schema)?;
+            let batch = core.batch_to_filter(chunk, condition, &schema, of_chunk.len())?;
             let elements = Elements::eval(condition, &batch, &schema, selected, cancel)?;
             parts.push(elements.into_passing());
         }

@@ -3,21 +3,31 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use holdfast_expr::Predicate;
+use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
 use roaring::RoaringBitmap;
 
-use super::{Core, FilterCache, Scalars, SealedSegment, filter_cache, visibility::RowSet};
+use super::{Core, FilterCache, SealedSegment, filter_cache, visibility::RowSet};
 use crate::{
-    SearchSpec, SegmentError,
+    FilterMethod, SearchSpec, SegmentError,
     by_element::elements_of,
+    explain::FilterTrace,
+    fields,
     filter::{self, TextMatches, truth},
     vectors::VectorColumn,
 };
 
 /// Vector elements that are compared in the time in which an index lists a row.
 const LISTED_ROW_COST: u64 = 4;
+
+/// What is known about a filter before it is evaluated.
+pub(super) struct FilterEstimate {
+    /// The time of its evaluation, in the unit of [`SealedSegment::search_cost`].
+    pub(super) cost: u64,
+    /// At most this many keys pass.
+    pub(super) rows_max: usize,
+}
 
 impl SealedSegment {
     /// The time of [`Self::prepare_filter`], in the unit of [`Self::search_cost`]. 0 if there is no need
@@ -31,24 +41,45 @@ impl SealedSegment {
         if self.core.filters.get(filter, schema.version).is_some() {
             return Some(0);
         }
+        self.estimate(filter).map(|estimate| estimate.cost)
+    }
+
+    /// What is known about a filter without evaluating it. `None` if its time can't be foreseen, or if it
+    /// is so long that even this would take time.
+    pub(super) fn estimate(&self, filter: &Predicate) -> Option<FilterEstimate> {
+        let (schema, rows) = (self.schema(), self.len());
         let dictionaries = &self.core.dictionaries;
         if !FilterCache::admits(filter, &schema, rows) || dictionaries.is_build_due(filter, &schema)
         {
             return None;
         }
-        let (mut conjuncts, mut sum) = (filter.conjuncts(), 0_u64);
+        let mut estimate = FilterEstimate {
+            cost: 0,
+            rows_max: rows,
+        };
+        let mut conjuncts = filter.conjuncts();
         while let Some(condition) = conjuncts.first() {
-            let (cost, answered) = match self.look_up(conjuncts, |lists| lists.count()) {
-                Some((listed, answered)) => (listed as u64 * LISTED_ROW_COST, answered),
-                None if let Some(lookup) = dictionaries.lookup(condition, &schema) => {
-                    (lookup.cost(rows)? as u64 * LISTED_ROW_COST, 1)
-                }
-                None => (filter::cost_for(condition, rows)?, 1),
-            };
-            sum = sum.saturating_add(cost).saturating_add(rows as u64 / 16);
+            let keys = condition
+                .pk_equals(schema.primary().id)
+                .map(|keys| (keys.len(), 1));
+            let (cost, rows_max, answered) =
+                match keys.or_else(|| self.look_up(conjuncts, |lists| lists.count())) {
+                    Some((listed, answered)) => (listed as u64 * LISTED_ROW_COST, listed, answered),
+                    None if let Some(lookup) = dictionaries.lookup(condition, &schema) => (
+                        lookup.cost(rows)? as u64 * LISTED_ROW_COST,
+                        lookup.rows_max(),
+                        1,
+                    ),
+                    None => (filter::cost_for(condition, rows)?, rows, 1),
+                };
+            estimate.cost = estimate
+                .cost
+                .saturating_add(cost)
+                .saturating_add(rows as u64 / 16);
+            estimate.rows_max = estimate.rows_max.min(rows_max);
             conjuncts = &conjuncts[answered..];
         }
-        Some(sum)
+        Some(estimate)
     }
 
     /// Evaluates a filter that has a [`Self::filter_cost`] and keeps the answer, so that the cost of a
@@ -57,7 +88,8 @@ impl SealedSegment {
         let (cache, version) = (&self.core.filters, self.schema().version);
         if self.len() >= filter_cache::ROWS_MIN
             && cache.get(filter, version).is_none()
-            && let Ok(passing) = self.passing(RowSet::All, filter, &Cancel::new())
+            && let Ok(passing) =
+                self.passing(RowSet::All, filter, FilterTrace::default(), &Cancel::new())
         {
             cache.insert(filter.clone(), version, passing);
         }
@@ -78,9 +110,11 @@ impl SealedSegment {
         filter: Option<&Predicate>,
         at: Timestamp,
         ttl_before: Option<TtlCutoff>,
+        trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<RowSet, SegmentError> {
-        if filter.is_some_and(|filter| self.core.rules_out(filter)) {
+        if let Some(filter) = filter.filter(|filter| self.core.rules_out(filter)) {
+            trace.add(FilterMethod::ValueRanges, filter, &self.schema());
             return Ok(RowSet::Some(Arc::new(BitSet::new(self.len()))));
         }
         let visible = self.core.visible(at, ttl_before)?;
@@ -93,21 +127,30 @@ impl SealedSegment {
             self.core.build_dictionaries(filter, cancel);
         }
         let mut passing = match cached {
-            Some(passing) => passing,
+            Some(passing) => {
+                trace.add(FilterMethod::Cache, filter, &schema);
+                passing
+            }
             None if self.deleted() <= self.len() / 2
                 && FilterCache::admits(filter, &schema, self.len()) =>
             {
-                let passing = match self.passing(RowSet::All, filter, cancel) {
+                let passing = match self.passing(RowSet::All, filter, trace, cancel) {
                     // The row that can't be evaluated may have been deleted for that very reason.
                     Err(SegmentError::Invalid(_)) if visible.some().is_some() => {
-                        return self.passing(visible, filter, cancel).map(RowSet::Some);
+                        return self
+                            .passing(visible, filter, trace, cancel)
+                            .map(RowSet::Some);
                     }
                     passing => passing?,
                 };
                 cache.insert(filter.clone(), schema.version, Arc::clone(&passing));
                 passing
             }
-            None => return self.passing(visible, filter, cancel).map(RowSet::Some),
+            None => {
+                return self
+                    .passing(visible, filter, trace, cancel)
+                    .map(RowSet::Some);
+            }
         };
         if let Some(visible) = visible.some() {
             Arc::make_mut(&mut passing).and(visible);
@@ -124,7 +167,8 @@ impl SealedSegment {
         cancel: &Cancel,
     ) -> Result<RowSet, SegmentError> {
         let filter = spec.filter.as_deref();
-        let rows = self.allowed(filter, spec.at, spec.ttl_before, cancel)?;
+        let trace = FilterTrace::sealed(spec, self.id());
+        let rows = self.allowed(filter, spec.at, spec.ttl_before, trace, cancel)?;
         let (Some(lists), Some(bits)) = (column.lists(), rows.some()) else {
             return Ok(rows);
         };
@@ -141,11 +185,12 @@ impl SealedSegment {
         &self,
         rows: RowSet,
         filter: &Predicate,
+        trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<Arc<BitSet>, SegmentError> {
-        let (mut bits, rest) = self.filter_by_indexes(rows, filter, cancel)?;
+        let (mut bits, rest) = self.filter_by_indexes(rows, filter, trace, cancel)?;
         if let Some(rest) = rest {
-            bits = self.scan(&rest, bits, cancel)?;
+            bits = self.scan(&rest, bits, trace, cancel)?;
         }
         Ok(Arc::new(bits))
     }
@@ -155,9 +200,11 @@ impl SealedSegment {
         &self,
         filter: &Predicate,
         mut rows: BitSet,
+        trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
         let core = &*self.core;
+        trace.add(FilterMethod::Scan, filter, &self.schema());
         let texts = self.text_matches(filter, cancel)?;
         for chunk in 0..core.scalars.chunks() {
             if let Some(words) = core.passing_in_chunk(chunk, filter, &texts, &rows, cancel)? {
@@ -185,6 +232,7 @@ impl SealedSegment {
         &self,
         visible: RowSet,
         filter: &Predicate,
+        trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<(BitSet, Option<Predicate>), SegmentError> {
         let core = &*self.core;
@@ -219,20 +267,20 @@ impl SealedSegment {
                     bits.and(&candidates);
                 }
                 rest.push(condition);
-                1
+                conjuncts = &conjuncts[1..];
+                continue;
             };
+            for condition in &conjuncts[..answered] {
+                trace.add(FilterMethod::Index, condition, &schema);
+            }
             conjuncts = &conjuncts[answered..];
         }
-        let scan = |condition: &Predicate, rows| self.scan(condition, rows, cancel);
-        let (bits, rest) = core.dictionaries.apply(rest, &schema, bits, scan, cancel)?;
-        let mut rest: Vec<Predicate> = rest.into_iter().cloned().collect();
-        rest.sort_by_cached_key(filter::cost);
-        let rest = match rest.len() {
-            0 => None,
-            1 => rest.pop(),
-            _ => Some(Predicate::And(rest)),
-        };
-        Ok((bits, rest))
+        let scan = |condition: &Predicate, rows| self.scan(condition, rows, trace, cancel);
+        let (bits, mut rest) = core
+            .dictionaries
+            .apply(rest, &schema, bits, scan, trace, cancel)?;
+        rest.sort_by_cached_key(|condition| filter::cost(condition));
+        Ok((bits, filter::all_of(&rest)))
     }
 
     /// Rows among which are all for which the condition is true. `None` if no index narrows them
@@ -267,9 +315,12 @@ impl Core {
     /// Builds the dictionaries that are due for this filter. That takes about as long as a scan.
     pub(super) fn build_dictionaries(&self, filter: &Predicate, cancel: &Cancel) {
         let schema = self.read_schema.get();
-        let columns = |field| self.scalars.columns(&schema, field);
+        let column = |access: &FieldAccess, chunk| {
+            let batch = self.scalars.project(chunk, vec![access])?;
+            fields::column(&batch, &schema, access.field)
+        };
         self.dictionaries
-            .build_due(filter, &schema, columns, cancel);
+            .build_due(filter, &schema, self.scalars.chunks(), column, cancel);
     }
 
     /// All rows with these keys.
@@ -303,12 +354,9 @@ impl Core {
             return Ok(None);
         }
         let schema = self.read_schema.get();
-        let batch = self.batch_to_filter(chunk, filter, &schema)?;
-        // A segment that is read by ranges gets no dictionaries: a build needs its whole column at once.
-        if matches!(self.scalars, Scalars::Whole(_)) {
-            self.dictionaries
-                .record_scan(filter, &schema, selected_rows);
-        }
+        let batch = self.batch_to_filter(chunk, filter, &schema, selected_rows)?;
+        self.dictionaries
+            .record_scan(filter, &schema, selected_rows);
         let rows = filter::Slice {
             batch: &batch,
             schema: &schema,
@@ -324,11 +372,10 @@ impl Core {
         chunk: usize,
         filter: &Predicate,
         schema: &CollectionSchema,
+        selected_rows: usize,
     ) -> Result<RecordBatch, SegmentError> {
-        let (rows, batch) = (
-            self.scalars.rows_of(chunk),
-            self.scalars.batch(chunk, filter)?,
-        );
+        let rows = self.scalars.rows_of(chunk);
+        let batch = self.scalars.batch(chunk, filter, selected_rows)?;
         let batch = filter::with_presence(filter, &batch, schema, |field| {
             let field = schema
                 .field_by_id(field)

@@ -47,6 +47,11 @@ pub(super) enum VectorIndex {
 }
 
 impl OpenIndex {
+    /// Whether this index helps with conditions on a field, other than text matches.
+    pub(super) fn filters_values_of(&self, field: FieldId) -> bool {
+        self.field == field && !matches!(self.kind, Kind::Text(_))
+    }
+
     /// Opens an index file and checks that it was built over these rows.
     pub(super) fn open(
         core: &Core,

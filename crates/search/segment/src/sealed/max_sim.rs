@@ -22,6 +22,7 @@ use crate::{
     Hit, Method, SearchSpec, SearchWork, SegmentError,
     by_element::elements_of,
     error::all,
+    explain::FilterTrace,
     max_sim::{ListColumn, nearest_of},
     rows,
 };
@@ -79,7 +80,14 @@ impl SealedSegment {
     ) -> Result<Candidates, SegmentError> {
         let schema = self.schema();
         let field = rows::check_search(&schema, spec)?;
-        let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+        let trace = FilterTrace::sealed(spec, self.id());
+        let allowed = self.allowed(
+            spec.filter.as_deref(),
+            spec.at,
+            spec.ttl_before,
+            trace,
+            cancel,
+        )?;
         let vectors = self.core.vectors_or_null(field)?;
         let column = ListColumn::of(&vectors)?;
         let mut rows = match allowed.some() {

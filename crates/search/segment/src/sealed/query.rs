@@ -2,15 +2,40 @@
 
 use arrow_array::RecordBatch;
 use holdfast_index::{BitSet, Cancel};
-use holdfast_types::{FieldId, RowIdx, Timestamp};
+use holdfast_types::{FieldId, PkList, RowIdx, Timestamp};
 
 use super::{Prefetch, SealedSegment, scalars::Scalars, visibility::RowSet};
 use crate::{
-    FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError, error::all, filter::TextMatches,
-    table,
+    FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError, error::all,
+    explain::FilterTrace, filter::TextMatches, table,
 };
 
+/// Vector elements that are compared in the time in which a query finds a row's key and timestamp.
+const FOUND_ROW_COST: u64 = 2_048;
+
 impl SealedSegment {
+    /// The time of [`Self::find`] or [`Self::count`], in the unit of [`Self::search_cost`]. `None` if it
+    /// is not known in advance.
+    #[must_use]
+    pub fn query_cost(&self, spec: &QuerySpec) -> Option<u64> {
+        if self.is_read_by_ranges() {
+            return None;
+        }
+        let rows = self.len();
+        let checks_rows =
+            spec.ttl_before.is_some() || spec.at < self.core.stats.max_ts || spec.after.is_some();
+        let mut cost = if checks_rows { rows * 8 } else { rows / 4 } as u64;
+        let mut found = spec.limit.unwrap_or(rows).min(rows);
+        if let Some(filter) = &spec.filter {
+            let estimate = self.estimate(filter)?;
+            cost = cost.saturating_add(estimate.cost);
+            found = found.min(estimate.rows_max);
+        }
+        // Each key is looked up, whether the segment has it or not.
+        let found = spec.keys.as_ref().map_or(found, PkList::len);
+        Some(cost.saturating_add(found as u64 * FOUND_ROW_COST))
+    }
+
     /// Rows by filter or key, ordered by key, with the newest row of each key. Rows are stored in
     /// that order, so with a limit the filter is evaluated only as far as necessary.
     ///
@@ -76,7 +101,7 @@ impl SealedSegment {
             return Ok(elements.map_or(0, |elements| elements.count() as u64));
         }
         if spec.keys.is_none() && spec.after.is_none() {
-            let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+            let allowed = self.allowed_by_query(spec, cancel)?;
             return Ok(allowed.count(self.len()) as u64);
         }
         let mut count = 0;
@@ -97,7 +122,7 @@ impl SealedSegment {
         cancel: &Cancel,
     ) -> Result<MatchingRows, SegmentError> {
         let rows = if spec.keys.is_none() && spec.after.is_none() {
-            let allowed = self.allowed(spec.filter.as_deref(), spec.at, spec.ttl_before, cancel)?;
+            let allowed = self.allowed_by_query(spec, cancel)?;
             allowed.into_bits(self.len())
         } else {
             let mut rows = BitSet::new(self.len());
@@ -150,6 +175,18 @@ impl SealedSegment {
         }
     }
 
+    /// The visible rows that pass the filter of a query.
+    fn allowed_by_query(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<RowSet, SegmentError> {
+        let trace = FilterTrace::default();
+        self.allowed(
+            spec.filter.as_deref(),
+            spec.at,
+            spec.ttl_before,
+            trace,
+            cancel,
+        )
+    }
+
     /// Calls `take` for each row that passes, in row order, until it returns false.
     fn each_passing(
         &self,
@@ -175,7 +212,7 @@ impl SealedSegment {
             None => (visible.into_bits(self.len()), None),
             Some(filter) => {
                 core.build_dictionaries(filter, cancel);
-                self.filter_by_indexes(visible, filter, cancel)?
+                self.filter_by_indexes(visible, filter, FilterTrace::default(), cancel)?
             }
         };
         if let Some(after) = &spec.after {

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
 use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array, new_empty_array};
 use arrow_schema::{DataType as Arrow, Schema};
 use arrow_select::interleave::interleave;
-use holdfast_expr::Predicate;
+use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::MissingBlocks;
 use holdfast_types::{CollectionSchema, FieldId, Timestamp, columns, schema::TIMESTAMP_FIELD};
 
@@ -14,6 +14,7 @@ use crate::{
     error::all,
     fields::{self, downcast},
     file::ranged::{ArrayLayout, RangedArrow, runs_of},
+    shredding::{self, FieldColumns},
     table::{self, RowChunk},
 };
 
@@ -75,23 +76,66 @@ impl Scalars {
         base..base + rows
     }
 
-    /// A chunk with at least those of its columns that the filter reads.
+    /// A chunk with at least the values that a filter reads, which is evaluated for this many of its rows.
     pub(super) fn batch(
         &self,
         chunk: usize,
         filter: &Predicate,
+        selected_rows: usize,
     ) -> Result<Cow<'_, RecordBatch>, SegmentError> {
+        let mut accesses = Vec::new();
+        filter.visit_accesses(&mut |access| accesses.push(access));
+        // Shredded keys are assembled for all rows, which costs more than parsing a few documents.
+        if let Self::Whole(chunks) = self
+            && (2 * selected_rows < self.rows_of(chunk).len()
+                || accesses.iter().all(|access| access.path.is_empty()))
+        {
+            return Ok(Cow::Borrowed(&chunks[chunk].batch));
+        }
+        self.project(chunk, accesses).map(Cow::Owned)
+    }
+
+    /// A chunk with only the fields of these accesses. JSON documents may lack their other keys.
+    pub(super) fn project(
+        &self,
+        chunk: usize,
+        mut accesses: Vec<&FieldAccess>,
+    ) -> Result<RecordBatch, SegmentError> {
+        let stored: &Schema = match self {
+            Self::Whole(chunks) => chunks[chunk].batch.schema_ref(),
+            Self::Ranged(file) => &file.schema,
+        };
+        accesses.sort_by_key(|access| access.field);
+        let fields: Vec<FieldColumns<'_>> = accesses
+            .chunk_by(|a, b| a.field == b.field)
+            .filter_map(|accesses| FieldColumns::of(stored, accesses))
+            .collect();
+        let positions: Vec<usize> = fields.iter().flat_map(FieldColumns::positions).collect();
+        let mut arrays = self.arrays(chunk, &positions)?.into_iter();
+        let columns = all(fields.iter().map(|field| {
+            let own: Vec<ArrayRef> = arrays.by_ref().take(field.positions().count()).collect();
+            field.assemble(&own)
+        }))?;
+        let schema = stored.project(&fields.iter().map(|it| it.field).collect::<Vec<_>>())?;
+        let options = RecordBatchOptions::new().with_row_count(Some(self.rows_of(chunk).len()));
+        Ok(RecordBatch::try_new_with_options(
+            schema.into(),
+            columns,
+            &options,
+        )?)
+    }
+
+    /// The columns at these positions in a chunk.
+    fn arrays(&self, chunk: usize, positions: &[usize]) -> Result<Vec<ArrayRef>, SegmentError> {
         let file = match self {
-            Self::Whole(chunks) => return Ok(Cow::Borrowed(&chunks[chunk].batch)),
+            Self::Whole(chunks) => {
+                let column = |at: &usize| Arc::clone(chunks[chunk].batch.column(*at));
+                return Ok(positions.iter().map(column).collect());
+            }
             Self::Ranged(file) => file,
         };
-        let ids = filter.fields().into_iter();
-        let places: Vec<usize> = ids
-            .filter_map(|id| columns::position(&file.schema, id))
-            .collect();
-        let layouts = |chunk: usize| places.iter().map(move |at| layout(file, chunk, *at));
-        let arrays = all(layouts(chunk).map(|array| read_whole(file, array)));
-        let arrays = arrays.map_err(|error| {
+        let layouts = |chunk: usize| positions.iter().map(move |at| layout(file, chunk, *at));
+        all(layouts(chunk).map(|array| read_whole(file, array))).map_err(|error| {
             error.with_blocks(|missing| {
                 let mut bytes = 0;
                 for next in chunk..file.batches.len() {
@@ -102,11 +146,7 @@ impl Scalars {
                     layouts(next).for_each(|array| missing.add(file.blocks_of(array)));
                 }
             })
-        })?;
-        let schema: Arc<Schema> = file.schema.project(&places)?.into();
-        let options = RecordBatchOptions::new().with_row_count(Some(file.batches[chunk].rows));
-        let batch = RecordBatch::try_new_with_options(schema, arrays, &options)?;
-        Ok(Cow::Owned(batch))
+        })
     }
 
     /// The column of a field or of the timestamps, chunk by chunk.
@@ -182,12 +222,14 @@ impl Scalars {
         Timestamp(chunk.timestamps.value(row - chunk.base))
     }
 
-    /// All blocks of a field. None unless the file is read by ranges.
+    /// All blocks of a field and its shredded keys. None unless the file is read by ranges.
     pub(super) fn blocks_of(&self, field: FieldId) -> MissingBlocks {
         let Self::Ranged(file) = self else {
             return MissingBlocks::default();
         };
-        let arrays = self.layouts(field);
+        let keys = shredding::key_positions(&file.schema, field)
+            .flat_map(|at| file.batches.iter().map(move |batch| &batch.columns[at]));
+        let arrays = self.layouts(field).chain(keys);
         MissingBlocks(arrays.flat_map(|array| file.blocks_of(array).0).collect())
     }
 

@@ -22,8 +22,9 @@ use super::{
     visibility::RowSet,
 };
 use crate::{
-    GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError, TermSpec, by_element::Numbering,
-    error::all, grouping, minhash::Signatures, rows, vectors::VectorColumn,
+    FilterMethod, GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError, TermSpec,
+    by_element::Numbering, error::all, explain::FilterTrace, grouping, minhash::Signatures, rows,
+    vectors::VectorColumn,
 };
 
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
@@ -164,6 +165,9 @@ impl SealedSegment {
         let schema = self.schema();
         let field = rows::check_search(&schema, spec)?;
         let column = self.core.vectors_or_null(field)?;
+        if let Some(found) = self.post_filtered(spec, &column, prefetch, cancel)? {
+            return Ok(found);
+        }
         let allowed = self.allowed_vectors(spec, &column, cancel)?;
         let passing = passing_vectors(&column, &allowed);
         let plan = self.plan_among(spec, column.positions(), passing, rows_searched);
@@ -188,6 +192,53 @@ impl SealedSegment {
             hits_max: beam.map_or(usize::MAX, |beam| beam.hits_max),
             work: self.work_of(&search),
         })
+    }
+
+    /// The hits of a search whose slow conditions are tested only on the nearest rows. `None` if that
+    /// does not pay.
+    fn post_filtered(
+        &self,
+        spec: &SearchSpec,
+        column: &VectorColumn,
+        prefetch: Prefetch<'_>,
+        cancel: &Cancel,
+    ) -> Result<Option<Candidates>, SegmentError> {
+        let is_by_row = column.lists().is_none();
+        let Some(filter) = is_by_row.then(|| self.post_filter(spec, cancel)).flatten() else {
+            return Ok(None);
+        };
+        let trace = FilterTrace::sealed(spec, self.id());
+        let allowed = self.allowed(
+            filter.fast.as_ref(),
+            spec.at,
+            spec.ttl_before,
+            trace,
+            cancel,
+        )?;
+        let plan = self.plan(spec, column, &allowed);
+        if !matches!(plan, Plan::Index(_)) {
+            return Ok(None);
+        }
+        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
+        search.prefetch = if_needed(prefetch);
+        let mut lists = Vec::new();
+        for query in spec.queries.iter() {
+            match filter.hits(search.passing, |k| search.nearest(query, k))? {
+                Some(hits) => lists.push(hits.into()),
+                None => return Ok(None),
+            }
+        }
+        let schema = self.schema();
+        trace.add(FilterMethod::PostFilter, &filter.slow, &schema);
+        // A dictionary is faster still, so this search counts towards its build as a scan would.
+        self.core
+            .dictionaries
+            .record_scan(&filter.slow, &schema, search.passing);
+        Ok(Some(Candidates {
+            lists,
+            hits_max: usize::MAX,
+            work: self.work_of(&search),
+        }))
     }
 
     fn work_of(&self, search: &VectorSearch<'_>) -> SearchWork {

@@ -128,7 +128,7 @@ mod tests {
             ("st_equals(place, 'POINT EMPTY')".to_owned(), 100, vec![1]),
         ] {
             let filter = predicate(&schema, &text);
-            let left = indexed.filter_by_indexes(RowSet::All, &filter, &cancel);
+            let left = indexed.filter_by_indexes(RowSet::All, &filter, Default::default(), &cancel);
             assert_eq!(left.unwrap().0.count(), examined, "{text}");
             let spec = QuerySpec {
                 filter: Some(filter),

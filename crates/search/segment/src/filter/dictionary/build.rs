@@ -27,14 +27,14 @@ const OCCURRENCE_BYTES: usize = 20;
 const TEXT_COPIES: usize = 3;
 
 impl Dictionary {
-    /// Builds the dictionary of `access` from the chunks of its field's column. Returns `None` if the
-    /// read is cancelled, there is no spare memory, the values are too large, or one is NaN.
+    /// Builds the dictionary of `access` from the chunks of its field's column. Returns `None` if a chunk is
+    /// missing, the read is cancelled, there is no spare memory, the values are too large, or one is NaN.
     pub(super) fn build(
         access: &FieldAccess,
-        chunks: &[ArrayRef],
+        rows: usize,
+        chunks: &mut dyn Iterator<Item = Option<ArrayRef>>,
         cancel: &Cancel,
     ) -> Option<Self> {
-        let rows: usize = chunks.iter().map(|chunk| chunk.len()).sum();
         let mut builder = Builder {
             values: Encoder::default(),
             elements: Encoder::default(),
@@ -47,7 +47,7 @@ impl Dictionary {
         // Without the memory for the rows alone, no row is read in vain.
         builder.reserve(rows * OCCURRENCE_BYTES)?;
         for chunk in chunks {
-            builder.add_column(access, chunk)?;
+            builder.add_column(access, &chunk?)?;
         }
         builder.finish()
     }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use arrow_array::ArrayRef;
 use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel};
-use holdfast_types::{CollectionSchema, FieldId};
+use holdfast_types::CollectionSchema;
 use parking_lot::Mutex;
 
 use super::{Dictionary, Lookup, plan};
-use crate::{SegmentError, filter};
+use crate::{FilterMethod, SegmentError, explain::FilterTrace, filter};
 
 /// Fewer rows than this are always read one by one.
 const ROWS_MIN: usize = 64;
@@ -28,6 +28,9 @@ const BUILDS_OF_READ_MAX: usize = 2;
 const BUILD_COST: u64 = 64;
 /// After a build was given up, the next one waits for this many times as much reading.
 const BACKOFF: u64 = 4;
+
+/// Conditions, each with the lookup that answers it.
+type Lookups<'p> = Vec<(&'p Predicate, Lookup<'p>)>;
 
 /// The dictionaries of rows that never change, and the work that filters have done without one.
 #[derive(Debug)]
@@ -91,32 +94,68 @@ impl Dictionaries {
     }
 
     /// Keeps those of `rows` that pass the conditions which dictionaries answer, and returns the other
-    /// conditions. `scan` evaluates a condition row by row; it gets the cheap conditions first if a
-    /// lookup is expensive for each row that is left.
+    /// conditions. `scan` evaluates a condition row by row. It gets the cheap conditions first if a
+    /// lookup is expensive for each row that is left, and the parts of an `or` that have no dictionary.
     pub(crate) fn apply<'p>(
         &self,
         conditions: impl IntoIterator<Item = &'p Predicate>,
         schema: &CollectionSchema,
         mut rows: BitSet,
         scan: impl Fn(&Predicate, BitSet) -> Result<BitSet, SegmentError>,
+        trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<(BitSet, Vec<&'p Predicate>), SegmentError> {
-        let mut lookups = Vec::new();
-        let mut unanswered = Vec::new();
-        for condition in conditions {
-            match self.lookup(condition, schema) {
-                Some(lookup) => lookups.push(lookup),
-                None => unanswered.push(condition),
-            }
-        }
-        let lookup = Lookup::all(lookups);
-        if lookup.cost(self.rows).is_none() {
+        let (lookups, mut unanswered) = self.divide(conditions, schema);
+        if lookups.iter().any(|(_, it)| it.cost(self.rows).is_none()) {
             for cheap in unanswered.extract_if(.., |it| filter::cost_for(it, self.rows).is_some()) {
                 rows = scan(cheap, rows)?;
             }
         }
-        lookup.retain(&mut rows, cancel)?;
-        Ok((rows, unanswered))
+        let traced = |lookups: Lookups<'p>| {
+            let each = lookups.into_iter().map(|(condition, lookup)| {
+                trace.add(FilterMethod::Dictionary, condition, schema);
+                lookup
+            });
+            each.collect()
+        };
+        Lookup::all(traced(lookups)).retain(&mut rows, cancel)?;
+
+        let mut rest = Vec::new();
+        for condition in unanswered {
+            let (lookups, others) = self.divide(disjuncts(condition), schema);
+            if lookups.is_empty() {
+                rest.push(condition);
+                continue;
+            }
+            let mut failing = rows.clone();
+            Lookup::any(traced(lookups)).remove(&mut failing, cancel)?;
+            rows.and_not(&failing);
+            if !others.is_empty() {
+                rows.or(&scan(
+                    &Predicate::Or(others.into_iter().cloned().collect()),
+                    failing,
+                )?);
+            }
+        }
+        Ok((rows, rest))
+    }
+
+    /// Divides conditions into those that dictionaries answer, the most selective first, and the others.
+    fn divide<'p>(
+        &self,
+        conditions: impl IntoIterator<Item = &'p Predicate>,
+        schema: &CollectionSchema,
+    ) -> (Lookups<'p>, Vec<&'p Predicate>) {
+        let mut lookups = Vec::new();
+        let mut others = Vec::new();
+        for condition in conditions {
+            match self.lookup(condition, schema) {
+                Some(lookup) => lookups.push((condition, lookup)),
+                None => others.push(condition),
+            }
+        }
+        lookups.sort_by_cached_key(|(_, lookup)| lookup.rows_max());
+        (lookups, others)
     }
 
     /// Records that a filter was evaluated row by row, for this many rows.
@@ -125,7 +164,14 @@ impl Dictionaries {
             return;
         }
         let mut costs: Vec<(&FieldAccess, u64)> = Vec::new();
-        for condition in filter.conjuncts().iter().filter(|it| plan::gains(it)) {
+        let conditions = filter.conjuncts().iter().flat_map(|condition| {
+            if plan::gains(condition) {
+                std::slice::from_ref(condition)
+            } else {
+                disjuncts(condition)
+            }
+        });
+        for condition in conditions.filter(|it| plan::gains(it)) {
             let cost = u64::from(filter::cost(condition)) * rows as u64;
             condition.visit_accesses(&mut |access| {
                 if let Some((_, known)) = costs.iter_mut().find(|(it, _)| *it == access) {
@@ -162,26 +208,35 @@ impl Dictionaries {
         first_due(&mut self.slots.lock(), filter, schema).is_some()
     }
 
-    /// Builds the dictionaries for this filter that earlier reads have paid for. `columns` returns the
-    /// chunks of a field's column. If a build is given up, the filter is evaluated row by row, which
-    /// also reports any error.
+    /// Builds the dictionaries for this filter that earlier reads have paid for. `column` reads one of a
+    /// field's `chunks`. If a build is given up, the filter is evaluated row by row, which also reports
+    /// any error.
     pub(crate) fn build_due(
         &self,
         filter: &Predicate,
         schema: &CollectionSchema,
-        columns: impl Fn(FieldId) -> Result<Vec<ArrayRef>, SegmentError>,
+        chunks: usize,
+        column: impl Fn(&FieldAccess, usize) -> Result<ArrayRef, SegmentError>,
         cancel: &Cancel,
     ) {
         for _ in 0..BUILDS_OF_READ_MAX {
             let Some(access) = self.claim_build(filter, schema) else {
                 return;
             };
-            let chunks = columns(access.field).ok();
-            let built = chunks.and_then(|chunks| Dictionary::build(&access, &chunks, cancel));
+            let mut lacks_blocks = false;
+            let mut chunks = (0..chunks).map(|chunk| {
+                let read = column(&access, chunk);
+                lacks_blocks = matches!(read, Err(SegmentError::Missing(_)));
+                read.ok()
+            });
+            let built = Dictionary::build(&access, self.rows, &mut chunks, cancel);
             if let Some(slot) = touch(&mut self.slots.lock(), &access, schema) {
                 slot.state = built.map_or(State::Absent, |it| State::Built(Arc::new(it)));
                 slot.spent = 0;
-                slot.threshold = slot.threshold.saturating_mul(BACKOFF);
+                // A build fetches nothing from the bucket. The next scan brings its blocks into the cache.
+                if !lacks_blocks {
+                    slot.threshold = slot.threshold.saturating_mul(BACKOFF);
+                }
             }
         }
     }
@@ -191,6 +246,14 @@ impl Dictionaries {
         let slot = first_due(&mut slots, filter, schema)?;
         slot.state = State::Building;
         Some(slot.access.clone())
+    }
+}
+
+/// The parts of an `or`. Any other condition has none.
+fn disjuncts(condition: &Predicate) -> &[Predicate] {
+    match condition {
+        Predicate::Or(parts) => parts,
+        _ => &[],
     }
 }
 

@@ -51,7 +51,7 @@ impl Lookup<'_> {
     }
 
     /// An upper bound of the number of rows in the set.
-    fn rows_max(&self) -> usize {
+    pub(crate) fn rows_max(&self) -> usize {
         match self {
             Self::Values(dictionary, codes) => dictionary.values.count(codes),
             Self::Elements(dictionary, codes) => dictionary.elements.count(codes),
@@ -123,7 +123,7 @@ impl Lookup<'_> {
     }
 
     /// Removes the rows that are in this set from `rows`.
-    fn remove(&self, rows: &mut BitSet, cancel: &Cancel) -> Result<(), Cancelled> {
+    pub(super) fn remove(&self, rows: &mut BitSet, cancel: &Cancel) -> Result<(), Cancelled> {
         let mut found = rows.clone();
         self.retain(&mut found, cancel)?;
         rows.and_not(&found);

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
-use holdfast_expr::Predicate;
+use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel, MemorySource};
 use holdfast_types::{CollectionSchema, DataType, FieldSchema, Lsn, PkList, Timestamp, columns};
 use proptest::{collection::vec, option, prelude::*, sample::select};
@@ -60,8 +60,11 @@ impl Table {
         let mut built = std::collections::HashMap::new();
         filter.visit_accesses(&mut |access| {
             let column = fields::column(&self.batch, &self.schema, access.field).unwrap();
-            let chunks = [column.slice(0, 7), column.slice(7, rows - 7)];
-            let build = || Arc::new(Dictionary::build(access, &chunks, &Cancel::new()).unwrap());
+            let mut chunks = [column.slice(0, 7), column.slice(7, rows - 7)]
+                .into_iter()
+                .map(Some);
+            let build =
+                || Arc::new(Dictionary::build(access, rows, &mut chunks, &Cancel::new()).unwrap());
             built.entry(access.clone()).or_insert_with(build);
         });
         let text = filter.to_text(&self.schema);
@@ -86,8 +89,8 @@ impl Table {
     /// Does what a read does, and returns whether dictionaries have answered it.
     fn read(&self, dictionaries: &Dictionaries, filter: &str, cancel: &Cancel) -> bool {
         let filter = predicate(&self.schema, filter);
-        let columns = |id| Ok(vec![fields::column(&self.batch, &self.schema, id)?]);
-        dictionaries.build_due(&filter, &self.schema, columns, cancel);
+        let column = |it: &FieldAccess, _| fields::column(&self.batch, &self.schema, it.field);
+        dictionaries.build_due(&filter, &self.schema, 1, column, cancel);
         let is_answered = dictionaries.lookup(&filter, &self.schema).is_some();
         if !is_answered {
             dictionaries.record_scan(&filter, &self.schema, self.batch.num_rows());
@@ -163,6 +166,42 @@ proptest! {
         let table = Table::of_documents(documents);
         for filter in filters {
             table.check(&predicate(&table.schema, &filter));
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(3))]
+
+    /// The first filters scan shredded keys, and later ones use dictionaries that were built from those.
+    #[test]
+    fn segments_with_shredded_keys_give_the_answers_of_the_documents(
+        documents in vec(option::weighted(0.95, document()), 128),
+        filters in vec(json_filter(), 12),
+    ) {
+        const COPIES: usize = 32;
+        // Only keys that are a small part of their documents are shredded.
+        let pad = |it: String| it.replacen("{\"", &format!(r#"{{"long":"{:0999}",""#, 0), 1);
+        let documents: Vec<_> = documents.into_iter().map(|it| it.map(pad)).collect();
+        let table = Table::of_documents(documents.clone());
+        let copies = Table::of_documents(vec![documents; COPIES].concat());
+        let growing = fixture::growing(&table.schema, 1);
+        growing.append(&copies.batch, Timestamp(1), Lsn(1)).unwrap();
+        let files = growing.seal(&Cancel::new()).unwrap();
+        let stored = crate::file::arrow::read("columns", &files.files[0].bytes).unwrap().schema;
+        let names: Vec<_> = stored.fields().iter().map(|it| it.name()).collect();
+        prop_assert_eq!(names, ["$ts", "id", "j", "$key/101/61", "$key/101/62"]);
+
+        let sealed = fixture::open(&table.schema, 1, files);
+        // No dictionary tells a null column from the document `null`.
+        let mixed = filters[..3].iter().map(|it| format!("({it}) or j is null"));
+        for text in filters.iter().cloned().chain(mixed) {
+            let filter = predicate(&table.schema, &text);
+            let truth = filter::eval(&filter, &table.batch, &table.schema).unwrap();
+            let expected = (0..128 * COPIES).filter(|row| truth.get(row % 128) == Some(true));
+            let spec = QuerySpec { filter: Some(filter), ..fixture::query_spec() };
+            let found = sealed.matching(&spec, &Cancel::new()).unwrap().rows;
+            prop_assert!(found.ones().eq(expected), "{text}");
         }
     }
 }
@@ -282,6 +321,7 @@ fn the_second_read_of_a_segment_builds_a_dictionary_that_ends_with_the_segment()
     assert_eq!(found, (22..2_000).step_by(10).collect::<Vec<_>>());
     assert_eq!(bytes_per_row(), 16);
     assert!(sealed.filter_cost(&spec(3).filter.unwrap()).is_some());
+    assert!(sealed.query_cost(&spec(77)).unwrap() < sealed.query_cost(&spec(3)).unwrap() / 10);
 
     drop((growing, sealed));
     assert_eq!(memory.used.load(Relaxed), 0);

@@ -120,7 +120,12 @@ fn indexes_answer_one_condition_and_narrow_down_several() {
         ("match_all(s, $[a] < 3)", Use::None),
     ] {
         let (filter, cancel) = (predicate(&plain.schema(), text), Cancel::new());
-        let by_indexes = indexed.filter_by_indexes(visibility::RowSet::All, &filter, &cancel);
+        let by_indexes = indexed.filter_by_indexes(
+            visibility::RowSet::All,
+            &filter,
+            Default::default(),
+            &cancel,
+        );
         let used = match by_indexes.unwrap() {
             (_, None) => Use::Answers,
             (rows, Some(_)) if rows.count() < indexed.len() => Use::Narrows,

@@ -180,6 +180,7 @@ fn the_graph_is_used_where_it_is_faster_and_results_are_complete() {
                 spec.filter.as_deref(),
                 spec.at,
                 spec.ttl_before,
+                Default::default(),
                 &Cancel::new(),
             )
             .unwrap();

@@ -311,3 +311,48 @@ fn damage_to_a_footer_is_refused() {
         assert!(matches!(refused, Err(SegmentError::Damaged(_))), "{at}");
     }
 }
+
+#[test]
+fn a_filter_fetches_only_the_keys_that_it_names_until_it_has_a_dictionary() {
+    const ROWS: i64 = 5_000;
+    // This key is also the mark by which a reader finds the checksums in the footer.
+    const KEY: &str = ";tail-crc32c=";
+    let schema = schema_of(vec![
+        field(ID.0, "id", DataType::Int64),
+        field(101, "j", DataType::Json),
+    ]);
+    let document = |row| {
+        format!(
+            r#"{{"text":"{row:0500}","{KEY}":{},"own{row}":1}}"#,
+            row % 10
+        )
+    };
+    let arrays: Vec<arrow_array::ArrayRef> = vec![
+        Arc::new(arrow_array::Int64Array::from_iter_values(0..ROWS)),
+        Arc::new(arrow_array::StringArray::from_iter_values(
+            (0..ROWS).map(document),
+        )),
+    ];
+    let batch = RecordBatch::try_new(holdfast_types::columns::row_schema(&schema), arrays).unwrap();
+    let segment = growing(&schema, 1);
+    segment.append(&batch, Timestamp(1), Lsn(1)).unwrap();
+    let pair = Pair::new(&schema, &segment.seal(&Cancel::new()).unwrap(), None);
+    let count = |segment: &SealedSegment, key: &str, value: i64| {
+        let filter = Some(predicate(&schema, &format!("j['{key}'] == {value}")));
+        segment.count(
+            &QuerySpec {
+                filter,
+                ..query_spec()
+            },
+            &Cancel::new(),
+        )
+    };
+
+    assert_eq!(pair.same(|segment, _| count(segment, "own7", 1)), 1);
+    let all_documents = pair.bytes.load(Relaxed);
+    let twice = |segment: &SealedSegment| Ok(count(segment, KEY, 1)? + count(segment, KEY, 2)?);
+    assert_eq!(pair.same(|segment, _| twice(segment)), 1_000);
+    assert!((1..all_documents / 15).contains(&pair.bytes.load(Relaxed)));
+    assert_eq!(pair.same(|segment, _| count(segment, KEY, 3)), 500);
+    assert_eq!(pair.bytes.load(Relaxed), 0);
+}

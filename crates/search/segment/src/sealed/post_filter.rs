@@ -1,0 +1,160 @@
+//! Tests the slow conditions of a filter only on the nearest rows, if a sample shows that many rows pass.
+//!
+//! A condition is slow if neither an index nor a dictionary lists its rows, as for a pattern in long texts.
+
+use holdfast_expr::{Function, Predicate};
+use holdfast_index::{Cancel, Neighbor};
+
+use super::SealedSegment;
+use crate::{
+    SearchSpec, SegmentError,
+    filter::{self, TextMatches, truth},
+    rows, table,
+};
+
+/// The number of rows from which the share of passing rows is estimated.
+const SAMPLE_ROWS: usize = 32;
+/// If fewer rows of the sample pass, all rows are tested.
+const SAMPLE_PASSING_MIN: usize = SAMPLE_ROWS / 8;
+/// A scan tests this many rows in the time in which a search finds and tests one.
+const SCANNED_PER_FOUND: usize = 32;
+/// A search finds this many rows more than the sample says it needs.
+const SPARE_ROWS: usize = 4;
+/// If too few of the nearest rows pass, the next search finds this many times as many.
+const GROWTH: usize = 3;
+
+/// A filter that is divided into conditions before and after the search.
+pub(super) struct PostFilter<'a> {
+    segment: &'a SealedSegment,
+    /// The conditions whose rows are found before the search.
+    pub(super) fast: Option<Predicate>,
+    pub(super) slow: Predicate,
+    /// The number of hits of a query vector.
+    hits: usize,
+    /// The number of nearest rows among which the hits are expected.
+    depth: usize,
+    queries: usize,
+    cancel: &'a Cancel,
+}
+
+impl SealedSegment {
+    /// Divides the filter of a search. `None` if it is better to find all passing rows first.
+    pub(super) fn post_filter<'a>(
+        &'a self,
+        spec: &SearchSpec,
+        cancel: &'a Cancel,
+    ) -> Option<PostFilter<'a>> {
+        let filter = spec.filter.as_deref()?;
+        let schema = self.schema();
+        if self.is_read_by_ranges()
+            || self.len() < super::plan::FLAT_ROWS
+            || self.core.filters.get(filter, schema.version).is_some()
+            || self.core.dictionaries.is_build_due(filter, &schema)
+        {
+            return None;
+        }
+        let (slow, fast): (Vec<_>, Vec<_>) =
+            filter.conjuncts().iter().partition(|it| self.is_slow(it));
+        let mut divided = PostFilter {
+            segment: self,
+            slow: filter::all_of(&slow)?,
+            fast: filter::all_of(&fast),
+            hits: spec.top_k,
+            depth: spec.top_k,
+            queries: spec.queries.len(),
+            cancel,
+        };
+        let sample: Vec<u32> = rows::spread(self.len())
+            .take(SAMPLE_ROWS)
+            .map(|row| row as u32)
+            .collect();
+        // The sample may have deleted rows, so it is the scan that reports an error.
+        let passing = truth::count(&divided.test(&sample).ok()?);
+        if passing < SAMPLE_PASSING_MIN {
+            return None;
+        }
+        divided.depth = spec
+            .top_k
+            .saturating_add(SPARE_ROWS)
+            .saturating_mul(SAMPLE_ROWS)
+            / passing;
+        Some(divided)
+    }
+
+    /// Whether it takes long to find all rows of a condition, and single rows can be tested by their values.
+    fn is_slow(&self, condition: &Predicate) -> bool {
+        let mut has_own_method = condition.has(&|part| {
+            matches!(
+                part,
+                Predicate::TextMatch { .. }
+                    | Predicate::Elements { .. }
+                    | Predicate::Call {
+                        function: Function::RandomSample(_),
+                        ..
+                    }
+            )
+        });
+        condition.visit_accesses(&mut |access| {
+            has_own_method |= access.data_type.has_vectors()
+                || self
+                    .indexes
+                    .iter()
+                    .any(|index| index.filters_values_of(access.field));
+        });
+        if has_own_method || filter::cost_for(condition, self.len()).is_some() {
+            return false;
+        }
+        let lookup = self.core.dictionaries.lookup(condition, &self.schema());
+        lookup.is_none_or(|lookup| lookup.cost(self.len()).is_none())
+    }
+}
+
+impl PostFilter<'_> {
+    /// The hits of one query vector. `nearest` finds a number of the `allowed` rows, which have passed
+    /// the fast conditions. `None` if so few of them pass that a scan is cheaper.
+    pub(super) fn hits(
+        &self,
+        allowed: usize,
+        nearest: impl Fn(usize) -> Result<Vec<Neighbor>, SegmentError>,
+    ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
+        let mut depth = self.depth;
+        while depth <= allowed / SCANNED_PER_FOUND / self.queries {
+            let found = nearest(depth)?;
+            let passing = self.test(&found.iter().map(|hit| hit.row).collect::<Vec<_>>())?;
+            let passing = holdfast_index::BitSet::from_words(passing, found.len());
+            // A range may have fewer rows than were asked for.
+            if passing.count() >= self.hits || found.len() < depth {
+                return Ok(Some(
+                    passing.ones().take(self.hits).map(|at| found[at]).collect(),
+                ));
+            }
+            depth *= GROWTH;
+        }
+        Ok(None)
+    }
+
+    /// One bit for each of these rows, which is set if the row passes the slow conditions.
+    fn test(&self, rows: &[u32]) -> Result<Vec<u64>, SegmentError> {
+        let schema = self.segment.schema();
+        let mut words = Vec::new();
+        // The values are copied, so only one word's rows are read at a time.
+        for rows in rows.chunks(u64::BITS as usize) {
+            let fields = self.slow.fields().into_iter();
+            let columns = fields.map(|field| Ok((field, self.segment.core.gather(field, rows)?)));
+            let columns = columns.collect::<Result<Vec<_>, SegmentError>>()?;
+            let slice = filter::Slice {
+                batch: &table::batch_of(&schema, columns, rows.len())?,
+                schema: &schema,
+                first_row: 0,
+                texts: &TextMatches::default(),
+            };
+            words.extend(filter::passing(
+                &self.slow,
+                slice,
+                &truth::full(rows.len()),
+                self.cancel,
+            )?);
+        }
+        Ok(words)
+    }
+}
