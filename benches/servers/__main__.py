@@ -10,6 +10,8 @@ FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, on
 in a network namespace that has only loopback. Tables, all figures as JSON, and a plot go to --out.
 
 Cases: single, fields, batch, limit-100, filter-10, filter-1, exact, vectors, strong, ping, throughput, inserts.
+
+With --applications it measures the filters and calls of real connectors instead, beside pgvector and Qdrant Edge.
 """
 
 from __future__ import annotations
@@ -23,7 +25,6 @@ import platform
 import re
 import signal
 import sys
-import time
 from pathlib import Path
 
 import install
@@ -33,10 +34,9 @@ LIBRARIES = ("qdrant", "zvec", "faiss", "numpy")
 PEERS = ("redis", "milvus", "pgvector", *LIBRARIES)
 #: A library may be named with other codes than its first choice. Which index of Faiss wins depends on the case.
 DEFAULT_PEERS = (*PEERS, "faiss:sq8")
+APPLICATION_PEERS = ("pgvector", "qdrant")
 #: Idle threads of BLAS and OpenMP spin, which would count as the time of a library.
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
-#: A server that uses more cores than this without requests still has work to do.
-IDLE_CORES_MAX = 0.2
 
 
 def binary(text: str) -> tuple[str, Path]:
@@ -71,6 +71,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     add("cases", nargs="*", metavar="CASE", help="only these cases")
     add("--bin", type=binary, action="append", default=[], metavar="[NAME=]PATH", help="Holdfast; may be repeated")
+    add("--applications", action="store_true", help="measure the calls of a retrieval application instead")
     add("--fast", action="store_true", help="also measure the first binary with the layout `fast`")
     add("--peers", type=peers, default=DEFAULT_PEERS, help=f"some of {','.join(DEFAULT_PEERS)} (all), or none")
     add("--redis", type=Path, metavar="PATH", help="the server of Redis 8 (from conda-forge)")
@@ -102,6 +103,11 @@ def parse() -> argparse.Namespace:
         parser.error("--recall must be above 0, and at most 1")
     if options.data and "dimension" in options.hard:
         parser.error("--hard dimension makes its own vectors: leave out --data")
+    if options.applications:
+        if options.peers is DEFAULT_PEERS:
+            options.peers = APPLICATION_PEERS
+        if options.cases or options.fast or set(options.peers) - set(APPLICATION_PEERS):
+            parser.error("--applications takes no CASE and no --fast, and its peers are pgvector and qdrant")
     options.work = options.work.resolve()
     return options
 
@@ -139,10 +145,7 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None,
             if "exact" in options.cases and isinstance(engine.client, clients.Milvus):
                 engine.client.add_flat(workload.vectors[: workload.rows])
         os.sync()
-        deadline = time.monotonic() + 600
-        while max(idle := engines.idle_cores(chosen)) > IDLE_CORES_MAX:
-            if time.monotonic() > deadline:
-                raise SystemExit(f"{chosen[idle.index(max(idle))].name} stays busy without requests")
+        idle = engines.wait_until_idle(chosen)
         results = {
             "setup": f"{workload.rows:,} {workload.source} of {workload.dim} dimensions, recall at least "
             f"{options.recall}, medians of {options.rounds} rounds, {os.cpu_count()} cores",
@@ -187,7 +190,12 @@ def main() -> None:
         # So that the servers end with this program.
         for number in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, lambda number, _: sys.exit(128 + number))
-        run(options, milvus, postgres, redis)
+        if options.applications:
+            import applications
+
+            applications.run(options, postgres)
+        else:
+            run(options, milvus, postgres, redis)
 
 
 if __name__ == "__main__":

@@ -24,6 +24,9 @@ import psycopg
 from server import Server, cpu_seconds, free_port, wait_until
 from workload import EF_CONSTRUCTION, TEXT_BYTES, M, Workload
 
+#: A server that uses more cores than this without requests still has work to do.
+IDLE_CORES_MAX = 0.2
+
 
 class Engine(abc.ABC):
     """A server or a library, with its data in `folder`."""
@@ -281,9 +284,9 @@ class Library(Engine):
 
     client: libraries.Library
 
-    def __init__(self, name: str, work: Path):
+    def __init__(self, name: str, work: Path, kind: type[libraries.Library] | None = None):
         short, _, quantization = name.partition(":")
-        self._kind = kind = libraries.LIBRARIES[short]
+        self._kind = kind = kind or libraries.LIBRARIES[short]
         self._quantization = quantization or kind.quantizations[0]
         if self._quantization not in kind.quantizations:
             raise SystemExit(f"--peers {name}: choose from {', '.join(kind.quantizations)}")
@@ -305,6 +308,15 @@ def idle_cores(engines: list[Engine], seconds: float = 2) -> list[float]:
     before = [engine.cpu_seconds() for engine in engines]
     time.sleep(seconds)
     return [(engine.cpu_seconds() - used) / seconds for engine, used in zip(engines, before, strict=True)]
+
+
+def wait_until_idle(engines: list[Engine]) -> list[float]:
+    """Waits for the end of all background work, and returns the cores that each server uses then."""
+    deadline = time.monotonic() + 600
+    while max(idle := idle_cores(engines)) > IDLE_CORES_MAX:
+        if time.monotonic() > deadline:
+            raise SystemExit(f"{engines[idle.index(max(idle))].name} stays busy without requests")
+    return idle
 
 
 def _output(*command: str | Path) -> str:

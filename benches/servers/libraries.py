@@ -73,13 +73,21 @@ class Qdrant(Library):
         )
         self.folder.mkdir()
         self._db = edge.EdgeShard.create(str(self.folder), config)
-        ranges = edge.IntegerIndexParams(lookup=False, range=True, enable_hnsw=True)
-        self._db.update(edge.UpdateOperation.create_field_index("tag", ranges))
+        for key, params in self.payload_indexes().items():
+            self._db.update(edge.UpdateOperation.create_field_index(key, params))
+
+    def payload_indexes(self) -> dict[str, Any]:
+        import qdrant_edge as edge
+
+        return {"tag": edge.IntegerIndexParams(lookup=False, range=True, enable_hnsw=True)}
+
+    def payload(self, key: int) -> dict[str, Any]:
+        return fields_of(key)
 
     def insert(self, first: int, vectors: np.ndarray) -> None:
         import qdrant_edge as edge
 
-        points = [edge.Point(key, vector, fields_of(key)) for key, vector in enumerate(vectors.tolist(), first)]
+        points = [edge.Point(key, vector, self.payload(key)) for key, vector in enumerate(vectors.tolist(), first)]
         self._timed(self._db.update, edge.UpdateOperation.upsert_points(points))
 
     def index(self, params: dict[str, Any]) -> None:
