@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import tarfile
 import unicodedata
 from pathlib import Path
 
@@ -24,8 +23,9 @@ from pymilvus import (
     MilvusException,
 )
 from pymilvus.grpc_gen import milvus_pb2
+from released import unpack
 from rest_client import Rest
-from server import PROJECT, wait_until
+from server import wait_until
 
 STEMMER = {"type": "stemmer", "language": "english"}
 SYNONYMS = {"type": "synonym", "synonyms": ["ship, boat, vessel", "bike => bicycle", r"la, los\ angeles"]}
@@ -156,8 +156,7 @@ def test_every_new_field_has_the_newest_version_and_is_described_as_it_was_sent(
 
 @pytest.mark.process
 def test_stored_fields_answer_as_their_release_did_and_can_be_moved_over(start_server, tmp_path):
-    with tarfile.open(PROJECT / "tests" / "released" / "analyzers-383e80d7.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack("analyzers-383e80d7", tmp_path)
     server, name = start_server(data_dir=tmp_path / "packed"), first_analyzers.NAME
     with contextlib.closing(MilvusClient(server.uri)) as client:
         # As a program does at each start.

@@ -15,5 +15,7 @@ LATER_VERSIONS = VERSIONS[1:]
 def unpack(name: str, folder: Path) -> Path:
     """Unpacks an archive. Blocks of zeros, such as those of preallocated files, take no space."""
     with tarfile.open(RELEASED / f"{name}.tar.xz") as archive:
-        archive.extractall(folder, filter="data")
+        # Debian 12 has Python 3.11.2, which is older than the filters.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(folder)
     return folder
