@@ -3,7 +3,7 @@
 
 # What a minimal Debian lacks.
 need_programs() {
-    { command -v git && command -v curl && command -v openssl; } || debian git curl openssl ca-certificates
+    { command -v git && command -v curl && command -v openssl && command -v xz; } || debian git curl openssl xz-utils ca-certificates
 }
 
 # The metadata store of a cluster. The tests start their own etcd processes.
