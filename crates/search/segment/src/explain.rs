@@ -97,7 +97,7 @@ pub enum FilterMethod {
     Dictionary,
     /// Only the nearest rows were tested, because many rows pass.
     PostFilter,
-    /// All rows that earlier conditions had left were tested.
+    /// The segment tested the condition on every row that had passed the earlier conditions.
     Scan,
 }
 

@@ -17,11 +17,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// What the server knows about the last record of the second bucket.
 enum Comparison {
-    /// It has the same record.
+    /// The server and the second bucket have the same record at that position.
     Same,
-    /// Its log ends earlier, or has another record at that position.
+    /// The server's log ends earlier, or has another record at that position.
     Diverged,
-    /// One side no longer has the record.
+    /// The record can't be compared: it is missing or damaged at the server or in the second bucket.
     Unknown,
 }
 

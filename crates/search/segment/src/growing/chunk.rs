@@ -191,7 +191,7 @@ impl Chunk {
         &self.scalars
     }
 
-    /// Those of `rows` for which the filter is true.
+    /// Returns the subset of `rows` for which the filter is true.
     pub(super) fn passing(
         &self,
         schema: &CollectionSchema,

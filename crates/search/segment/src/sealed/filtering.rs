@@ -180,7 +180,7 @@ impl SealedSegment {
         Ok(RowSet::Some(Arc::new(elements)))
     }
 
-    /// Those of `rows` for which the filter is true.
+    /// Returns the subset of `rows` for which the filter is true.
     fn passing(
         &self,
         rows: RowSet,
@@ -195,7 +195,7 @@ impl SealedSegment {
         Ok(Arc::new(bits))
     }
 
-    /// Those of `rows` for which the filter is true, by reading their columns.
+    /// Returns the subset of `rows` for which the filter is true, by reading their columns.
     fn scan(
         &self,
         filter: &Predicate,
