@@ -189,6 +189,30 @@ impl CpuPool {
         done
     }
 
+    /// Runs a job like [`Self::run_short`] if `is_short` says so of its input, and otherwise like
+    /// [`Self::run`]. The test itself runs as a short job, because it may read mapped files.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub async fn run_by_cost<I: Send + 'static, T: Send + 'static>(
+        &self,
+        input: I,
+        is_short: fn(&I) -> bool,
+        job: fn(I) -> T,
+    ) -> Result<T, Cancelled> {
+        let tried = self.run_short(move || {
+            if is_short(&input) {
+                Ok(job(input))
+            } else {
+                Err(input)
+            }
+        });
+        match tried.await? {
+            Ok(done) => Ok(done),
+            Err(input) => self.run(move || job(input)).await,
+        }
+    }
+
     /// Runs a job that copies or converts at most this many bytes: as a short job if they are few.
     ///
     /// # Errors

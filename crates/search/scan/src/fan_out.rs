@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// A fetch is short if it has at most this many values, and [`SHORT_BYTES_MAX`].
-pub(crate) const SHORT_VALUES_MAX: usize = 2_048;
-pub(crate) const SHORT_BYTES_MAX: u64 = 128 << 10;
+const SHORT_VALUES_MAX: usize = 2_048;
+const SHORT_BYTES_MAX: u64 = 128 << 10;
 
 pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     pool: &CpuPool,
@@ -136,17 +136,8 @@ pub async fn fetch<S: Readable, H: BuildHasher + Send + 'static>(
         fields,
         schema,
     };
-    if fetch.rows.len() * fetch.fields.len() > SHORT_VALUES_MAX {
-        return pool.run(move || fetch.run()).await?;
-    }
-    let tried = pool.run_short(move || match fetch.is_short() {
-        true => ControlFlow::Break(fetch.run()),
-        false => ControlFlow::Continue(fetch),
-    });
-    match tried.await? {
-        ControlFlow::Break(done) => done,
-        ControlFlow::Continue(fetch) => pool.run(move || fetch.run()).await?,
-    }
+    pool.run_by_cost(fetch, Fetch::is_short, |fetch| fetch.run())
+        .await?
 }
 
 /// The arguments of [`fetch`].
@@ -158,21 +149,12 @@ struct Fetch<S, H> {
 }
 
 impl<S: Readable, H: BuildHasher> Fetch<S, H> {
-    /// Whether it copies few bytes. Most texts and JSON values are far shorter than their field allows.
     fn is_short(&self) -> bool {
-        let fields = self
-            .fields
+        let rows = self
+            .rows
             .iter()
-            .filter_map(|id| self.schema.field_by_id(*id));
-        let row_bytes_max: u64 = fields.clone().map(FieldSchema::value_bytes_max).sum();
-        let bytes = |row: &RowRef, field: &FieldSchema| {
-            let segment = self.segments.get(&row.segment);
-            let known = segment.and_then(|it| it.text_bytes(row.row, field.id));
-            known.unwrap_or_else(|| field.value_bytes_max())
-        };
-        let column_bytes = |field| self.rows.iter().map(|row| bytes(row, field)).sum::<u64>();
-        row_bytes_max * self.rows.len() as u64 <= SHORT_BYTES_MAX
-            || fields.map(column_bytes).sum::<u64>() <= SHORT_BYTES_MAX
+            .filter_map(|it| Some((&**self.segments.get(&it.segment)?, it.row)));
+        copies_little(&self.schema, &self.fields, self.rows.len(), rows)
     }
 
     fn run(&self) -> Result<RecordBatch, Failure> {
@@ -181,6 +163,29 @@ impl<S: Readable, H: BuildHasher> Fetch<S, H> {
             segment.fetch(rows, &self.fields)
         })
     }
+}
+
+/// Whether it is a short job to copy these fields of `count` rows.
+pub(crate) fn copies_little<'a, S: Readable>(
+    schema: &CollectionSchema,
+    fields: &[FieldId],
+    count: usize,
+    rows: impl Iterator<Item = (&'a S, RowIdx)>,
+) -> bool {
+    if count * fields.len() > SHORT_VALUES_MAX {
+        return false;
+    }
+    let fields = fields.iter().filter_map(|id| schema.field_by_id(*id));
+    let row_bytes_max: u64 = fields.clone().map(FieldSchema::value_bytes_max).sum();
+    // Most texts and JSON values are far shorter than their field allows.
+    let value_bytes = rows.flat_map(|(segment, row)| {
+        fields.clone().map(move |field| {
+            segment
+                .text_bytes(row, field.id)
+                .unwrap_or_else(|| field.value_bytes_max())
+        })
+    });
+    row_bytes_max * count as u64 <= SHORT_BYTES_MAX || value_bytes.sum::<u64>() <= SHORT_BYTES_MAX
 }
 
 async fn fetch_by_ranges(

@@ -3,12 +3,7 @@
 //! First each segment finds its rows. Fields are read only of those that are returned, in steps for
 //! which there is memory.
 
-use std::{
-    collections::BTreeMap,
-    future::ready,
-    ops::{ControlFlow, Range},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, future::ready, ops::Range, sync::Arc};
 
 use futures::FutureExt;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
@@ -17,7 +12,7 @@ use holdfast_types::{Coded, CollectionSchema, DataType, Failure, FieldId, FieldS
 
 use crate::{
     Readable,
-    fan_out::{SHORT_BYTES_MAX, SHORT_VALUES_MAX, query_each},
+    fan_out::{copies_little, query_each},
     ranges,
 };
 
@@ -62,36 +57,27 @@ impl Query {
             let step = |rows| self.read_step_by_ranges(pool, &segments, &found, rows);
             return Box::pin(self.read(found.len(), |_, _| None, step)).await;
         }
-        let tried = pool.run_short(move || {
-            if self.is_short(&segments, &found) {
-                ControlFlow::Break(self.read_local(&segments, found))
-            } else {
-                ControlFlow::Continue(move || self.read_local(&segments, found))
-            }
-        });
-        match tried.await? {
-            ControlFlow::Break(done) => done,
-            ControlFlow::Continue(read) => pool.run(read).await?,
-        }
+        pool.run_by_cost(
+            (self, segments, found),
+            |(query, segments, found)| query.is_short(segments, found),
+            |(query, segments, found)| query.read_local(&segments, found),
+        )
+        .await?
     }
 
     /// Whether the rows that each segment has found are few, and have few bytes.
     fn is_short<S: Readable>(&self, segments: &[Arc<S>], found: &[Vec<FoundRow>]) -> bool {
         let columns = self.spec.columns(&self.schema);
-        let row_bytes = |segment: &S, row: RowIdx| -> u64 {
-            let fields = columns.iter().filter_map(|id| self.schema.field_by_id(*id));
-            fields
-                .map(|it| {
-                    segment
-                        .text_bytes(row, it.id)
-                        .unwrap_or_else(|| it.value_bytes_max())
-                })
-                .sum()
-        };
-        let bytes = (segments.iter().zip(found))
-            .flat_map(|(segment, rows)| rows.iter().map(|it| row_bytes(segment, it.row)));
-        found.iter().map(Vec::len).sum::<usize>() * columns.len() <= SHORT_VALUES_MAX
-            && bytes.sum::<u64>() <= SHORT_BYTES_MAX
+        let rows = segments
+            .iter()
+            .zip(found)
+            .flat_map(|(segment, rows)| rows.iter().map(|it| (&**segment, it.row)));
+        copies_little(
+            &self.schema,
+            &columns,
+            found.iter().map(Vec::len).sum(),
+            rows,
+        )
     }
 
     /// Reads the rows that each segment has found, if no segment is read by ranges.
