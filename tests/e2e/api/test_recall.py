@@ -164,3 +164,16 @@ def test_the_pages_of_an_iterator_have_the_nearest_rows_that_pass(client, name):
         assert len(set(keys)) == 500 and max(keys) < 9_000
         found += np.isin(keys, np.argsort(distances)[:500]).sum()
     assert found >= 0.98 * 5_000
+
+
+def test_iterators_with_one_vector_and_different_filters_keep_their_own_hits(client, graph):
+    order = np.argsort(l2(OWN[:1])[0])
+    exact = {"params": {"recall": 1}}
+    first = client.search_iterator(graph, [OWN[0]], batch_size=10, limit=120, search_params=exact)
+    found = {1: first.next().ids(), 2: []}
+    # The hits that this one finds ahead would pass the other's filter too.
+    second = client.search_iterator(graph, [OWN[0]], 10, "id % 2 == 0", limit=110, search_params=exact)
+    for _ in range(11):
+        found[2] += second.next().ids()
+        found[1] += first.next().ids()
+    assert found == {1: list(order[:120]), 2: list(order[order % 2 == 0][:110])}

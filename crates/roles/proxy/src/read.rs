@@ -12,6 +12,7 @@
 //! | `output`      | output fields: from names to columns, and from columns to the wire |
 //! | `plan`        | the parameters of a search                                         |
 //! | `window`      | limits and offsets                                                 |
+//! | `read_ahead`  | lets several pages of an iterator share one search                 |
 //! | `pages`       | makes the pages of an approximate search fit together              |
 //! | `effort`      | how much effort a search asks of an index                          |
 //! | `recall`      | measures the recall of searches, and corrects their targets        |
@@ -65,6 +66,7 @@ pub(crate) mod plan_cache;
 mod prefetch;
 pub(crate) mod protect;
 pub(crate) mod query;
+pub(crate) mod read_ahead;
 pub(crate) mod recall;
 mod renamed;
 pub(crate) mod rerank;

@@ -31,7 +31,10 @@ use crate::{
     metrics::Calls,
     model_waits::ModelWaits,
     options::Options,
-    read::{plan_cache::PlanCache, protect::ProtectedTimestamps, recall::RecallMonitor},
+    read::{
+        plan_cache::PlanCache, protect::ProtectedTimestamps, read_ahead::ReadAhead,
+        recall::RecallMonitor,
+    },
     slow::SlowLog,
 };
 
@@ -92,6 +95,7 @@ pub struct Proxy {
     pub(crate) given_up: Arc<GivenUp>,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
+    pub(crate) read_ahead: Arc<ReadAhead>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) recall: Arc<RecallMonitor>,
@@ -157,6 +161,7 @@ impl Proxy {
             given_up: Arc::default(),
             model_waits: Arc::default(),
             protected: Arc::default(),
+            read_ahead: Arc::default(),
             calls: Arc::default(),
             plans: Arc::default(),
             recall: Arc::default(),

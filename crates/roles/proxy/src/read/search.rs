@@ -40,6 +40,7 @@ use crate::{
         plan::{self, SearchPlan},
         plan_cache::{PlanCache, Planned},
         protect::protect,
+        read_ahead::{self, IteratorKey},
         recall,
         rerank::{self, Functions, Rerank},
         results::{Results, answer, collect},
@@ -350,6 +351,8 @@ async fn run(
     let view = prefetching.as_ref().unwrap_or(view);
     let mut found = if pages::is_later_page(search) {
         Box::pin(pages::hits(proxy, view, search)).await?
+    } else if let Some(key) = IteratorKey::of(view, search) {
+        Box::pin(read_ahead::hits(proxy, view, search, key)).await?
     } else {
         hits(proxy, view, search).await?
     };
