@@ -27,6 +27,8 @@ pub(crate) const ROOT: &str = "/proc/self/cwd";
 const SYNC_TIME: Duration = Duration::from_micros(500);
 /// A sector is written whole or not at all.
 const SECTOR_BYTES: u64 = 512;
+/// The size of a disk that is not [`Disk::Limited`].
+const DISK_BYTES: u64 = 100 << 30;
 
 /// The condition of a machine's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub enum Disk {
     Healthy,
     /// No file can grow.
     Full,
+    /// The files of the machine may take this many bytes, so deleting some makes room for others.
+    Limited(u64),
     /// Writes and syncs fail with `EIO`.
     Failing,
     /// A sync takes about this long.
@@ -53,6 +57,18 @@ pub fn create_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .custom_flags(libc::O_DSYNC)
         .open(path)?
         .write_all(bytes)
+}
+
+/// The total length of the files in a folder and below it.
+#[must_use]
+pub fn used_bytes(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .map(|entry| match entry.metadata() {
+            Ok(found) if found.is_dir() => used_bytes(&entry.path()),
+            found => found.map_or(0, |file| file.len()),
+        })
+        .sum()
 }
 
 /// A write that was not synced, and what it replaced.
@@ -146,12 +162,27 @@ impl Kernel {
         Ok(fd)
     }
 
-    fn check_writable(&self, grows: bool) -> SysResult<()> {
-        match self.machine_state().disk {
-            Disk::Failing => Err(libc::EIO),
-            Disk::Full if grows => Err(libc::ENOSPC),
-            _ => Ok(()),
+    /// The size of the running machine's disk, and its free bytes.
+    pub(crate) fn disk_space(&self) -> (u64, u64) {
+        let machine = self.machine_state();
+        match machine.disk {
+            Disk::Full => (DISK_BYTES, 0),
+            Disk::Limited(size) => (
+                size,
+                size.saturating_sub(used_bytes(&Path::new(ROOT).join(&machine.name))),
+            ),
+            Disk::Healthy | Disk::Failing | Disk::Slow(_) => (DISK_BYTES, DISK_BYTES / 10 * 9),
         }
+    }
+
+    fn check_writable(&self, growth: u64) -> SysResult<()> {
+        if self.machine_state().disk == Disk::Failing {
+            return Err(libc::EIO);
+        }
+        if growth > 0 && growth > self.disk_space().1 {
+            return Err(libc::ENOSPC);
+        }
+        Ok(())
     }
 
     /// Writes at an offset, or else at the file's position.
@@ -164,7 +195,7 @@ impl Kernel {
             Some(offset) => offset,
             None => file.stream_position().map_err(errno)?,
         };
-        self.check_writable(offset + len > old_file_len)?;
+        self.check_writable((offset + len).saturating_sub(old_file_len))?;
         let mut old_bytes = vec![0; old_file_len.saturating_sub(offset).min(len) as usize];
         file.read_exact_at(&mut old_bytes, offset).map_err(errno)?;
         let changes_file = old_bytes != bytes;
@@ -193,9 +224,9 @@ impl Kernel {
         let &OpenFile {
             ref file, inode, ..
         } = &self.files.open[&fd];
-        let grows = len > file.metadata().map_err(errno)?.len();
-        self.check_writable(grows && allocate)?;
-        if grows || !allocate {
+        let growth = len.saturating_sub(file.metadata().map_err(errno)?.len());
+        self.check_writable(if allocate { growth } else { 0 })?;
+        if growth > 0 || !allocate {
             file.set_len(len).map_err(errno)?;
             self.inode(inode).unsynced.clear();
             self.touch(inode);
@@ -211,7 +242,7 @@ impl Kernel {
     }
 
     pub(crate) fn sync_file(&mut self, fd: Fd) -> SysResult<()> {
-        self.check_writable(false)?;
+        self.check_writable(0)?;
         if let Some(inode) = self.files.open.get(&fd).map(|it| it.inode) {
             self.inode(inode).unsynced.clear();
         }

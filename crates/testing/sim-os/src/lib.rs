@@ -31,7 +31,7 @@ mod scheduler;
 mod simulation;
 
 pub use calls::setup::disable_address_randomization;
-pub use disk::{Disk, create_durably};
+pub use disk::{Disk, create_durably, used_bytes};
 pub use machine::Machine;
 pub use network::{Link, reset_connections, set_link};
 pub use process::Process;

@@ -14,6 +14,7 @@
 //! | `damage`               | damaged objects and their repair                                 |
 //! | `gaps`                 | which records a second bucket may lack                           |
 //! | `bootstrap`            | new servers from copies, and lost metadata                       |
+//! | `timelines`            | servers and objects of another history: snapshots, successors    |
 //! | `survey`               | the role of each site                                            |
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
@@ -43,6 +44,7 @@ mod scenarios;
 mod snapshots;
 mod stale_reads;
 mod survey;
+mod timelines;
 mod undo;
 
 use std::{
@@ -69,6 +71,7 @@ pub(crate) use partners::SCENARIOS as PARTNER_SCENARIOS;
 pub(crate) use salvage_scenarios::SCENARIOS as SALVAGE_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;
+pub(crate) use timelines::SCENARIOS as TIMELINE_SCENARIOS;
 
 pub(crate) const OPERATIONS: &[&[Operation]] = &[
     backups::OPERATIONS,
@@ -83,6 +86,7 @@ pub(crate) const OPERATIONS: &[&[Operation]] = &[
     restores::OPERATIONS,
     undo::OPERATIONS,
     snapshots::OPERATIONS,
+    timelines::OPERATIONS,
 ];
 
 /// Calls that no operation makes, each with the reason.
@@ -119,8 +123,7 @@ pub(crate) struct State {
     may_have_forked: Cell<bool>,
     /// Held by an operation that changes roles or destroys data: the operator handles one at a time.
     incident: Mutex<()>,
-    /// How many have begun.
-    incidents: Cell<u32>,
+
     /// Whether a trim or a purge has begun, which may end idempotency keys early.
     was_trimmed: Cell<bool>,
     /// Whether all steps have ended.
@@ -213,7 +216,6 @@ impl Context {
     async fn begin_incident(&self) -> anyhow::Result<MutexGuard<'_, ()>> {
         let turn = tokio::time::timeout(Duration::from_secs(1), self.disasters.incident.lock());
         turn.await
-            .inspect(|_| self.disasters.incidents.update(|count| count + 1))
             .map_err(|_| anyhow::anyhow!("the operator is busy"))
     }
 

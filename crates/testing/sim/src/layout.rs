@@ -187,7 +187,8 @@ impl Layout {
             0..36 => Self::of(&[a]),
             36..58 => Self::of(&[Combined]),
             58..62 => Self::of(&[Separate]),
-            62..88 => Self::of(&[a, b]),
+            62..84 => Self::of(&[a, b]),
+            84..88 => Self::of(&[Combined, Combined]),
             88..92 => Self::of(&[Combined, b]),
             92..94 => Self::of(&[a, Combined]),
             _ => Self::of(&[a, b, c]),
@@ -233,6 +234,7 @@ impl fmt::Display for Layout {
         let mode = self.settings.text("region.synchronous");
         let options = [
             (!mode.is_empty(), &*format!("synchronous {mode}")),
+            (self.sites == [Shape::Combined; 2], "two clusters"),
             (self.witness, "witness"),
             (self.second_bucket, "second bucket"),
             (self.logins, "logins"),

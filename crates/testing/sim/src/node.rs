@@ -178,10 +178,34 @@ impl Node {
         path: &str,
         body: &str,
     ) -> anyhow::Result<(u16, String)> {
-        let address = self.http_address();
+        self.exchange(self.http_address(), method, path, body).await
+    }
+
+    /// Makes a call of the REST API, such as `entities/query`, and returns the `data` of its answer.
+    pub async fn rest(
+        &self,
+        route: &str,
+        request: &serde_json::Value,
+    ) -> anyhow::Result<serde_json::Value> {
+        let path = format!("/v2/vectordb/{route}");
+        let (_, body) = self
+            .exchange(self.address(), "POST", &path, &request.to_string())
+            .await?;
+        let mut answer: serde_json::Value = serde_json::from_str(&body)?;
+        ensure!(answer["code"] == 0, "{route} at {}: {answer}", self.name);
+        Ok(answer["data"].take())
+    }
+
+    async fn exchange(
+        &self,
+        address: SocketAddr,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> anyhow::Result<(u16, String)> {
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {ROOT_LOGIN}\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+             Accept-Type-Allow-Int64: true\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
         let mut answer = String::new();

@@ -45,6 +45,7 @@ impl Scenario {
             disasters::PARTNER_SCENARIOS,
             disasters::READ_SCENARIOS,
             disasters::KEY_SCENARIOS,
+            disasters::TIMELINE_SCENARIOS,
         ]
         .into_iter()
         .flatten()

@@ -17,7 +17,6 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::{count, fail, status};
 use crate::{
-    Disk,
     descriptors::Fd,
     disk::{ROOT, errno},
     kernel::{self, Kernel, SysResult},
@@ -25,7 +24,6 @@ use crate::{
 };
 
 const BLOCK_BYTES: u64 = 4096;
-const DISK_BLOCKS: u64 = (100 << 30) / BLOCK_BYTES;
 
 /// Whether this is a file that a simulated process has opened.
 pub(super) fn is_file(fd: Fd) -> bool {
@@ -129,11 +127,11 @@ replace! {
             return -1;
         }
         let out = &mut *out;
-        (out.f_bsize, out.f_frsize, out.f_blocks) = (BLOCK_BYTES, BLOCK_BYTES, DISK_BLOCKS);
-        out.f_bfree = match kernel::with(|kernel| kernel.machine_state().disk) {
-            Disk::Full => 0,
-            _ => DISK_BLOCKS / 10 * 9,
-        };
+        let (size, free) = kernel::with(|kernel| kernel.disk_space());
+        out.f_bsize = BLOCK_BYTES;
+        out.f_frsize = BLOCK_BYTES;
+        out.f_blocks = size / BLOCK_BYTES;
+        out.f_bfree = free / BLOCK_BYTES;
         out.f_bavail = out.f_bfree;
         0
     }

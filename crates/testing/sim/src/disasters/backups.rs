@@ -19,6 +19,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 3, schedule_backups, calls: &["Schedules/Add", "Schedules/Remove"]),
 ];
 
+/// The command that adds the schedule, without its location.
+pub(super) const ADD_SCHEDULE: &[&str] = &[
+    "backup", "schedule", "add", "often", "--every", "10s", "--keep", "last=1",
+];
+
 /// A backup whose command has succeeded.
 pub(super) struct Backup {
     name: String,
@@ -63,7 +68,7 @@ impl Backup {
     }
 }
 
-fn folder(cx: &Context) -> String {
+pub(super) fn folder(cx: &Context) -> String {
     cx.path("backups")
 }
 
@@ -183,15 +188,13 @@ async fn schedule_backups(cx: Context) -> Done {
     if cx.disasters.has_schedule.replace(true) {
         return remove_schedule(&cx).await;
     }
-    let args = [
-        "backup", "schedule", "add", "often", "--every", "10s", "--keep", "last=1",
-    ];
+
     let place: &[&str] = if cx.chance(0.3) {
         &[]
     } else {
         &["--to", &folder(&cx)]
     };
-    cx.admin(cx.primary(), &[&args, place].concat())
+    cx.admin(cx.primary(), &[ADD_SCHEDULE, place].concat())
         .await?
         .success()
 }

@@ -38,7 +38,7 @@ const GROUP_LACKS_NODES: i32 = 304;
 /// A server for a rehearsal. No fault reaches it.
 pub(super) struct Trial {
     cx: Context,
-    node: Rc<Node>,
+    pub(super) node: Rc<Node>,
 }
 
 impl Trial {

@@ -323,13 +323,10 @@ async fn failover(cx: Context) -> Done {
         probe.advance_cursor(old.index).await;
         at_old.provoke(UNDER_WAY).await?;
         // Of three sites, only one is the synchronous partner. With `fall_back`, a living primary goes on alone.
-        let is_lossless = cx
-            .groups_at(old.index)
-            .await?
-            .iter()
-            .all(|group| group.protection.is_synchronous)
-            && cx.layout.sites.len() == 2
-            && (always_waits(&cx.layout)
+        let is_lossless =
+            cx.groups_at(old.index).await?.iter().all(|group| {
+                group.protection.is_synchronous && group.protection.partner == new.name
+            }) && (always_waits(&cx.layout)
                 || (outage == Outage::Servers && delay != Duration::MAX && is_alone()));
         let replacing = async {
             if outage == Outage::Etcd {

@@ -86,7 +86,7 @@ pub(super) async fn record(cx: Context) {
             past.had_wrong_clock
                 .set(past.had_wrong_clock.get() || name == "wrong_clock");
             past.is_shortened
-                .set(past.is_shortened.get() || name == "full_disk");
+                .set(past.is_shortened.get() || name.ends_with("full_disk"));
         }
         // Moments after the last step are all alike, and must not crowd out the others.
         let rate = if cx.disasters.have_steps_ended.get() {

@@ -22,7 +22,7 @@ async fn repeat_write(cx: Context) -> Done {
         cx.disasters.incident.try_lock().is_ok(),
         "a site may be rebuilt"
     );
-    let (began, incidents) = (now(), cx.disasters.incidents.get());
+    let began = now();
     let table = cx.private_table_with(&cx.client()?, cx.chance(0.6)).await?;
     // The model does not follow it, because a failover may lose the key with the write.
     table.is_retired.set(true);
@@ -63,7 +63,6 @@ async fn repeat_write(cx: Context) -> Done {
     let is_once =
         again == first && hasty.ok().is_none_or(|it| it == first) && keys == [1, 2, 3, 4, 5];
     let may_be_forgotten = cx.model.has_loss(began, now())
-        || cx.disasters.incidents.get() != incidents
         || cx.disasters.was_trimmed.get()
         || now() > began + REPEAT_MAX;
     if !is_once && !may_be_forgotten {

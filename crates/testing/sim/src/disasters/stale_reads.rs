@@ -53,10 +53,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         Layout::of(&[Folder, Folder])
     }),
     scenario!(a_lagging_proxy_reads_no_replaced_collection, separate),
-    scenario!(a_lagging_proxy_loses_no_write_to_a_restore, separate),
+    scenario!(a_lagging_proxy_writes_to_the_restored_collection, separate),
     scenario!(a_proxy_without_etcd_loses_no_write_to_a_restore, separate),
     scenario!(an_owner_without_etcd_loses_no_write_to_a_restore, separate),
     scenario!(a_moving_alias_fails_no_write, separate),
+    scenario!(a_session_read_over_rest_sees_the_last_write, separate),
     scenario!(a_restore_in_place_fails_no_write, separate),
 ];
 
@@ -285,11 +286,9 @@ async fn a_lagging_proxy_reads_no_replaced_collection(cx: Context) -> Done {
     call_while_lagging(&cx, async |client| client.check_table(&table).await).await?
 }
 
-async fn a_lagging_proxy_loses_no_write_to_a_restore(cx: Context) -> Done {
+async fn a_lagging_proxy_writes_to_the_restored_collection(cx: Context) -> Done {
     let table = cx.table()?;
-    let written =
-        call_while_lagging(&cx, async |client| client.write_keys(&table, &[1]).await).await?;
-    cx.note(format_args!("{written:?}"));
+    call_while_lagging(&cx, async |client| client.write_keys(&table, &[1]).await).await??;
     cx.client()?.check_table(&table).await
 }
 
@@ -382,4 +381,14 @@ async fn a_restore_in_place_fails_no_write(cx: Context) -> Done {
     let write = async |client: &Client| client.write(&table).await;
     write_during(&cx, Box::pin(restore), write).await?;
     cx.client()?.check_table(&table).await
+}
+
+async fn a_session_read_over_rest_sees_the_last_write(cx: Context) -> Done {
+    let table = cx.table()?;
+    let [writer, reader] = [0, 1].map(|at| Client::new(&cx, &cx.site(0).nodes[at]));
+    for key in 0..4 {
+        writer.write_keys(&table, &[key]).await?;
+        reader.check_over_rest(&table, Session).await?;
+    }
+    Ok(())
 }

@@ -24,6 +24,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 6, reset_connections, applies: has_links),
     operation!(Fault, 6, wrong_clock),
     operation!(Fault, 5, full_disk),
+    operation!(Fault, 5, nearly_full_disk),
     operation!(Fault, 4, failing_disk),
     operation!(Fault, 6, slow_disk),
     operation!(Fault, 6, etcd_outage, applies: has_etcd),
@@ -180,6 +181,18 @@ async fn wrong_clock(cx: Context) -> Done {
 
 async fn full_disk(cx: Context) -> Done {
     break_disk(&cx, Disk::Full).await.map(drop)
+}
+
+/// Small writes fit and large ones don't, and the server can make room by deleting files.
+async fn nearly_full_disk(cx: Context) -> Done {
+    let machine = victim(&cx)?.machine;
+    let free = 4096 << cx.range(0..11);
+    machine.set_disk(Disk::Limited(
+        holdfast_sim_os::used_bytes(&machine.dir()) + free,
+    ));
+    a_while(&cx).await;
+    machine.set_disk(Disk::Healthy);
+    Ok(())
 }
 
 /// A log does not trust a disk again after a failed sync, so the operator restarts the server.

@@ -33,6 +33,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Rows, 10, read_after_write),
     operation!(Rows, 4, read_in_parallel),
     operation!(Rows, 2, iterate),
+    operation!(Rows, 4, read_over_rest),
 ];
 
 /// How old the rows of any read of a healthy site may be.
@@ -86,6 +87,15 @@ async fn read_after_write(cx: Context) -> Done {
         }
     }
     reader.check_level(&table, level).await
+}
+
+async fn read_over_rest(cx: Context) -> Done {
+    let reader = cx.client()?;
+    let table = cx.table()?;
+    let level = cx.pick([Strong, Session, Session, Bounded])?;
+    reader.check_over_rest(&table, level).await?;
+    cx.client()?.write(&table).await?;
+    reader.check_over_rest(&table, level).await
 }
 
 /// A busy proxy shares confirmations among its reads, and sends some to standbys.
@@ -308,6 +318,25 @@ impl Client {
             .query(read.request("tags['serials'][0] > 0", "*"))
             .await?;
         read.check(&rows, &read.view(), &|_| true);
+        Ok(())
+    }
+
+    /// Like [`Self::check_level`] over REST, where a client can't send the timestamp of its last write.
+    pub async fn check_over_rest(&self, table: &Table, level: ConsistencyLevel) -> Done {
+        let read = Read::begin(self, table, level);
+        let request = serde_json::json!({
+            "dbName": table.database,
+            "collectionName": table.name(),
+            "filter": "serial > 0",
+            "outputFields": ["*"],
+            "limit": 1000,
+            "consistencyLevel": level.as_str_name(),
+        });
+        let answer = self.node.rest("entities/query", &request).await?;
+        let rows = answer.as_array().into_iter().flatten().map(Row::from_json);
+        read.check(&rows.collect::<Result<Vec<_>, _>>()?, &read.view(), &|_| {
+            true
+        });
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use crate::{Client, Context, Done, Layout, Scenario, Shape, rows};
 pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(a_repeated_drop_spares_a_new_collection, separate),
     scenario!(a_repeated_drop_spares_a_new_partition, separate),
-    scenario!(a_repeated_change_spares_a_new_collection, separate),
+    scenario!(a_repeated_alter_spares_later_changes, separate),
     scenario!(a_lagging_proxy_lists_what_was_acknowledged, separate),
 ];
 
@@ -53,7 +53,7 @@ async fn a_repeated_drop_spares_a_new_partition(cx: Context) -> Done {
     client.drop_table(&table).await
 }
 
-async fn a_repeated_change_spares_a_new_collection(cx: Context) -> Done {
+async fn a_repeated_alter_spares_later_changes(cx: Context) -> Done {
     let (site, name) = (cx.site(0), || "reused".to_owned());
     let [changer, other] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     let coordinators = site
@@ -73,7 +73,7 @@ async fn a_repeated_change_spares_a_new_collection(cx: Context) -> Done {
         collection_name: name()
     });
     changer.change("CreateCollection", create.clone()).await?;
-    for is_reused in [true, false] {
+    for is_reused in [false, true] {
         let key = "collection.ttl.seconds";
         let alter = request!(AlterCollectionRequest {
             collection_name: name(),
@@ -93,6 +93,12 @@ async fn a_repeated_change_spares_a_new_collection(cx: Context) -> Done {
             if is_reused {
                 other.change("DropCollection", drop.clone()).await?;
                 other.change("CreateCollection", create.clone()).await?;
+            } else {
+                let undo = request!(AlterCollectionRequest {
+                    collection_name: name(),
+                    delete_keys: vec![key.to_owned()]
+                });
+                other.change("AlterCollection", undo).await?;
             }
             cx.sleep(4000..4100).await;
             Ok(())
@@ -101,8 +107,8 @@ async fn a_repeated_change_spares_a_new_collection(cx: Context) -> Done {
         let (scripted, altered) = tokio::join!(outage, changer.change("AlterCollection", alter));
         scripted?;
         cx.sleep(500..600).await;
-        ensure!(has_ttl().await? != is_reused, "the wrong one was altered");
-        ensure!(altered.is_err() == is_reused, "{altered:?}");
+        ensure!(!has_ttl().await?, "the change was made twice");
+        altered?;
     }
     other.change("DropCollection", drop).await?;
     Ok(())
@@ -176,7 +182,7 @@ async fn lose_answers(
         scripted?;
         cx.sleep(500..600).await;
         ensure!(exists().await? == is_reused, "the new one was dropped too");
-        ensure!(dropped.is_err() == is_reused, "{dropped:?}");
+        dropped?;
     }
     Ok(())
 }

@@ -24,6 +24,7 @@ const LAYOUTS: &[(&str, &[Shape])] = &[
         "three_sites",
         &[Shape::Bucket, Shape::Folder, Shape::Folder],
     ),
+    ("two_clusters", &[Shape::Combined, Shape::Combined]),
     ("cluster_as_primary", &[Shape::Combined, Shape::Folder]),
     ("cluster_as_standby", &[Shape::Folder, Shape::Combined]),
 ];

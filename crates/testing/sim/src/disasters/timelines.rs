@@ -1,0 +1,188 @@
+//! Two histories meet: a server starts from a snapshot of its disk or as an empty successor, or a put
+//! of a replaced primary lands late. Neither history may damage the other.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use bytes::Bytes;
+
+use super::{
+    RECOVERY_TIME,
+    backups::{self, ADD_SCHEDULE},
+    bootstrap::Trial,
+    objects::Objects,
+};
+use crate::{
+    ConsistencyLevel::Strong,
+    Context, Done, Invariant, Layout, Operation, Scenario,
+    Shape::{Bucket, Folder},
+    now,
+};
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 12, start_from_snapshot, applies: |layout| layout.second_bucket && layout.sites == [Folder]),
+    operation!(Admin, 2, start_empty_successor),
+];
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    scenario!(start_from_snapshot, || Layout {
+        second_bucket: true,
+        ..Layout::of(&[Folder])
+    }),
+    scenario!(start_empty_successor, || Layout::of(&[Folder])),
+    scenario!(late_records_of_a_lost_history_stay_lost, || Layout::of(&[
+        Bucket, Folder
+    ])),
+    scenario!(late_manifests_of_a_lost_history_stay_lost, || Layout::of(
+        &[Bucket, Folder]
+    )),
+];
+
+/// Copies a store into a new folder, and returns the folder with its path.
+fn copy_of(cx: &Context, store: &Objects) -> anyhow::Result<(Objects, String)> {
+    let path = cx.path(&cx.new_name("copy"));
+    let copy = Objects::Folder(path.clone().into());
+    store.copy_to(&copy)?;
+    Ok((copy, path))
+}
+
+/// The objects of a store whose names are wanted, with their bytes.
+fn contents(store: &Objects, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, Option<Bytes>> {
+    let names = store.list().into_iter().filter(|name| is_wanted(name));
+    names.map(|name| (name.clone(), store.get(&name))).collect()
+}
+
+/// A server starts from an earlier snapshot of its disk. Its second bucket has the only copy of the
+/// later writes, and must stay as it is. Both are copies, so the site itself goes on.
+async fn start_from_snapshot(cx: Context) -> Done {
+    let site = cx.site(0);
+    let client = cx.client()?;
+    let began = now();
+    let table = cx.private_table(&client).await?;
+    // Two servers would go on with the same backup.
+    ensure!(
+        !cx.disasters.has_schedule.get()
+            && !cx.history.running().iter().any(|it| it.contains("backup")),
+        "a backup may be running"
+    );
+    let trial = Trial::new(&cx);
+    Objects::Folder(site.nodes[0].data_dir()).copy_to(&Objects::Folder(trial.node.data_dir()))?;
+    client.write_keys(&table, &[1]).await?;
+    cx.sleep(3500..4000).await;
+    ensure!(
+        cx.is_undisturbed_since(began),
+        "the second bucket may lack the write"
+    );
+
+    let (second, path) = copy_of(&cx, &cx.pick(Objects::second(&site))?)?;
+    let data = || contents(&second, |name| !name.starts_with("second-bucket"));
+    let before = data();
+    trial.node.set("second_bucket.location", path);
+    let rolled_back = trial.start().await?;
+    for key in 1..4 {
+        let request = request!(DeleteRequest for table { expr: format!("id in [{key}]") });
+        rolled_back.call::<()>("Delete", request).await?;
+    }
+    cx.sleep(7000..8000).await;
+    if data() != before {
+        cx.violation(
+            Invariant::Copies,
+            "a server that went back to a snapshot has changed its second bucket",
+        );
+    }
+    Ok(())
+}
+
+/// An empty server gets the schedule of its predecessor. Its backups must displace none of the earlier ones.
+async fn start_empty_successor(cx: Context) -> Done {
+    let folder = backups::folder(&cx);
+    if !cx.disasters.has_schedule.replace(true) {
+        cx.admin(cx.primary(), &[ADD_SCHEDULE, &["--to", &folder]].concat())
+            .await?
+            .success()?;
+    }
+    cx.sleep(12_000..13_000).await;
+    let (location, path) = copy_of(&cx, &Objects::Folder(folder.into()))?;
+    let documents = || {
+        contents(&location, |name| {
+            name.contains("often") && name.ends_with("/backup")
+        })
+    };
+    let before = documents();
+    ensure!(!before.is_empty(), "the schedule has made no backup there");
+
+    let trial = Trial::new(&cx);
+    trial.start().await?;
+    cx.command(&trial.node, &[ADD_SCHEDULE, &["--to", &path]].concat())
+        .await
+        .success()?;
+    cx.sleep(14_000..15_000).await;
+    let after = documents();
+    if let Some(name) = before.keys().find(|name| !after.contains_key(*name)) {
+        cx.violation(
+            Invariant::Garbage,
+            format_args!("an empty successor has deleted {name}"),
+        );
+    }
+    ensure!(
+        after.len() > before.len(),
+        "the successor has made no backup"
+    );
+    Ok(())
+}
+
+async fn late_records_of_a_lost_history_stay_lost(cx: Context) -> Done {
+    Box::pin(land_late(&cx, &["archive/", "history/"])).await
+}
+
+async fn late_manifests_of_a_lost_history_stay_lost(cx: Context) -> Done {
+    Box::pin(land_late(&cx, &["man/", "data/"])).await
+}
+
+/// A primary loses writes in a failover. Its puts to these folders land after it was seeded, and then
+/// its bucket is bootstrapped.
+async fn land_late(cx: &Context, folders: &[&str]) -> Done {
+    let [east, west] = [0, 1].map(|site| cx.site(site));
+    let store = Objects::first(&east);
+    let client = cx.client_at(0)?;
+    let table = cx.private_table(&client).await?;
+    client.write_keys(&table, &[1]).await?;
+    cx.sleep(2000..2100).await;
+    let shared = store.list();
+    let apart = async {
+        for key in 10..20 {
+            client.write_keys(&table, &[key]).await?;
+        }
+        client.flush(&table).await?;
+        cx.sleep(2000..2100).await;
+        cx.admin(1, &["region", "failover", "--assume-dead"])
+            .await?
+            .success()?;
+        anyhow::Ok(contents(&store, |name| {
+            !shared.contains(name) && folders.iter().any(|it| name.starts_with(it))
+        }))
+    };
+    let late = cx
+        .cut(&east.machines(), &west.machines(), Box::pin(apart))
+        .await?;
+    ensure!(!late.is_empty(), "the lost history has no objects");
+    cx.wait_for_sites().await?;
+    cx.client_at(1)?.write_keys(&table, &[2]).await?;
+    cx.sleep(3000..3100).await;
+    for (name, bytes) in late {
+        store.set(&name, bytes)?;
+    }
+
+    let trial = Trial::new(cx);
+    trial.bootstrap(&copy_of(cx, &store)?.1).await.success()?;
+    east.kill();
+    east.start();
+    cx.wait_for_sites().await?;
+    for reader in [trial.start().await?, client] {
+        let read = async || Ok(reader.read_all("default", &table.name(), Strong).await?);
+        let rows = cx.retry(RECOVERY_TIME, read).await?;
+        let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
+        ensure!(keys == [1, 2], "{} has the keys {keys:?}", reader.node.name);
+    }
+    Ok(())
+}
