@@ -111,8 +111,9 @@ fn service_trait(service: &Service) -> String {
     )
 }
 
-/// Lets `handler` answer each call with its method of the same name.
-fn handles(service: &Service, handler: &str) -> String {
+/// Lets `handler` answer each call with its method of the same name. With `has_once`, the handler has a
+/// method `once`, through which schema changes run.
+fn handles(service: &Service, handler: &str, has_once: bool) -> String {
     each(service.all_methods(), |m| {
         let Method {
             call,
@@ -121,11 +122,17 @@ fn handles(service: &Service, handler: &str) -> String {
             answer,
             ..
         } = m;
+        let method = format!("self.{name}({})", request.passed_values());
+        let result = if has_once && m.runs_once {
+            format!("self.once(Box::pin({method})).await.map(drop)")
+        } else {
+            format!("{method}.await")
+        };
         format!(
             "#[async_trait]
             impl Handle<{call}> for {handler} {{
                 async fn handle(&self, {}: {}) -> Result<{}, Failure> {{
-                    let {} = self.{name}({}).await?;
+                    let {} = {result}?;
                     Ok({})
                 }}
             }}\n",
@@ -133,7 +140,6 @@ fn handles(service: &Service, handler: &str) -> String {
             request.rust_type,
             answer.rust_type,
             answer.only_value(),
-            request.passed_values(),
             answer.pattern
         )
     })
@@ -148,7 +154,7 @@ fn dispatch(service: &Service) -> String {
     let visited = each(service.all_methods(), |m| {
         format!("<V as Visit<{}>>::visit(visitor);\n", m.call)
     });
-    handles(service, &format!("dyn {name}"))
+    handles(service, &format!("dyn {name}"), false)
         + &format!(
             "impl Service for dyn {name} {{ const NAME: &'static str = {full_name:?}; }}
             impl<V: {visits}> Calls<V> for dyn {name} {{
@@ -170,7 +176,7 @@ fn impl_macro(service: &Service) -> String {
                 {}
             }}
         }} }}\n",
-        handles(service, "super::$service")
+        handles(service, "super::$service", true)
     )
 }
 
@@ -191,5 +197,5 @@ fn fake(service: &Service) -> String {
         #[async_trait]\npub trait {name}: {extends} {{\n{methods}}}
         /// The service that a fake stands for.
         pub fn {function}(fake: Arc<dyn {name}>) -> Arc<dyn crate::{name}> {{ Arc::new(Fake(fake)) }}\n"
-    ) + &handles(service, &format!("dyn {name}"))
+    ) + &handles(service, &format!("dyn {name}"), false)
 }

@@ -478,6 +478,7 @@ fn alone(config: &Config) -> Members {
         leaving: false,
         version: VERSION.into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     };
     Members::from_watch(watch::channel([me].into()).1)
 }

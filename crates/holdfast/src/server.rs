@@ -182,6 +182,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
             leaving: false,
             version: VERSION.into(),
             memory_budget: holdfast_settings::machine::memory_budget(config.memory_budget),
+            format_level: holdfast_meta::FormatLevel::NEWEST.number(),
         };
         let process = Process {
             site: Site::new(&config, cluster, serves)?,

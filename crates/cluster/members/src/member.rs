@@ -50,6 +50,8 @@ pub struct Member {
     pub version: Arc<str>,
     /// Its memory budget in bytes; 0 if that is not known.
     pub memory_budget: u64,
+    /// The highest format level that its release knows.
+    pub format_level: u32,
 }
 
 impl Member {
@@ -83,7 +85,7 @@ impl Member {
             leaving: self.leaving,
             version: self.version.to_string(),
             // A process writes only its own entry.
-            format_level: FormatLevel::NEWEST.number(),
+            format_level: self.format_level,
             memory_budget: self.memory_budget,
         };
         envelope::seal(&self.key(), &message.encode_to_vec())
@@ -117,7 +119,7 @@ impl Member {
             weight,
             leaving,
             version,
-            format_level: _,
+            format_level,
             memory_budget,
         } = message;
         if !(weight.is_finite() && weight > 0.0) {
@@ -137,6 +139,7 @@ impl Member {
             leaving,
             version: version.into(),
             memory_budget,
+            format_level,
         })
     }
 }
@@ -155,6 +158,7 @@ pub(crate) fn example(node: &str, incarnation: u64) -> Member {
         leaving: false,
         version: "0.0.0".into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     }
 }
 

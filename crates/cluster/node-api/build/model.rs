@@ -34,6 +34,8 @@ pub(crate) struct Method {
     pub(crate) docs: String,
     /// A variant of `Idempotency`.
     pub(crate) idempotency: &'static str,
+    /// Whether a repeat of a request that has taken effect skips the whole method.
+    pub(crate) runs_once: bool,
     pub(crate) request: Shape,
     pub(crate) answer: Shape,
 }
@@ -103,9 +105,11 @@ impl Method {
     fn read(method: &MethodDescriptor) -> Result<Self> {
         let (rpc, options) = (method.name(), method.options());
         let level = options.get_field_by_name("idempotency_level");
+        let once = text_option(&options, "once");
         let idempotency = match level.and_then(|level| level.as_enum_number()) {
             Some(1) => "NoSideEffects",
             Some(2) => "Idempotent",
+            _ if once.is_some() => "ByRequestId",
             _ => "NotIdempotent",
         };
         let signature = text_option(&options, "signature").unwrap_or_default();
@@ -127,6 +131,7 @@ impl Method {
             call: format!("{}::{rpc}", method.parent_service().name().to_snake_case()),
             docs: docs(&method.parent_file(), method.path()),
             idempotency,
+            runs_once: once.as_deref() == Some("call"),
             request,
             answer,
         })

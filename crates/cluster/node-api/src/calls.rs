@@ -11,10 +11,6 @@ use holdfast_types::{Code, Failure};
 
 use crate::signatures::*;
 
-/// Part of the failure of a call that a process does not know, if it gives no reason itself.
-pub const UNKNOWN_CALL: &str =
-    "it does not know this call: if it runs an older release, upgrade it";
-
 /// A call that proto/internal declares.
 pub trait Call: 'static {
     /// Its name within its service.
@@ -38,6 +34,8 @@ pub enum Idempotency {
     NoSideEffects,
     /// The second call succeeds, and changes nothing more.
     Idempotent,
+    /// The call carries a request id, by which the coordinator recognizes the second one.
+    ByRequestId,
     /// The second call would fail, or do more than was asked.
     NotIdempotent,
 }

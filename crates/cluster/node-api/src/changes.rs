@@ -1,15 +1,14 @@
-//! Sends a change so that it survives a take-over, and spares whatever takes its name meanwhile.
+//! Changes that the server itself makes to a collection or database that it knows by id.
 
 use futures::future::BoxFuture;
 use holdfast_types::{Code, Failure};
 
 use crate::{
     Coordinator,
-    calls::UNKNOWN_CALL,
     coordinator::{Change, ChangeKnownRequest},
 };
 
-/// Changes whatever has the name. It is not sent again if its answer is lost.
+/// Changes whatever has the name.
 pub fn by_name<'a>(
     coordinator: &'a dyn Coordinator,
     change: &'a Change,
@@ -28,7 +27,7 @@ pub fn by_name<'a>(
     }
 }
 
-/// Changes only the collection or database `id`, unless the coordinator is too old to check that.
+/// Changes only the collection or database `id`.
 ///
 /// # Errors
 /// Those of the change; not found if the name stands for another one.
@@ -40,25 +39,8 @@ pub fn by_id(
     Box::pin(async move {
         let request = ChangeKnownRequest {
             id,
-            change: Some(change.clone()),
+            change: Some(change),
         };
-        match coordinator.change_known(&request).await {
-            Err(failure) if is_unknown_call(&failure) => {}
-            answer => return answer,
-        }
-        match by_name(coordinator, &change).await {
-            // An upgrade replaces that coordinator, possibly during this call.
-            Err(lost) if lost.code == Code::OutcomeUnknown => {
-                by_name(coordinator, &change).await.or(Err(lost))
-            }
-            answer => answer,
-        }
+        coordinator.change_known(&request).await
     })
-}
-
-/// Earlier releases have no code for this, only their words.
-fn is_unknown_call(failure: &Failure) -> bool {
-    let says = |words: &str| failure.message.contains(words);
-    matches!(failure.code, Code::Unavailable | Code::OutcomeUnknown)
-        && (says(UNKNOWN_CALL) || says("its release has no call ChangeKnown"))
 }

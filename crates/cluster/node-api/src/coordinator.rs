@@ -3,7 +3,7 @@
 
 pub use holdfast_proto::internal::node::{
     Done, Pair, change_groups_request::Change as GroupChange, change_known_request::Change,
-    merge_plan::State as MergeState, repeat_drop_request::Target as DropTarget,
+    merge_plan::State as MergeState,
 };
 use holdfast_types::{CollectionSchema, FieldSchema, FunctionSchema, StructSchema};
 

@@ -1,5 +1,6 @@
 //! The handshake: metadata that every call and every answer carry in addition to their message.
 
+use holdfast_meta::Attempt;
 use holdfast_types::{Code, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
@@ -12,6 +13,8 @@ const PROTOCOL_KEY: &str = "holdfast-protocol";
 const CLUSTER_KEY: &str = "holdfast-cluster-bin";
 const NODE_KEY: &str = "holdfast-node-bin";
 const REVISION_KEY: &str = "holdfast-revision";
+const REQUEST_KEY: &str = "holdfast-request";
+const REPEAT_KEY: &str = "holdfast-repeat";
 
 /// The caller and its protocol version.
 #[derive(Clone, Debug)]
@@ -72,6 +75,22 @@ pub(crate) fn write_revision(metadata: &mut MetadataMap, revision: u64) {
 /// The revision of the other side's catalog, or 0 if it sent none.
 pub(crate) fn revision(metadata: &MetadataMap) -> u64 {
     number(metadata, REVISION_KEY).unwrap_or(0)
+}
+
+/// Adds the request id of the schema change that the running task is sending.
+pub(crate) fn write_attempt(metadata: &mut MetadataMap) {
+    if let Some(attempt) = Attempt::current() {
+        metadata.insert(REQUEST_KEY, attempt.request.into());
+        metadata.insert(REPEAT_KEY, u64::from(attempt.is_repeat).into());
+    }
+}
+
+/// What the caller has sent with [`write_attempt`].
+pub(crate) fn attempt(metadata: &MetadataMap) -> Option<Attempt> {
+    Some(Attempt {
+        request: number(metadata, REQUEST_KEY)?,
+        is_repeat: number(metadata, REPEAT_KEY)? != 0,
+    })
 }
 
 fn number(metadata: &MetadataMap, key: &str) -> Option<u64> {

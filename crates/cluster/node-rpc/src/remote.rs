@@ -215,7 +215,7 @@ impl Peer {
         let only_reads = idempotency == Idempotency::NoSideEffects;
         let (only, explanation) = (question.only_collection(), question.explanation());
         let message = Outgoing::new(question.into_wire()?);
-        let answer = self.exchange(path, only_reads, only, message).await?;
+        let answer = self.exchange(path, idempotency, only, message).await?;
         let answer = decode_bounded(answer).map_err(|status| self.broken(!only_reads, &status))?;
         A::from_answer(answer, explanation.as_ref()).map_err(|malformed| {
             let code = match only_reads {
@@ -230,10 +230,11 @@ impl Peer {
     async fn exchange(
         &self,
         path: String,
-        only_reads: bool,
+        idempotency: Idempotency,
         only: Option<CollectionId>,
         message: Outgoing,
     ) -> Result<Bytes, Failure> {
+        let only_reads = idempotency == Idempotency::NoSideEffects;
         let path = http::uri::PathAndQuery::try_from(path)
             .map_err(|error| Failure::internal(format!("the path of a call: {error}")))?;
         let bytes = message.bytes();
@@ -248,6 +249,9 @@ impl Peer {
         } = &*self.caller;
         let mut request = Request::new(message);
         handshake.write_to(request.metadata_mut());
+        if idempotency == Idempotency::ByRequestId {
+            handshake::write_attempt(request.metadata_mut());
+        }
         trace_context::inject(request.metadata_mut().as_mut());
         handshake::write_revision(request.metadata_mut(), catalog_sync.revision(only));
         if bytes > SHORT_MESSAGE_BYTES_MAX {
@@ -292,7 +296,7 @@ impl Peer {
                 // A process without this service or this call. Another node may have it.
                 None if status.code() == tonic::Code::Unimplemented => {
                     let why = match status.message() {
-                        "" => holdfast_node_api::calls::UNKNOWN_CALL,
+                        "" => "it does not know this call: if it runs an older release, upgrade it",
                         why => why,
                     };
                     self.failure(Code::Unavailable, format_args!("{why}"))

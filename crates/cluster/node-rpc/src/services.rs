@@ -145,7 +145,11 @@ impl Gate {
         })?;
         let span = tracing::debug_span!("call", from = caller.node);
         *only = work.only;
-        let answer = work.answer.instrument(span);
+        let answer = match handshake::attempt(metadata) {
+            Some(attempt) => Box::pin(attempt.scope(work.answer)),
+            None => work.answer,
+        };
+        let answer = answer.instrument(span);
         let database = |id| {
             Some(
                 self.catalog_sync

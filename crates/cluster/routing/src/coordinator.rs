@@ -4,6 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use holdfast_members::{CoordinatorWatch, Members};
+use holdfast_meta::{Attempt, FormatLevel};
+use holdfast_node_api::calls::Idempotency;
 use holdfast_node_api::{
     Coordinator, NodeClients,
     calls::{Call, Handle},
@@ -19,6 +21,7 @@ use crate::retry::{Retries, RetryTimeout};
 const REFUSED_FOR_MAX: Duration = Duration::from_secs(2);
 /// Time for a coordinator to show that it is reachable.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
+const OLDER_COORDINATOR: &str = "the answer was lost, and a coordinator of the previous release has taken over: check whether the change was made";
 
 /// The coordinator of this process, while it is the active one. Otherwise every call fails with
 /// `NotOwner`.
@@ -71,7 +74,8 @@ impl CoordinatorRouter {
         }
     }
 
-    fn active_coordinator(&self) -> Result<Arc<dyn Coordinator>, Failure> {
+    /// The active coordinator, and whether its release knows request ids.
+    fn active_coordinator(&self) -> Result<(Arc<dyn Coordinator>, bool), Failure> {
         let none = |why: &str| Failure::new(Code::NotOwner, why);
         let active = self.active.now();
         let active = active.ok_or_else(|| {
@@ -81,12 +85,15 @@ impl CoordinatorRouter {
         let member = member.ok_or_else(|| {
             none("the active coordinator has failed, and no other has taken over yet")
         })?;
-        Ok(self.clients.coordinator(&member.address))
+        Ok((
+            self.clients.coordinator(&member.address),
+            member.format_level > FormatLevel::V3.number(),
+        ))
     }
 
     /// Whether the active coordinator answers.
     async fn is_there(&self) -> bool {
-        let Ok(coordinator) = self.active_coordinator() else {
+        let Ok((coordinator, _)) = self.active_coordinator() else {
             return false;
         };
         let answer = timeout(ANSWER_MAX, coordinator.timestamp()).await;
@@ -105,12 +112,27 @@ where
         // The coordinator that failed the last attempt although it was reachable, and when its
         // first attempt began.
         let mut refusing = None;
+        let mut attempt = Attempt::first();
         loop {
             members.mark_seen();
             active.mark_seen();
             let (asked, began) = (self.active.now(), Instant::now());
             let answer = match self.active_coordinator() {
-                Ok(coordinator) => Handle::<C>::handle(&*coordinator, request.clone()).await,
+                // That coordinator neither leaves a receipt nor looks for one, so the change could be made twice.
+                Ok((coordinator, false)) if C::IDEMPOTENCY == Idempotency::ByRequestId => {
+                    if attempt.is_repeat {
+                        return Err(Failure::new(Code::OutcomeUnknown, OLDER_COORDINATOR));
+                    }
+                    match Handle::<C>::handle(&*coordinator, request.clone()).await {
+                        Err(lost) if lost.code == Code::OutcomeUnknown => return Err(lost),
+                        answer => answer,
+                    }
+                }
+                Ok((coordinator, _)) => {
+                    attempt
+                        .scope(Handle::<C>::handle(&*coordinator, request.clone()))
+                        .await
+                }
                 Err(none) => Err(none),
             };
             let failure = match answer {
@@ -120,6 +142,7 @@ where
             if !C::IDEMPOTENCY.allows_retry(&failure) {
                 return Err(retries.final_failure(failure));
             }
+            attempt.is_repeat |= failure.code == Code::OutcomeUnknown;
             let is_refused = failure.code == Code::Unavailable
                 && self.active.now() == asked
                 && self.is_there().await;

@@ -128,6 +128,7 @@ pub fn member(node: &str, zone: &str, roles: &[MemberRole]) -> Member {
         leaving: false,
         version: "0.1.0".into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     }
 }
 

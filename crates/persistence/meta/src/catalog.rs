@@ -16,6 +16,7 @@
 //! | `aliases`     | DDL of aliases                                             |
 //! | `renaming`    | moves any number of names among collections                |
 //! | `warnings`    | tells proxies that a name is about to move                 |
+//! | `receipts`    | makes a repeated change take effect once                   |
 //! | `size`        | how large the definition of a collection may be            |
 //! | `groups`      | DDL of resource groups                                     |
 //! | `ids`         | allocates ids in blocks                                    |
@@ -53,6 +54,7 @@ mod level;
 mod origin;
 mod outages;
 pub mod protected;
+pub(crate) mod receipts;
 pub mod recording;
 mod renaming;
 pub mod restored;
@@ -249,7 +251,7 @@ impl Catalog {
     /// compare failed.
     ///
     /// The transaction has to change a key that the catalog follows, or the wait would never end.
-    async fn commit(&self, txn: Txn) -> Result<bool, Failure> {
+    async fn commit_without_receipt(&self, txn: Txn) -> Result<bool, Failure> {
         debug_assert!(
             txn.puts
                 .iter()

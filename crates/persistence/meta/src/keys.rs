@@ -16,6 +16,7 @@
 //! | `history/<timestamp>.<kind>.<id>`    | a change of which the history must have an object  |
 //! | `renaming`                           | names move in more than one transaction            |
 //! | `coordinator/moving`                 | the last collection that was about to lose a name  |
+//! | `coordinator/receipt/<request>`      | the schema change with this request id was made    |
 //! | `ids/next`                           | the first id that is not allocated yet             |
 //! | `channel/<id>/epoch`                 | the epoch of a channel's owner, and who claimed it |
 //! | `channel/<id>/ceiling`               | timestamp up to which reads may have been answered |
@@ -122,6 +123,14 @@ pub const SCRUBBING: &str = "coordinator/scrubbing";
 pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
+/// Prefix of the receipts of recent schema changes.
+pub const RECEIPTS: &str = "coordinator/receipt/";
+
+/// Key of the receipt of a request.
+#[must_use]
+pub fn receipt(request: u64) -> String {
+    format!("{RECEIPTS}{request:016x}")
+}
 
 /// Key of the format level that a log-node knows.
 #[must_use]

@@ -49,6 +49,7 @@ pub mod store;
 pub mod testing;
 pub mod topology;
 
+pub use catalog::receipts::Attempt;
 pub use catalog::{
     Catalog, collection_name_not_found, collection_not_found, collection_not_loaded,
     collection_snapshots::{CollectionSnapshot, SnapshotPin, snapshot_exists, snapshot_not_found},

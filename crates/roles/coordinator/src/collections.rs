@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use holdfast_meta::keyring::is_cipher_property;
 use holdfast_meta::{
     CollectionMeta, FormatLevel, NewCollection,
     keyring::CIPHER_ENABLED,
@@ -13,7 +14,7 @@ use holdfast_types::{
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
-use crate::{CoordinatorService, drops::Droppable, functions, known_id, properties};
+use crate::{CoordinatorService, functions, known_id, properties};
 
 /// Number of partitions of a collection with a partition key, if the client gives none.
 const KEY_PARTITIONS_DEFAULT: u32 = 16;
@@ -56,12 +57,20 @@ impl CoordinatorService {
             alter(&mut new, change);
             Ok(new)
         });
-        let database = changed.await?;
-        // Also if it is encrypted already: an earlier call may have ended before it had added the job.
-        let enables = change.set.iter().any(|it| it.key == CIPHER_ENABLED);
-        if database.is_encrypted() && (enables || !was_encrypted) {
+        let has_run = self
+            .once(Box::pin(async { changed.await.map(drop) }))
+            .await?;
+        // Also if it is encrypted already: an earlier call or attempt may have ended before it had added the job.
+        let enables = change
+            .set
+            .iter()
+            .any(|it| it.key == CIPHER_ENABLED || (!has_run && is_cipher_property(&it.key)));
+        if let Ok(database) = catalog.snapshot().database(name)
+            && database.is_encrypted()
+            && (enables || !was_encrypted)
+        {
             catalog
-                .add_encryption_job(&database, self.parts.clock.unix_ms())
+                .add_encryption_job(database, self.parts.clock.unix_ms())
                 .await?;
         }
         Ok(())
@@ -291,11 +300,12 @@ impl CoordinatorService {
         &self,
         database: &str,
         name: &str,
-        change: impl Future<Output = Result<T, Failure>>,
+        change: impl Future<Output = Result<T, Failure>> + Send,
     ) -> Result<(), Failure> {
         self.parts.catalog.warn_of_move(database, name).await;
         let before = self.parts.catalog.snapshot();
-        change.await?;
+        self.once(Box::pin(async { change.await.map(drop) }))
+            .await?;
         if let Ok(meta) = before.resolve(database, name) {
             self.restore.announce_lost_name(meta.id).await;
         }
@@ -332,19 +342,10 @@ impl CoordinatorService {
     }
 
     pub(crate) async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.drop_collection_if(name, Droppable::Any).await
-    }
-
-    pub(crate) async fn drop_collection_if(
-        &self,
-        name: &CollectionName,
-        droppable: Droppable<'_>,
-    ) -> Result<(), Failure> {
-        let check = |id| droppable.check(id, None);
         let now = self.hlc.next();
         let catalog = &self.parts.catalog;
         let begun = catalog
-            .begin_drop_collection_if(&name.database, &name.collection, now, &check)
+            .begin_drop_collection(&name.database, &name.collection, now)
             .await?;
         if let Some(meta) = begun {
             tracing::info!(collection = %meta.id, name = meta.name, "collection dropped");

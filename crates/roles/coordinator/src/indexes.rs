@@ -10,7 +10,6 @@ use holdfast_types::{
 use crate::{
     CoordinatorService,
     collections::{alter, with_client_name},
-    drops::Droppable,
     index_params::{self, JSON_CAST_TYPE},
 };
 
@@ -114,16 +113,6 @@ impl CoordinatorService {
         field: &str,
         index: &str,
     ) -> Result<(), Failure> {
-        self.drop_index_if(name, field, index, Droppable::Any).await
-    }
-
-    pub(crate) async fn drop_index_if(
-        &self,
-        name: &CollectionName,
-        field: &str,
-        index: &str,
-        droppable: Droppable<'_>,
-    ) -> Result<(), Failure> {
         let id = self.resolve(name)?.id;
         let changed = self.parts.catalog.update_collection(id, None, |old| {
             let declared = old.schema.field(field).map(|f| f.id);
@@ -136,9 +125,7 @@ impl CoordinatorService {
                 "" => declared.map_or_else(|| is_on_key(i), |id| i.field == id),
                 _ => i.name == index,
             };
-            for meant in old.indexes.iter().filter(|i| is_meant(i)) {
-                droppable.check(id, Some(meant.id.0))?;
-            }
+            
             if old.indexes.iter().any(|i| is_meant(i) && is_in_use(old, i)) {
                 return Err(Failure::invalid(format!(
                     "vector index cannot be dropped on loaded collection: {}, please release it first",

@@ -11,8 +11,8 @@
 //! | [`service`]    | the coordinator's components and its loops                        |
 //! | `sites`        | what it does only while its site is the primary                   |
 //! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
-//! | `drops`        | what a drop may remove when it is repeated                        |
-//! | `known_id`     | what another change may reach when it is repeated                 |
+//! | `receipts`     | makes a repeated schema change take effect once                   |
+//! | `known_id`     | changes that are meant for a collection or database by its id     |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
 //! | `structs`      | DDL of arrays of structs                                          |
@@ -50,7 +50,6 @@ mod collections;
 mod compactions;
 mod dead_rows;
 mod delete_logs;
-mod drops;
 mod encryption;
 mod erasure;
 mod failures;
@@ -73,6 +72,7 @@ mod metrics;
 pub mod options;
 mod partitions;
 mod properties;
+mod receipts;
 mod reconcile;
 mod relocate;
 mod restores;

@@ -7,7 +7,6 @@ use holdfast_types::{Code, Failure, PartitionId, limits::MAX_PARTITIONS};
 use crate::{
     CoordinatorService,
     collections::{DEFAULT_PARTITION, with_client_name},
-    drops::Droppable,
 };
 
 impl CoordinatorService {
@@ -58,16 +57,6 @@ impl CoordinatorService {
         name: &CollectionName,
         partition: &str,
     ) -> Result<(), Failure> {
-        self.drop_partition_if(name, partition, Droppable::Any)
-            .await
-    }
-
-    pub(crate) async fn drop_partition_if(
-        &self,
-        name: &CollectionName,
-        partition: &str,
-        droppable: Droppable<'_>,
-    ) -> Result<(), Failure> {
         check_name(NameOf::Partition, partition)?;
         let meta = self.resolve(name)?;
         refuse_with_partition_key(&meta, "drop partition")?;
@@ -78,7 +67,7 @@ impl CoordinatorService {
             return self.parts.catalog.confirm(meta.id).await;
         };
         let (collection, id) = (meta.id, found.id);
-        droppable.check(collection, Some(id.0))?;
+
         let changed = self
             .parts
             .catalog

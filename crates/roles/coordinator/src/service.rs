@@ -161,6 +161,7 @@ impl CoordinatorService {
             self.restore.run(&shutdown),
             self.follow_manifests(&shutdown),
             stop.run_until_cancelled(self.follow_terms()),
+            stop.run_until_cancelled(self.forget_receipts()),
             self.run_jobs_while_primary(&executors, &shutdown),
             stop.run_until_cancelled(holdfast_jobs::fail_stranded(
                 &self.parts.catalog,

@@ -5,8 +5,6 @@
 //! | `change`     | properties to set and to remove                       |
 //! | `channel`    | names of channels as clients see them                 |
 //! | `collection` | create, describe, list, rename, alter, truncate, drop |
-//! | `drops`      | repeats a drop whose answer was lost                  |
-//! | `repeat`     | the same for other changes                            |
 //! | `field`      | add, alter, drop                                      |
 //! | `analyzer_versions` | which version the analyzers of new fields get  |
 //! | `file_resource` | files of words that analyzers can name             |
@@ -25,7 +23,6 @@ mod change;
 pub(crate) mod channel;
 pub(crate) mod collection;
 pub(crate) mod database;
-mod drops;
 pub(crate) mod field;
 pub(crate) mod file_resource;
 pub(crate) mod function;
@@ -34,4 +31,3 @@ pub(crate) mod index;
 pub(crate) mod load;
 pub(crate) mod partition;
 pub(crate) mod prewarm;
-mod repeat;

@@ -160,6 +160,7 @@ mod tests {
             leaving: false,
             version: "".into(),
             memory_budget: 0,
+            format_level: holdfast_meta::FormatLevel::NEWEST.number(),
         };
         zones.iter().enumerate().map(member).collect()
     }

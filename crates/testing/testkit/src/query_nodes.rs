@@ -98,6 +98,7 @@ impl QueryNodes {
             leaving: false,
             version: "".into(),
             memory_budget: 0,
+            format_level: holdfast_meta::FormatLevel::NEWEST.number(),
         };
         let shutdown = Shutdown::new();
         let membership = Membership {

@@ -78,6 +78,7 @@ impl World {
             leaving: false,
             version: "".into(),
             memory_budget: 0,
+            format_level: holdfast_meta::FormatLevel::NEWEST.number(),
         };
         let (list, members) = watch::channel([member("a"), member("b")].into());
         Self {

@@ -180,6 +180,7 @@ fn members(nodes: std::ops::Range<usize>) -> Arc<[Member]> {
         leaving: false,
         version: "".into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     };
     nodes.map(member).collect()
 }

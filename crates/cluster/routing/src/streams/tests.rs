@@ -299,6 +299,7 @@ impl World {
             leaving: false,
             version: "".into(),
             memory_budget: 0,
+            format_level: holdfast_meta::FormatLevel::NEWEST.number(),
         };
         let (members_now, members) = watch::channel([member("a"), member("b")].into());
         let (owners_now, owners) = watch::channel(Arc::default());

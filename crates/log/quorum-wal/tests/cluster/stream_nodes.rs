@@ -101,6 +101,7 @@ async fn time_without_owner() -> Duration {
         leaving: false,
         version: "".into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     };
     // The list of members never changes: only the log-nodes notice that the owner has ended.
     let (_list, members) = watch::channel(names.map(member).to_vec().into());

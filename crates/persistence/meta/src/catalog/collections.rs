@@ -286,21 +286,6 @@ impl Catalog {
         name: &str,
         now: Timestamp,
     ) -> Result<Option<Arc<CollectionMeta>>, Failure> {
-        self.begin_drop_collection_if(database, name, now, &|_| Ok(()))
-            .await
-    }
-
-    /// Like [`Self::begin_drop_collection`], if `check` accepts the collection that has the name.
-    ///
-    /// # Errors
-    /// Also that of `check`.
-    pub async fn begin_drop_collection_if(
-        &self,
-        database: &str,
-        name: &str,
-        now: Timestamp,
-        check: &(dyn Fn(CollectionId) -> Result<(), Failure> + Sync),
-    ) -> Result<Option<Arc<CollectionMeta>>, Failure> {
         let _ddl = self.lock_names().await?;
         for _ in 0..ATTEMPTS_MAX {
             let found = match self.look_up(database, name).await? {
@@ -314,7 +299,7 @@ impl Catalog {
                 Lookup::Collection(found) => *found,
             };
             let mut meta = found.meta;
-            check(meta.id)?;
+
             if !meta.aliases.is_empty() {
                 return Err(Failure::invalid(format!(
                     "unable to drop the collection [{name}] because it has associated aliases [{}], please remove all aliases before dropping the collection",

@@ -181,7 +181,9 @@ pub(super) fn fits(mut txn: Txn) -> bool {
         let value = Bytes::from(vec![0; 2 * MAX_NAME_LENGTH]);
         txn = txn.put(format!("{}{change}", keys::HISTORY), value);
     }
-    with_timestamp(txn, Timestamp::ZERO).check().is_ok()
+    super::receipts::with_receipt(with_timestamp(txn, Timestamp::ZERO), 0)
+        .check()
+        .is_ok()
 }
 
 fn with_timestamp(txn: Txn, ts: Timestamp) -> Txn {

@@ -251,7 +251,11 @@ impl Catalog {
                 let named = with_names_of(&keyed, &meta);
                 let txn = unchanged.clone();
                 let txn = txn.expect_unchanged(&version.key, Some(&version));
-                if named != meta && !self.commit(put_values(txn, [&named])?).await? {
+                if named != meta
+                    && !self
+                        .commit_without_receipt(put_values(txn, [&named])?)
+                        .await?
+                {
                     return Ok(());
                 }
             }

@@ -6,7 +6,7 @@ use holdfast_meta::{
     CollectionMeta, IndexKind, keys,
     testing::{FaultyMetaStore, MetaCall},
 };
-use holdfast_node_api::coordinator::{AlterParams, DropTarget, IndexName, Pair, RepeatDropRequest};
+use holdfast_node_api::coordinator::{AlterParams, Pair};
 use holdfast_types::{Code, DataType, FieldId, FieldSchema, Metric};
 
 use super::{
@@ -288,20 +288,24 @@ async fn a_repeated_drop_spares_a_new_index_of_the_same_name() {
     let w = World::new().await;
     w.collection().await;
     w.index("vec", &HNSW).await.unwrap();
-    let request = RepeatDropRequest {
-        name: on("c"),
-        collection: w.c().id.0,
-        parts: vec![w.c().indexes[0].id.0],
-        target: Some(DropTarget::Index(IndexName {
-            field: String::new(),
-            index: "vec".to_owned(),
-        })),
+    let name = on("c");
+    let drop_index = |is_repeat| {
+        holdfast_meta::Attempt {
+            request: 1,
+            is_repeat,
+        }
+        .scope(holdfast_node_api::Coordinator::drop_index(
+            &*w.service,
+            &name,
+            "",
+            "vec",
+        ))
     };
-    for _ in 0..2 {
-        w.service.repeat_drop(&request).await.unwrap();
+    for is_repeat in [false, true] {
+        drop_index(is_repeat).await.unwrap();
         assert!(w.c().indexes.is_empty());
     }
     w.index("vec", &HNSW).await.unwrap();
-    w.service.repeat_drop(&request).await.unwrap_err();
+    drop_index(true).await.unwrap();
     assert_eq!(w.c().indexes.len(), 1);
 }

@@ -53,11 +53,7 @@ pub(crate) async fn alter(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_name(NameOf::Alias, &request.alias)?;
-    let wanted = PartOfCollection {
-        name,
-        part: request.alias,
-    };
-    super::repeat::send(proxy, Change::AlterAlias(wanted)).await?;
+    proxy.coordinator.alter_alias(&name, &request.alias).await?;
     Ok(status::ok())
 }
 

@@ -10,7 +10,7 @@ use holdfast_meta::{
     property::{DYNAMIC, TIMEZONE},
 };
 use holdfast_node_api::coordinator::{
-    AlterCollectionRequest, Change, CollectionName, CreateCollection, Done, DropTarget, LoadState,
+    AlterCollectionRequest, Change, CollectionName, CreateCollection, Done, LoadState,
 };
 use holdfast_proto::{
     kv::{self, Params},
@@ -27,7 +27,7 @@ use holdfast_types::{
 };
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 
-use super::{analyzer_versions, change::change, channel, drops};
+use super::{analyzer_versions, change::change, channel};
 use crate::{
     Proxy, past, resolve,
     session::Caller,
@@ -206,7 +206,7 @@ pub(crate) async fn drop(
     request: milvus::DropCollectionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    drops::send(proxy, &name, DropTarget::Whole(Done {})).await?;
+    proxy.coordinator.drop_collection(&name).await?;
     Ok(status::ok())
 }
 
@@ -417,8 +417,7 @@ pub(crate) async fn alter(
     for window in change.set.iter().filter(|pair| pair.key == WINDOW) {
         check_window(proxy, caller, &name, &window.value)?;
     }
-    let wanted = AlterCollectionRequest { name, change };
-    super::repeat::send(proxy, Change::AlterCollection(wanted)).await?;
+    proxy.coordinator.alter_collection(&name, &change).await?;
     Ok(status::ok())
 }
 

@@ -88,11 +88,10 @@ pub(crate) async fn alter(
     check_name(NameOf::Database, &request.db_name)?;
     let change = change("properties", &request.properties, request.delete_keys)?;
     check_choice_of_key(proxy, caller, &change.set)?;
-    let wanted = AlterDatabaseRequest {
-        name: request.db_name,
-        change,
-    };
-    super::repeat::send(proxy, Change::AlterDatabase(wanted)).await?;
+    proxy
+        .coordinator
+        .alter_database(&request.db_name, &change)
+        .await?;
     Ok(status::ok())
 }
 

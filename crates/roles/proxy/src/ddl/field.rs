@@ -123,12 +123,10 @@ pub(crate) async fn alter(
     let change = change("properties", &request.properties, request.delete_keys)?;
     let change =
         analyzer_versions::stored_change(proxy, &name, &request.field_name, change).await?;
-    let wanted = AlterPartRequest {
-        name,
-        part: request.field_name,
-        change,
-    };
-    super::repeat::send(proxy, Change::AlterField(wanted)).await?;
+    proxy
+        .coordinator
+        .alter_field(&name, &request.field_name, &change)
+        .await?;
     Ok(status::ok())
 }
 

@@ -3,7 +3,7 @@
 use holdfast_expr::name_of_path;
 use holdfast_meta::{CollectionMeta, IndexMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{
-    AlterPartRequest, Change, CreateIndexRequest, DropTarget, IndexName, IndexProgress, Pair,
+    AlterPartRequest, Change, CreateIndexRequest, IndexProgress, Pair,
 };
 use holdfast_proto::{
     kv::{self, Params},
@@ -15,7 +15,7 @@ use holdfast_proto::{
 };
 use holdfast_types::{Code, Failure, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD};
 
-use super::{change::change, drops};
+use super::change::change;
 use crate::{Proxy, resolve, session::Caller};
 
 const INDEX_TYPE: &str = "index_type";
@@ -42,7 +42,7 @@ pub(crate) async fn create(
         params: Pair::list(kv::to_domain(&request.extra_params)),
     };
     let is_path = kv::get(&request.extra_params, JSON_CAST_TYPE).is_some();
-    let created = super::repeat::send(proxy, Change::CreateIndex(create.clone())).await;
+    let created = proxy.coordinator.create_index(&create).await;
     created.map_err(|failure| {
         resolve::as_schema_failure(proxy, &create.name, failure, |schema| {
             schema.field(&create.field).is_none() && !is_path
@@ -70,12 +70,10 @@ pub(crate) async fn alter(
         return Err(Failure::invalid("index_name: index name is empty"));
     }
     let change = change("extra_params", &request.extra_params, request.delete_keys)?;
-    let wanted = AlterPartRequest {
-        name,
-        part: request.index_name,
-        change,
-    };
-    super::repeat::send(proxy, Change::AlterIndex(wanted)).await?;
+    proxy
+        .coordinator
+        .alter_index(&name, &request.index_name, &change)
+        .await?;
     Ok(status::ok())
 }
 
@@ -91,11 +89,10 @@ pub(crate) async fn drop(
             "index_name, field_name: one of them must not be empty",
         ));
     }
-    let index = IndexName {
-        field: request.field_name,
-        index: request.index_name,
-    };
-    drops::send(proxy, &name, DropTarget::Index(index)).await?;
+    proxy
+        .coordinator
+        .drop_index(&name, &request.field_name, &request.index_name)
+        .await?;
     Ok(status::ok())
 }
 

@@ -52,7 +52,7 @@ pub(crate) async fn collection(
     if request.refresh {
         keep_selection(proxy, &mut load)?;
     }
-    super::repeat::send(proxy, Change::Load(load)).await?;
+    proxy.coordinator.load(&load).await?;
     Ok(status::ok())
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn partitions(
     if request.refresh {
         keep_selection(proxy, &mut load)?;
     }
-    super::repeat::send(proxy, Change::Load(load)).await?;
+    proxy.coordinator.load(&load).await?;
     Ok(status::ok())
 }
 
@@ -262,7 +262,7 @@ pub(crate) async fn release_collection(
     request: milvus::ReleaseCollectionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    super::repeat::send(proxy, Change::Release(name)).await?;
+    proxy.coordinator.release(&name).await?;
     Ok(status::ok())
 }
 
@@ -275,11 +275,10 @@ pub(crate) async fn release_partitions(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_named(&request.partition_names)?;
     check_partitions(&request.partition_names)?;
-    let wanted = PartitionsOfCollection {
-        name,
-        partitions: request.partition_names,
-    };
-    super::repeat::send(proxy, Change::ReleasePartitions(wanted)).await?;
+    proxy
+        .coordinator
+        .release_partitions(&name, &request.partition_names)
+        .await?;
     Ok(status::ok())
 }
 

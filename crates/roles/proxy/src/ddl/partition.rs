@@ -1,16 +1,14 @@
 //! Partitions: create, list, drop.
 
 use holdfast_meta::{NameOf, PartitionMeta, check_name};
-use holdfast_node_api::coordinator::{
-    Change, CollectionName, DropTarget, LoadState, PartOfCollection,
-};
+use holdfast_node_api::coordinator::{Change, CollectionName, LoadState, PartOfCollection};
 use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
 };
 use holdfast_types::Failure;
 
-use super::{collection::only_loaded, drops};
+use super::collection::only_loaded;
 use crate::{Proxy, resolve, session::Caller};
 
 /// The failure to report: where a partition key determines the partitions, a refusal is due to
@@ -30,11 +28,7 @@ pub(crate) async fn create(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_name(NameOf::Partition, &request.partition_name)?;
     let partition = &request.partition_name;
-    let wanted = PartOfCollection {
-        name: name.clone(),
-        part: partition.clone(),
-    };
-    let created = super::repeat::send(proxy, Change::CreatePartition(wanted)).await;
+    let created = proxy.coordinator.create_partition(&name, partition).await;
     created.map_err(|failure| with_partition_key(proxy, &name, failure))?;
     Ok(status::ok())
 }
@@ -47,8 +41,10 @@ pub(crate) async fn drop(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_name(NameOf::Partition, &request.partition_name)?;
-    let partition = DropTarget::Partition(request.partition_name);
-    let dropped = drops::send(proxy, &name, partition).await;
+    let dropped = proxy
+        .coordinator
+        .drop_partition(&name, &request.partition_name)
+        .await;
     dropped.map_err(|failure| with_partition_key(proxy, &name, failure))?;
     Ok(status::ok())
 }

@@ -97,7 +97,7 @@ pub(crate) async fn start(
     fields.sort_unstable();
     fields.dedup();
     if meta.load.is_none() {
-        super::repeat::send(proxy, Change::Load(load)).await?;
+        proxy.coordinator.load(&load).await?;
     }
     let task = Task {
         collection: meta.id,

@@ -106,6 +106,7 @@ fn member(role: MemberRole) -> Member {
         leaving: false,
         version: "".into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     }
 }
 

@@ -251,6 +251,7 @@ fn member((n, name): (usize, &str)) -> Member {
         leaving: false,
         version: "".into(),
         memory_budget: 0,
+        format_level: holdfast_meta::FormatLevel::NEWEST.number(),
     }
 }
 
