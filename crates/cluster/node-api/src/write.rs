@@ -1,6 +1,6 @@
 //! What a proxy sends to the owner of a channel to change rows.
 
-use holdfast_types::{CollectionId, ShardId, Timestamp};
+use holdfast_types::{CollectionId, DatabaseId, ShardId, Timestamp};
 /// What a write consists of. The owner logs the encoded rows unchanged.
 pub use holdfast_wal::record::{EncodedRows, Receipt, WritePart, rows_bytes};
 
@@ -9,6 +9,8 @@ pub use holdfast_wal::record::{EncodedRows, Receipt, WritePart, rows_bytes};
 pub struct WriteRequest {
     /// The collection.
     pub collection: CollectionId,
+    /// Refuse with `CollectionNotFound` if the collection no longer has this name.
+    pub name: Option<ResolvedName>,
     /// Refuse with `Conflict` if a key of this write was written after this timestamp. Protects the
     /// read-modify-write of a partial upsert.
     pub unchanged_since: Option<Timestamp>,
@@ -43,4 +45,13 @@ pub struct WriteLookup {
     pub shard: ShardId,
     /// As [`WriteRequest::request`].
     pub request: (u64, u64),
+}
+
+/// The name or alias by which a proxy has found a collection.
+#[derive(Clone, Debug)]
+pub struct ResolvedName {
+    /// The database in which the name was looked up.
+    pub database: DatabaseId,
+    /// The name as the client sent it.
+    pub name: String,
 }

@@ -67,9 +67,6 @@ impl Cluster {
         clock: Arc<dyn Clock>,
         shutdown: &Shutdown,
     ) -> Nodes {
-        let warned = Arc::clone(catalog);
-        let following = async move { warned.follow_warnings().await };
-        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(following)));
         let (members, owners) = (|| self.members.clone(), self.owners.clone());
         let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
         let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry, clock);

@@ -15,7 +15,6 @@
 //! | `collections` | DDL of collections                                         |
 //! | `aliases`     | DDL of aliases                                             |
 //! | `renaming`    | moves any number of names among collections                |
-//! | `warnings`    | tells proxies that a name is about to move                 |
 //! | `receipts`    | makes a repeated change take effect once                   |
 //! | `size`        | how large the definition of a collection may be            |
 //! | `groups`      | DDL of resource groups                                     |
@@ -62,7 +61,6 @@ pub mod schedules;
 mod size;
 pub mod snapshot;
 mod topology;
-mod warnings;
 
 use std::{
     fmt::Display,
@@ -83,7 +81,6 @@ use follow::{Follower, NewestSnapshot};
 use ids::Ids;
 use outages::Outages;
 use recording::ChangeRecorder;
-use warnings::Warnings;
 
 /// Maximum attempts of a DDL call. It starts over when the keys that it read have changed. Calls
 /// through one catalog are serialized, so only other processes can interfere.
@@ -100,8 +97,7 @@ pub struct Catalog {
     ids: Ids,
     recorder: std::sync::Mutex<Option<Weak<dyn ChangeRecorder>>>,
     key_manager: OnceLock<Arc<dyn KeyManager>>,
-    /// Absent in a standalone server.
-    warnings: OnceLock<Warnings>,
+
     /// Ends when the catalog is dropped.
     _follower: Follower,
 }
@@ -127,7 +123,7 @@ impl Catalog {
             ids: Ids::default(),
             recorder: std::sync::Mutex::default(),
             key_manager: OnceLock::new(),
-            warnings: OnceLock::new(),
+
             _follower: follower,
         }))
     }

@@ -15,7 +15,7 @@
 //! | `names/<database id>/<name>`         | the collection that has this name or alias         |
 //! | `history/<timestamp>.<kind>.<id>`    | a change of which the history must have an object  |
 //! | `renaming`                           | names move in more than one transaction            |
-//! | `coordinator/moving`                 | the last collection that was about to lose a name  |
+//! | `coordinator/name-moved`             | empty; put whenever a collection loses a name      |
 //! | `coordinator/receipt/<request>`      | the schema change with this request id was made    |
 //! | `ids/next`                           | the first id that is not allocated yet             |
 //! | `channel/<id>/epoch`                 | the epoch of a channel's owner, and who claimed it |
@@ -84,8 +84,8 @@ pub const PROTECTED: &str = "protected/";
 pub const RESTORING: &str = "restoring/";
 /// Key that exists while names move in more than one transaction.
 pub const RENAMING: &str = "renaming";
-/// Key that is put shortly before a collection of a cluster loses a name.
-pub const MOVING: &str = "coordinator/moving";
+/// Key that is put with each change that takes a name from a collection. Only its revision matters.
+pub const NAME_MOVED: &str = "coordinator/name-moved";
 /// Key of the number of the timeline: how often the metadata were bootstrapped after a loss. Decimal text,
 /// absent or 0 before the first time.
 pub const TIMELINE: &str = "cluster/era";

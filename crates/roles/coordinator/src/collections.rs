@@ -302,14 +302,21 @@ impl CoordinatorService {
         name: &str,
         change: impl Future<Output = Result<T, Failure>> + Send,
     ) -> Result<(), Failure> {
-        self.parts.catalog.warn_of_move(database, name).await;
-        let before = self.parts.catalog.snapshot();
+        let holder = || {
+            self.parts
+                .catalog
+                .snapshot()
+                .resolve(database, name)
+                .ok()
+                .map(|meta| meta.id)
+        };
+        let before = holder();
         self.once(Box::pin(async { change.await.map(drop) }))
             .await?;
-        if let Ok(meta) = before.resolve(database, name) {
-            self.restore.announce_lost_name(meta.id).await;
-        }
-        Ok(())
+        // If the name has not moved now, an earlier call or attempt may have taken it from any collection.
+        self.restore
+            .announce_lost_name(before.filter(|_| holder() != before))
+            .await
     }
 
     pub(crate) async fn create_alias(

@@ -20,6 +20,7 @@ use crate::{
     Proxy, catch_up, collection_metrics,
     forward::{self, Answered},
     metered, metrics,
+    moved_names::Original,
     reply::{self, AnyReply, Pieces},
     session::Caller,
     slow,
@@ -86,12 +87,18 @@ pub(crate) fn run<'p>(
         let refused = metered::refused(&request);
         let bytes = metered::message_bytes(&request);
         let origin = proxy.origin(request.metadata());
+        let original = request.extensions().get::<Original>().cloned();
         let admitted = admit(proxy, name, request, refused.is_some());
         let (caller, request, event) = admitted.await?;
         let names = request.subject().names(&caller);
         let counted = collection_metrics::Call::start(proxy, name, &names, bytes);
         let _stopwatch = slow::Stopwatch::start(proxy, name, &caller, names);
-        let handler = |request| handler(proxy, &caller, request);
+        let handler = |request| -> Replying<'_> {
+            match &original {
+                Some(original) => Box::pin(original.run(proxy, &caller, request, handler)),
+                None => handler(proxy, &caller, request),
+            }
+        };
         let call = async {
             match refused {
                 Some(failure) => Err(failure),

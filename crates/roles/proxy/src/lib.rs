@@ -14,6 +14,7 @@
 //! | [`grpc`]    | the public service, call by call                                               |
 //! | [`route`]   | from the bytes of a request to its call, and back                              |
 //! | [`call`]    | what happens around the handler of every call                                  |
+//! | `moved_names` | starts a call over if its name has gone to another collection               |
 //! | [`catch_up`] | lets lists and descriptions see what other proxies have acknowledged          |
 //! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
@@ -49,6 +50,7 @@ mod info;
 mod metered;
 mod metrics;
 mod model_waits;
+mod moved_names;
 mod options;
 mod past;
 mod read;

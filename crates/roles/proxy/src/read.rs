@@ -4,7 +4,6 @@
 //! |---------------|--------------------------------------------------------------------|
 //! | `view`        | a point in time that satisfies the guarantee, and reads at it      |
 //! | `guarantee`   | what a read must see, by its consistency level                     |
-//! | `renamed`     | reads whose name goes to another collection while they run         |
 //! | `protect`     | protects the timestamps of iterators from merges                   |
 //! | `filter`      | the filter of a request                                            |
 //! | `memory`      | the memory that a read takes step by step                          |
@@ -68,7 +67,6 @@ pub(crate) mod protect;
 pub(crate) mod query;
 pub(crate) mod read_ahead;
 pub(crate) mod recall;
-mod renamed;
 pub(crate) mod rerank;
 pub(crate) mod results;
 mod sample;

@@ -33,12 +33,6 @@ pub(crate) fn id(
     found.ok().map(|meta| meta.id)
 }
 
-/// Whether a call is allowed after its name has moved. It was admitted for the collection that had
-/// the name then.
-pub(crate) fn is_still_allowed<Q: Needs>(proxy: &Proxy, caller: &Caller, request: &Q) -> bool {
-    Q::PRIVILEGE.is_none_or(|needed| proxy.admission.allows(caller, needed, &request.target()))
-}
-
 /// The collection of this name or alias, or of this id when the request names none.
 pub(crate) fn collection_or_id(
     proxy: &Proxy,

@@ -13,15 +13,18 @@ use crate::{
     Proxy,
     answer::CanFail,
     call::{self, AnyRequest, Handler},
+    moved_names::Original,
     replication,
     reply::Pieces,
 };
+
+pub(crate) type DecodeRequest = fn(Bytes) -> Result<Box<dyn AnyRequest>, Status>;
 
 /// How a call is answered.
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
     Built {
-        decode: fn(Bytes) -> Result<Box<dyn AnyRequest>, Status>,
+        decode: DecodeRequest,
         handler: Handler,
         failed: fn(&Failure) -> Pieces,
     },
@@ -54,13 +57,16 @@ impl Route {
         name: &'static str,
         request: Request<Bytes>,
     ) -> Result<http::Response<Body>, Status> {
-        let (metadata, extensions, bytes) = request.into_parts();
+        let (metadata, mut extensions, bytes) = request.into_parts();
         let (running, failed) = match self {
             Self::Built {
                 decode,
                 handler,
                 failed,
             } => {
+                if let Some(original) = Original::keep(proxy, name, &bytes, decode) {
+                    extensions.insert(original);
+                }
                 let request = Request::from_parts(metadata, extensions, decode(bytes)?);
                 (call::run(proxy, name, request, handler), failed)
             }

@@ -11,7 +11,6 @@
 //! | `functions`  | fills the fields that BM25 functions compute                      |
 //! | `embedding`  | vectors of texts, from a model server                             |
 //! | `request`    | checks that the calls share                                       |
-//! | `renamed`    | writes whose name goes to another collection meanwhile            |
 //! | `visibility` | refuses writes that would hide rows                               |
 //! | `rows`       | the columns of a request, and whole rows of them                  |
 //! | `row_router` | the shard and partition of each row                               |
@@ -33,7 +32,6 @@ pub(crate) mod insert;
 mod json;
 mod merge;
 mod partial;
-mod renamed;
 pub(crate) mod request;
 pub(crate) mod row_router;
 pub(crate) mod rows;

@@ -11,12 +11,14 @@
 //! | `encryption` | the job that encrypts the files of a database with its newest key |
 //! | `window`  | the recovery window: the state of collections at any moment of it |
 //! | `space`   | garbage collection, and the budget of the history                 |
+//! | `lost_names` | tells the owners of channels that a collection has lost a name |
 //! | `metrics` | metrics of schedules and of space                                              |
 //! | [`scrub`] | finds damaged and missing objects, and repairs them               |
 
 mod backups;
 mod encryption;
 mod jobs;
+mod lost_names;
 mod metrics;
 pub mod scrub;
 mod service;

@@ -20,6 +20,9 @@ pub(crate) struct Claim {
     epoch: Epoch,
     /// Metadata revision of the claim. Clones share it.
     revision: Arc<AtomicU64>,
+    /// The revision of the last change before the claim that took a name from a collection. The
+    /// coordinator tells this owner of later ones.
+    pub(crate) name_moved: u64,
 }
 
 impl Claim {
@@ -46,8 +49,16 @@ impl Claim {
             channel,
             epoch: taken.epoch,
             revision: Arc::new(AtomicU64::new(taken.revision)),
+            name_moved: 0,
         };
         Ok((claim, taken.before))
+    }
+
+    /// Reads [`Self::name_moved`]. This must come after the claim, and before the first write.
+    pub(crate) async fn read_last_move(&mut self) -> Result<(), Failure> {
+        let found = self.meta.get(keys::NAME_MOVED).await?;
+        self.name_moved = found.map_or(0, |it| it.mod_revision);
+        Ok(())
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

@@ -69,9 +69,13 @@ pub(crate) async fn take_over(
 ) -> Result<Opened, TakeOverFailure> {
     let mut watch = Stopwatch::start(node);
     let (meta, role) = (&node.components.meta, node.site_role(id));
-    let (claim, before) = Claim::take_from(meta, id, &node.owner, role.first_epoch).await?;
-    watch.lap("claim");
-    let opened = open(id, node, held, (&claim, role), before, watch).await;
+    let (mut claim, before) = Claim::take_from(meta, id, &node.owner, role.first_epoch).await?;
+    let opened = async {
+        claim.read_last_move().await?;
+        watch.lap("claim");
+        open(id, node, held, (&claim, role), before, watch).await
+    }
+    .await;
     // If this node was the owner before, it has to know that the newer claim is its own.
     opened.map_err(|refused| TakeOverFailure {
         claim: Some(claim),

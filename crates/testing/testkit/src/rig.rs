@@ -512,6 +512,7 @@ impl Nodes {
             })
             .collect();
         Ok(WriteRequest {
+            name: None,
             collection: self.collection,
             unchanged_since: None,
             request: None,
@@ -544,6 +545,7 @@ impl Nodes {
             })
             .collect();
         let request = WriteRequest {
+            name: None,
             collection: self.collection,
             unchanged_since: None,
             request: None,

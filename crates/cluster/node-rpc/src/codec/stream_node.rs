@@ -1,5 +1,6 @@
 //! Messages of stream-nodes only.
 
+use holdfast_node_api::write::ResolvedName;
 use holdfast_node_api::{
     read::{Guarantee, ReadPoint, ShardPoint},
     stream_node::{Flushed, FreshSegment, Shards},
@@ -7,7 +8,8 @@ use holdfast_node_api::{
 };
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{
-    CollectionId, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId, Timestamp,
+    CollectionId, DatabaseId, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId,
+    Timestamp,
 };
 
 use super::{Malformed, WireMessage, list, list_to_wire, optional, present, required};
@@ -17,6 +19,7 @@ impl WireMessage for WriteRequest {
 
     fn into_wire(self) -> Result<pb::WriteRequest, Failure> {
         let Self {
+            name,
             collection,
             unchanged_since,
             request,
@@ -25,6 +28,10 @@ impl WireMessage for WriteRequest {
         Ok(pb::WriteRequest {
             collection: collection.0,
             unchanged_since: unchanged_since.map(|ts| ts.0),
+            name: name.map(|it| pb::ResolvedName {
+                database: it.database.0,
+                name: it.name,
+            }),
             request: request.map(|(client, sequence)| pb::WriteId { client, sequence }),
             parts: list_to_wire(parts)?,
         })
@@ -32,6 +39,7 @@ impl WireMessage for WriteRequest {
 
     fn from_wire(wire: pb::WriteRequest) -> Result<Self, Malformed> {
         let pb::WriteRequest {
+            name,
             collection,
             unchanged_since,
             request,
@@ -40,6 +48,10 @@ impl WireMessage for WriteRequest {
         Ok(Self {
             collection: CollectionId(collection),
             unchanged_since: unchanged_since.map(Timestamp),
+            name: name.map(|it| ResolvedName {
+                database: DatabaseId(it.database),
+                name: it.name,
+            }),
             request: request.map(|pb::WriteId { client, sequence }| (client, sequence)),
             parts: list("parts", parts)?,
         })

@@ -54,6 +54,7 @@ pub(super) fn batch() -> RecordBatch {
 
 pub(super) fn write() -> WriteRequest {
     WriteRequest {
+        name: None,
         collection: CollectionId(1),
         unchanged_since: None,
         request: Some((9, 1)),

@@ -343,6 +343,7 @@ impl World {
 
     fn write(&self, shard: u32, request: Option<(u64, u64)>) -> WriteRequest {
         WriteRequest {
+            name: None,
             collection: self.collection,
             unchanged_since: None,
             request,

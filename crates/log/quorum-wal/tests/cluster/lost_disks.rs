@@ -179,6 +179,7 @@ async fn a_channel_continues_after_lost_records_and_query_nodes_reload() {
     let id = Settings::default().create(&process.catalog, now).await;
     let meta = Arc::clone(process.catalog.snapshot().collection(id).expect("there"));
     let write = |rows: &[(i64, i64)], deletes: std::ops::Range<i64>| WriteRequest {
+        name: None,
         collection: id,
         unchanged_since: None,
         request: None,

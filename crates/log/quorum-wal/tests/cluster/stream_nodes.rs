@@ -67,6 +67,7 @@ impl Process {
 
 fn write(meta: &CollectionMeta, key: i64) -> WriteRequest {
     WriteRequest {
+        name: None,
         collection: meta.id,
         unchanged_since: None,
         request: Some((1, key.cast_unsigned())),

@@ -467,6 +467,7 @@ impl Replay<'_> {
             }
             let read = self.read.get(&channel).filter(|_| !self.overwrites);
             let request = WriteRequest {
+                name: None,
                 collection: pending.target.meta.id,
                 unchanged_since: read.map(|it| it.1),
                 request: Some(pending.request_for(&keys)),

@@ -6,7 +6,9 @@ use holdfast_types::{Code, CollectionId, Failure};
 
 use super::{
     ATTEMPTS_MAX, Catalog, alias_name_conflict, alias_not_found, changed_too_often,
-    collection_name_not_found, put, renaming::Move, size::check_growth,
+    collection_name_not_found, put,
+    renaming::{Move, noting_move},
+    size::check_growth,
 };
 use crate::{
     CollectionMeta, DatabaseMeta, NameOf, Txn, Versioned, check_name, codec::NameEntry, keys,
@@ -153,7 +155,10 @@ impl Catalog {
                 .expect_unchanged(&alias_version.key, Some(&alias_version))
                 .expect_unchanged(&version.key, Some(&version))
                 .delete(&alias_version.key);
-            if self.commit_names(put(txn, &version.key, &meta)?).await? {
+            if self
+                .commit_names(put(noting_move(txn), &version.key, &meta)?)
+                .await?
+            {
                 return Ok(());
             }
         }

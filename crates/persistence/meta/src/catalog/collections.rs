@@ -6,6 +6,7 @@ use holdfast_types::{
     Code, CollectionId, Failure, FieldId, PartitionId, Timestamp, schema::FIRST_USER_FIELD,
 };
 
+use super::renaming::noting_move;
 use super::{
     ATTEMPTS_MAX, Catalog, alias_name_conflict, changed_too_often, collection_name_not_found,
     collection_not_found, put, size::check_growth,
@@ -262,7 +263,7 @@ impl Catalog {
                 .expect_unchanged(&key, Some(&found.version))
                 .expect(&new_name, Expect::Absent)
                 .delete(&found.name.key);
-            let txn = put(txn, &new_name, &collection_name(meta.id))?;
+            let txn = put(noting_move(txn), &new_name, &collection_name(meta.id))?;
             if self.commit_names(put(txn, &key, &meta)?).await? {
                 return Ok(Arc::new(meta));
             }

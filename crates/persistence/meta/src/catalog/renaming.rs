@@ -90,6 +90,9 @@ impl Catalog {
             from,
             mut with,
         } = change;
+        if !before.is_empty() {
+            with = noting_move(with);
+        }
         // These also stand for the keys of all their names: none changes without its collection.
         for (_, version) in &before {
             with = with.expect_unchanged(&version.key, Some(version));
@@ -264,6 +267,12 @@ impl Catalog {
             TxnOutcome::Done { .. } | TxnOutcome::Failed => Ok(()),
         }
     }
+}
+
+/// Marks a transaction that takes a name from a collection. A node that takes a channel over reads the
+/// revision of the mark, and checks no name with an older catalog.
+pub(super) fn noting_move(txn: Txn) -> Txn {
+    txn.put(keys::NAME_MOVED, bytes::Bytes::new())
 }
 
 /// The names and aliases of these collections.

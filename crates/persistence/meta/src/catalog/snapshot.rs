@@ -149,6 +149,22 @@ impl CatalogSnapshot {
             .ok_or_else(|| collection_name_not_found(database, name))
     }
 
+    /// Checks that a collection still has the name or alias by which it was found.
+    ///
+    /// # Errors
+    /// `CollectionNotFound`.
+    pub fn require_name(
+        &self,
+        id: CollectionId,
+        database: DatabaseId,
+        name: &str,
+    ) -> Result<(), Failure> {
+        if self.find(database, name).is_some_and(|meta| meta.id == id) {
+            return Ok(());
+        }
+        Err(super::collection_not_found(id).within(format_args!("the name {name} has moved")))
+    }
+
     /// The active collection of this name or alias, in a database given by id.
     #[must_use]
     pub fn find(&self, database: DatabaseId, name: &str) -> Option<&Arc<CollectionMeta>> {

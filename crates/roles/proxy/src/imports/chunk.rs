@@ -163,6 +163,7 @@ impl Chunk {
             let place = (u64::from(shard) << SHARD_SHIFT) | (rows.start << FIRST_SHIFT);
             let number = CHUNK_BIT | place | (rows.end - rows.start);
             let request = WriteRequest {
+                name: None,
                 collection: meta.id,
                 unchanged_since: None,
                 request: Some((job.unsigned_abs(), number)),

@@ -47,7 +47,7 @@ pub(crate) async fn hybrid_search(
     caller: &Caller,
     request: milvus::HybridSearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
-    super::renamed::read_again(
+    crate::past::read(
         proxy,
         caller,
         request,

@@ -82,7 +82,7 @@ pub(crate) async fn query(
     caller: &Caller,
     request: milvus::QueryRequest,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
-    super::renamed::read_again(
+    past::read(
         proxy,
         caller,
         request,

@@ -118,7 +118,7 @@ pub(crate) async fn search(
     caller: &Caller,
     request: milvus::SearchRequest,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
-    super::renamed::read_again(
+    past::read(
         proxy,
         caller,
         request,

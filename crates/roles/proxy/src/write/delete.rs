@@ -31,7 +31,6 @@ use crate::{
     session::Caller,
     write::{
         idempotency::{Writer, Written},
-        renamed::write_by_name,
         request::{check_all_loaded, check_namespace},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
@@ -48,19 +47,10 @@ pub(crate) async fn delete(
     caller: &Caller,
     request: milvus::DeleteRequest,
 ) -> Result<milvus::MutationResult, Failure> {
-    let names = (request.db_name.clone(), request.collection_name.clone());
-    let write = |meta, request| delete_from(proxy, caller, meta, request);
-    write_by_name(proxy, caller, request, names, write).await
-}
-
-async fn delete_from(
-    proxy: &Proxy,
-    caller: &Caller,
-    meta: Arc<CollectionMeta>,
-    request: milvus::DeleteRequest,
-) -> Result<milvus::MutationResult, Failure> {
+    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
+    let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(
         &meta,
         Limit::Delete,
@@ -206,13 +196,13 @@ struct DeleteProgress {
 
 impl DeleteByFilter<'_> {
     async fn run_once(&self, writer: &Writer<'_>) -> Result<Written, Failure> {
-        let work = async { self.run().await.map(|(rows, ts)| (ts, rows)) };
+        let work = async { self.run(writer).await.map(|(rows, ts)| (ts, rows)) };
         writer.unless_completed(Box::pin(work)).await
     }
 
     /// Deletes all rows that the filter matches. Returns their number, and the timestamp as of
     /// which all of them are deleted.
-    pub(crate) async fn run(&self) -> Result<(u64, Timestamp), Failure> {
+    pub(super) async fn run(&self, writer: &Writer<'_>) -> Result<(u64, Timestamp), Failure> {
         let row_bytes = Output {
             fields: vec![self.meta.schema.primary().id],
             ..Output::default()
@@ -237,6 +227,9 @@ impl DeleteByFilter<'_> {
                 .find(guarantee, None, after.take())
                 .await
                 .map_err(|f| with_progress(f, done))?;
+            if guarantee == Guarantee::Strong {
+                writer.check_name_after_read()?;
+            }
             let is_last = found.keys.len() < self.batch_rows;
             // Rows that are written from here on are not part of this delete. Otherwise it might
             // never end.

@@ -6,14 +6,17 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicI64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
 };
 
 use futures::future::{join_all, try_join_all};
 use holdfast_meta::CollectionMeta;
+use holdfast_node_api::write::ResolvedName;
 use holdfast_node_api::write::{LoggedWrite, Receipt, WriteLookup, WritePart, WriteRequest};
 use holdfast_runtime::MemoryKind;
+use holdfast_runtime::trace_context::child_span;
 use holdfast_types::{ChannelId, Code, Failure, PartitionId, PkList, ShardId, Timestamp};
+use tracing::Instrument;
 
 use super::{
     fingerprint::{Fingerprint, words},
@@ -28,6 +31,10 @@ pub(super) struct Writer<'w> {
     proxy: &'w Proxy,
     meta: &'w CollectionMeta,
     key: Option<Key>,
+    /// The name that owners check. `None` if this proxy shares its catalog with them.
+    name: Option<ResolvedName>,
+    /// Whether an owner has accepted the name. The whole request then counts as before any move.
+    is_name_accepted: AtomicBool,
     /// What earlier attempts had written when this one began.
     earlier: BTreeMap<ChannelId, LoggedWrite>,
     /// As [`Receipt::first_key`].
@@ -48,6 +55,8 @@ impl<'w> Writer<'w> {
         Self {
             proxy,
             meta,
+            name: None,
+            is_name_accepted: AtomicBool::new(false),
             key: None,
             earlier: BTreeMap::new(),
             first_key: AtomicI64::new(0),
@@ -86,6 +95,28 @@ impl<'w> Writer<'w> {
         Ok((writer, request))
     }
 
+    /// Makes the owners refuse the request if the collection no longer has this name or alias.
+    pub(super) fn by_name(mut self, name: &str) -> Self {
+        if self.proxy.replicas.is_some() {
+            self.name = Some(ResolvedName {
+                database: self.meta.database,
+                name: name.to_owned(),
+            });
+        }
+        self
+    }
+
+    /// Checks the name after a Strong read, which has brought the owners' catalog here. This is for a
+    /// request whose answer may depend on that read alone.
+    pub(super) fn check_name_after_read(&self) -> Result<(), Failure> {
+        let Some(ResolvedName { database, name }) = &self.name else {
+            return Ok(());
+        };
+        self.proxy
+            .snapshot()
+            .require_name(self.meta.id, *database, name)
+    }
+
     /// Lifts the refusal of a quota for a request that has passed it before: it would tell the client
     /// that nothing is stored.
     pub(super) fn admit(&self, verdict: Result<(), Failure>) -> Result<(), Failure> {
@@ -109,7 +140,7 @@ impl<'w> Writer<'w> {
         {
             // An id of its own, which a request that turns out invalid does not share with its correction.
             key.request.1 ^= key.fingerprint | 1;
-            let agreed = self.write_once(key, no_changes(), None, 0).await?;
+            let agreed = self.write_once(key, None, no_changes(), None, 0).await?;
             self.first_key.store(agreed.receipt.first_key, Relaxed);
         }
         Ok(self.generated(rows))
@@ -123,7 +154,7 @@ impl<'w> Writer<'w> {
         }
     }
 
-    /// As [`send`]. Returns `found` as the attempt that counted gave it.
+    /// As [`super::send::send`]. Returns `found` as the attempt that counted gave it.
     pub(super) async fn send(
         &self,
         parts: Vec<WritePart>,
@@ -131,20 +162,38 @@ impl<'w> Writer<'w> {
         mut found: u64,
     ) -> Result<Written, Failure> {
         let Some(key) = self.key else {
+            let write = |name, parts| {
+                let request = WriteRequest {
+                    collection: self.meta.id,
+                    name,
+                    unchanged_since,
+                    request: Some(self.proxy.next_request()),
+                    parts,
+                };
+                self.proxy
+                    .streams
+                    .write(request)
+                    .instrument(child_span("stream-node: write"))
+            };
+            let acks = self
+                .on_each_channel(parts, |_, name, parts| write(name, parts))
+                .await?;
             return Ok((
-                send(self.proxy, self.meta, parts, unchanged_since).await?,
+                outcome(acks.into_iter().map(|ack| ack.map(|ack| ack.ts)))?,
                 found,
             ));
         };
-        let writes = by_channel(self.meta, parts)?.into_iter();
-        let writes = writes.map(move |(channel, parts)| async move {
+        let write = move |channel, name, parts| async move {
             match self.earlier.get(&channel) {
                 Some(logged) => Ok(*logged),
-                None => self.write_once(key, parts, unchanged_since, found).await,
+                None => {
+                    self.write_once(key, name, parts, unchanged_since, found)
+                        .await
+                }
             }
-        });
+        };
         let mut timestamps = Vec::new();
-        for logged in join_all(writes).await {
+        for logged in self.on_each_channel(parts, write).await? {
             if let Ok(logged) = &logged {
                 found = self.adopt(*logged)?.1;
             }
@@ -170,7 +219,7 @@ impl<'w> Writer<'w> {
             Some(logged) => (logged.ts, *logged),
             None => {
                 let (ts, found) = work.await?;
-                let logged = self.write_once(key, no_changes(), None, found).await;
+                let logged = self.write_once(key, None, no_changes(), None, found).await;
                 let unknown = |failure| {
                     Failure::new(
                         Code::OutcomeUnknown,
@@ -183,6 +232,39 @@ impl<'w> Writer<'w> {
             }
         };
         Ok((ts.max(logged.ts), logged.receipt.found))
+    }
+
+    /// Writes the parts of each channel. Either all owners refuse an outdated name, or none does.
+    async fn on_each_channel<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        parts: Vec<WritePart>,
+        write: impl Fn(ChannelId, Option<ResolvedName>, Vec<WritePart>) -> F,
+    ) -> Result<Vec<Result<T, Failure>>, Failure> {
+        let channels = by_channel(self.meta, parts)?;
+        let name = self
+            .name
+            .as_ref()
+            .filter(|_| !self.is_name_accepted.load(Relaxed));
+        let repeatable = (name.is_some() && channels.len() > 1).then(|| channels.clone());
+        let writes: Vec<F> = channels
+            .into_iter()
+            .map(|(channel, parts)| write(channel, name.cloned(), parts))
+            .collect();
+        let mut answers = join_all(writes).await;
+        if answers.iter().any(Result::is_ok) {
+            // One owner did not know of a move, so no move was acknowledged when this request began.
+            self.is_name_accepted.store(true, Relaxed);
+            for (answer, (channel, parts)) in answers.iter_mut().zip(repeatable.unwrap_or_default())
+            {
+                if answer
+                    .as_ref()
+                    .is_err_and(|it| it.code == Code::CollectionNotFound)
+                {
+                    *answer = write(channel, None, parts).await;
+                }
+            }
+        }
+        Ok(answers)
     }
 
     fn generated(&self, rows: usize) -> PkList {
@@ -219,11 +301,13 @@ impl<'w> Writer<'w> {
     async fn write_once(
         &self,
         key: Key,
+        name: Option<ResolvedName>,
         parts: Vec<WritePart>,
         unchanged_since: Option<Timestamp>,
         found: u64,
     ) -> Result<LoggedWrite, Failure> {
         let request = WriteRequest {
+            name,
             collection: self.meta.id,
             unchanged_since,
             request: Some(key.request),

@@ -15,13 +15,12 @@ use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, PkList, Timestamp};
 
 use crate::{
-    Proxy,
+    Proxy, resolve,
     session::Caller,
     write::{
         embedding::{self, Extent, Paid},
         functions, given_keys,
         idempotency::Writer,
-        renamed::write_by_name,
         request::{check_namespace, check_schema},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
@@ -38,20 +37,11 @@ pub(crate) async fn insert(
     caller: &Caller,
     request: milvus::InsertRequest,
 ) -> Result<milvus::MutationResult, Failure> {
-    let names = (request.db_name.clone(), request.collection_name.clone());
-    let write = |meta, request| insert_into(proxy, caller, meta, request);
-    write_by_name(proxy, caller, request, names, write).await
-}
-
-async fn insert_into(
-    proxy: &Proxy,
-    caller: &Caller,
-    meta: Arc<CollectionMeta>,
-    request: milvus::InsertRequest,
-) -> Result<milvus::MutationResult, Failure> {
+    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
+    let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(
         &meta,
         Limit::Insert,

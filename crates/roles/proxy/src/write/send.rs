@@ -42,6 +42,7 @@ pub(crate) async fn send_as(
         proxy
             .streams
             .write(WriteRequest {
+                name: None,
                 collection: meta.id,
                 unchanged_since,
                 request: Some(request()),
@@ -72,7 +73,7 @@ pub(super) fn by_channel(
 }
 
 /// Whether a failure tells the client that nothing was stored.
-pub(super) fn is_refusal(failure: &Failure) -> bool {
+pub(crate) fn is_refusal(failure: &Failure) -> bool {
     !matches!(
         failure.code,
         Code::OutcomeUnknown | Code::DeadlineExceeded | Code::Corrupt | Code::Internal

@@ -20,6 +20,7 @@ use holdfast_types::{Failure, FieldId, PkList};
 use crate::{
     Proxy,
     read::plan::unsupported,
+    resolve,
     session::Caller,
     write::{
         arrays::{self, ArrayOp},
@@ -28,7 +29,6 @@ use crate::{
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        renamed::write_by_name,
         request::{check_namespace, check_schema},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
@@ -44,20 +44,11 @@ pub(crate) async fn upsert(
     caller: &Caller,
     request: milvus::UpsertRequest,
 ) -> Result<milvus::MutationResult, Failure> {
-    let names = (request.db_name.clone(), request.collection_name.clone());
-    let write = |meta, request| upsert_into(proxy, caller, meta, request);
-    write_by_name(proxy, caller, request, names, write).await
-}
-
-async fn upsert_into(
-    proxy: &Proxy,
-    caller: &Caller,
-    meta: Arc<CollectionMeta>,
-    request: milvus::UpsertRequest,
-) -> Result<milvus::MutationResult, Failure> {
+    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_namespace(request.namespace.as_deref())?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
+    let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(
         &meta,
         Limit::Upsert,

@@ -199,16 +199,6 @@ impl RestoreService {
         }
     }
 
-    /// Waits until the owners of a collection know that it has lost a name. Their answers then tell
-    /// any proxy that still sends them the calls for that name.
-    pub async fn announce_lost_name(&self, id: CollectionId) {
-        // Any call brings the definitions along. This one needs no log, and no standby answers it.
-        let any = Guarantee::Issued(Timestamp::ZERO);
-        if let Err(failure) = self.parts.streams.read_point(id.into(), any).await {
-            tracing::info!(collection = %id, error = %failure, "a stream-node was not notified that a collection has lost a name; it will learn it from the catalog");
-        }
-    }
-
     /// Undoes the restore of a collection, which is then called `kept`.
     pub(super) async fn undo_restore(
         &self,
@@ -216,7 +206,6 @@ impl RestoreService {
         collection: &str,
         kept: &str,
     ) -> Result<BackupReport, Failure> {
-        self.parts.catalog.warn_of_move(database, collection).await;
         let (catalog, now) = (&self.parts.catalog, self.hlc.next());
         let undone = catalog
             .undo_restore(database, collection, kept, now)
@@ -238,7 +227,7 @@ impl RestoreService {
     ) -> BackupReport {
         let snapshot = self.parts.catalog.snapshot();
         if let Ok(undone) = snapshot.resolve(&name.database, &kept) {
-            self.announce_lost_name(undone.id).await;
+            self.wait_until_name_is_lost(undone.id).await;
         }
         let counting = async { self.coordinator()?.row_count(&name).await };
         let rows = match counting.await {
@@ -417,9 +406,7 @@ impl RestoreService {
         report: &mut BackupReport,
     ) -> Result<(), Failure> {
         let catalog = &self.parts.catalog;
-        if matches!(naming, Naming::Replace) {
-            catalog.warn_of_move(&to.database, &to.collection).await;
-        }
+
         let now = self.hlc.next();
         let CollectionName {
             database,
@@ -438,7 +425,7 @@ impl RestoreService {
         let id = published.meta.id;
         tracing::info!(collection = %id, name = collection, database, rows, "collection restored");
         if let Some(previous) = &published.previous {
-            self.announce_lost_name(previous.id).await;
+            self.wait_until_name_is_lost(previous.id).await;
         }
         report.notes.extend(about_aliases(to, &published.aliases));
         report.restored.push(RestoredCollection {

@@ -53,6 +53,9 @@ impl RestoreService {
             };
             catalog.finish_renaming().await?;
             let previous = catalog.replaced_by(meta.id).await?;
+            if let Some(previous) = &previous {
+                self.wait_until_name_is_lost(previous.id).await;
+            }
             let snapshot = catalog.snapshot();
             let database = snapshot.database_by_id(meta.database);
             published.parents.push(id(parent));
@@ -117,6 +120,9 @@ impl RestoreService {
                     self.inherit_snapshots(selected.collection.meta.id, id, claim, report)
                         .await?;
                     let previous = catalog.replaced_by(id).await?;
+                    if let Some(previous) = &previous {
+                        self.wait_until_name_is_lost(previous.id).await;
+                    }
                     report.restored.push(RestoredCollection {
                         database: selected.to.database,
                         name: selected.to.collection,

@@ -308,6 +308,7 @@ impl RestoreService {
             deletes: None,
         });
         let request = WriteRequest {
+            name: None,
             collection: meta.id,
             unchanged_since,
             // With an id, it is sent again if its answer is lost.

@@ -133,6 +133,7 @@ impl Owner {
             deletes: None,
         };
         let write = WriteRequest {
+            name: None,
             collection,
             unchanged_since: None,
             request: None,

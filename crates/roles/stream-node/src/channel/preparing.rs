@@ -139,6 +139,7 @@ impl Channel {
         let meta = self.check_partitions(&request)?;
         let WriteRequest {
             collection: _,
+            name: _,
             unchanged_since,
             request,
             parts,

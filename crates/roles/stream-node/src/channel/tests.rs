@@ -26,6 +26,7 @@ fn request(collection: CollectionId, shard: u32) -> WriteRequest {
         deletes: Some(PkList::Int(vec![1])),
     };
     WriteRequest {
+        name: None,
         collection,
         unchanged_since: None,
         request: Some((1, 1)),
@@ -111,6 +112,7 @@ async fn rows_are_logged_as_the_bytes_that_were_sent() {
         deletes: None,
     };
     let write = WriteRequest {
+        name: None,
         collection: id,
         unchanged_since: None,
         request: None,

@@ -2,13 +2,14 @@
 
 use holdfast_history::knows_rows;
 use holdfast_meta::CollectionMeta;
+use holdfast_node_api::write::ResolvedName;
 use holdfast_node_api::{
     StreamNode,
     read::Guarantee,
     stream_node::Shards,
     write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };
-use holdfast_types::{Code, Failure, ShardId};
+use holdfast_types::{Code, CollectionId, Failure, ShardId};
 
 use super::StreamNodeService;
 
@@ -35,6 +36,9 @@ impl StreamNodeService {
                 "all parts of a write must be on one channel",
             ));
         }
+        if let Some(name) = &request.name {
+            self.check_name(meta.id, name, owned.channel.claim.name_moved)?;
+        }
         let term = owned.channel.admit().await?;
         let ack = owned
             .write_with_room(request, |request| owned.channel.write(request, receipt))
@@ -54,6 +58,23 @@ impl StreamNodeService {
             owned.full.notify_one();
         }
         owned.channel.acknowledge(term, ack).await
+    }
+
+    /// Refuses a write whose proxy has resolved its name with an outdated catalog.
+    fn check_name(
+        &self,
+        id: CollectionId,
+        ResolvedName { database, name }: &ResolvedName,
+        last_move: u64,
+    ) -> Result<(), Failure> {
+        let snapshot = self.node.components.catalog.snapshot();
+        if snapshot.revision() < last_move {
+            return Err(Failure::new(
+                Code::Unavailable,
+                "the catalog of the channel's new owner is behind: check whether that node can reach the metadata store",
+            ));
+        }
+        snapshot.require_name(id, *database, name)
     }
 
     pub(super) async fn write_with_receipt(

@@ -278,6 +278,7 @@ async fn a_dropped_partition_disappears_at_once_and_the_rows_it_replaced_stay_de
             // Key 0 moves from p0 to p1.
             let meta = rig.meta();
             let request = holdfast_node_api::write::WriteRequest {
+                name: None,
                 collection: rig.collection,
                 unchanged_since: None,
                 request: None,

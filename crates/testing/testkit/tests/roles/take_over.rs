@@ -44,6 +44,7 @@ fn request(rig: &Rig, id: u64, row: (i64, i64)) -> WriteRequest {
         deletes: None,
     };
     WriteRequest {
+        name: None,
         collection: rig.collection,
         unchanged_since: None,
         request: Some((7, id)),

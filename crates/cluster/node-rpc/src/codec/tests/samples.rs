@@ -517,6 +517,7 @@ pub(crate) fn write() -> impl Strategy<Value = WriteRequest> {
     )
         .prop_map(
             |(collection, unchanged_since, request, parts)| WriteRequest {
+                name: None,
                 collection: CollectionId(collection),
                 unchanged_since,
                 request,

@@ -163,7 +163,13 @@ async fn many_rows_are_deleted_in_batches() {
         filter,
         batch_rows: 20,
     };
-    let (count, ts) = delete.run().await.unwrap();
+    let (count, ts) = delete
+        .run(&crate::write::idempotency::Writer::without_key(
+            &world.proxy,
+            &world.meta,
+        ))
+        .await
+        .unwrap();
     assert_eq!((count, ts.0), (70, 5 << 18));
     let requests: Vec<Vec<i64>> = (1..5).map(|i| deleted_keys(&world, i)).collect();
     assert_eq!(requests.concat(), (30..100).collect::<Vec<_>>());
@@ -253,7 +259,13 @@ async fn a_failure_says_how_many_rows_were_deleted() {
         filter,
         batch_rows: 40,
     };
-    let failure = delete.run().await.unwrap_err();
+    let failure = delete
+        .run(&crate::write::idempotency::Writer::without_key(
+            &world.proxy,
+            &world.meta,
+        ))
+        .await
+        .unwrap_err();
     assert_eq!(failure.code, Code::OutcomeUnknown);
     assert!(
         failure.message.starts_with("40 rows are deleted already"),

@@ -139,6 +139,7 @@ async fn write_to_a_new_field(is_standby: bool) {
     });
     let changed = changed.await.unwrap();
     let written = writer.write(WriteRequest {
+        name: None,
         collection: rig.collection,
         unchanged_since: None,
         request: None,

@@ -1,0 +1,103 @@
+//! Starts a read or a write over if its name turns out to have gone to another collection.
+//!
+//! A proxy of a cluster or of a standby site may hear late of a rename, a moved alias or a restore in
+//! place. Each answer of a channel's owner brings the proxy's catalog up to date, and an owner refuses
+//! a write with an outdated name before it stores anything.
+
+use bytes::Bytes;
+use holdfast_admission::{Caller, Class, Target};
+use holdfast_types::{Code, Failure};
+
+use crate::{
+    Proxy,
+    call::{AnyRequest, Handler},
+    reply::AnyReply,
+    resolve,
+    route::DecodeRequest,
+    write::send::is_refusal,
+};
+
+/// The calls that reach rows by the name of their collection.
+const CALLS: [&str; 6] = [
+    "Search",
+    "HybridSearch",
+    "Query",
+    "Insert",
+    "Upsert",
+    "Delete",
+];
+/// How often a call is run before it fails.
+const ATTEMPTS_MAX: usize = 8;
+
+/// A request as it arrived, from which each further attempt decodes its own copy.
+#[derive(Clone)]
+pub(crate) struct Original {
+    bytes: Bytes,
+    decode: DecodeRequest,
+}
+
+impl Original {
+    /// Returns `None` if the call never starts over.
+    pub(crate) fn keep(
+        proxy: &Proxy,
+        call: &str,
+        bytes: &Bytes,
+        decode: DecodeRequest,
+    ) -> Option<Self> {
+        let may_lag = proxy.replicas.is_some() || proxy.snapshot().topology().is_some();
+        (may_lag && CALLS.contains(&call)).then(|| Self {
+            bytes: bytes.clone(),
+            decode,
+        })
+    }
+
+    /// Answers the request, again for the new collection if its name has moved and nothing was stored.
+    pub(crate) async fn run(
+        &self,
+        proxy: &Proxy,
+        caller: &Caller,
+        mut request: Box<dyn AnyRequest>,
+        handler: Handler,
+    ) -> Result<AnyReply, Failure> {
+        let Target::Collection { database, name, .. } = request.subject() else {
+            return Err(Failure::internal("a read or a write names no collection"));
+        };
+        let database = database.to_owned();
+        let name = name.to_owned();
+        let holder = || resolve::id(proxy, caller, (&database, &name));
+        let (class, privilege) = request.kind();
+        let is_read = matches!(class, Class::Read);
+        for _ in 0..ATTEMPTS_MAX {
+            let before = holder();
+            let answer = handler(proxy, caller, request).await;
+            let refusal = answer.as_ref().err().filter(|failure| is_refusal(failure));
+            if holder() == before {
+                // The owner knows of a change that has not reached this proxy.
+                if !is_read
+                    && before.is_some()
+                    && refusal.is_some_and(|it| it.code == Code::CollectionNotFound)
+                {
+                    break;
+                }
+                return answer;
+            }
+            if !is_read && refusal.is_none() {
+                return answer;
+            }
+            request = (self.decode)(self.bytes.clone())
+                .map_err(|status| Failure::internal(status.message()))?;
+            // The call was admitted for the collection that had the name then.
+            if privilege
+                .is_some_and(|needed| !proxy.admission.allows(caller, needed, &request.subject()))
+            {
+                break;
+            }
+        }
+        Err(Failure::new(
+            Code::Unavailable,
+            format!(
+                "the name {name} has left its collection, and nothing was done: send the request again"
+            ),
+        ))
+    }
+}

@@ -1,0 +1,52 @@
+//! Tells the owners of channels that a collection has lost a name, before the change is acknowledged.
+//! They then refuse the writes of a proxy that still takes the name for that collection.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::future::try_join_all;
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
+
+use crate::RestoreService;
+
+/// The pause of a job after an owner has not answered.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+impl RestoreService {
+    /// Returns when the owners of a collection's channels have the catalog of this process. Without a
+    /// collection, the owners of all channels must have it. This may wait for a take-over.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if an owner does not answer.
+    pub async fn announce_lost_name(&self, id: Option<CollectionId>) -> Result<(), Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let channels = match id.and_then(|id| snapshot.collection(id)) {
+            Some(meta) => meta.shards.clone(),
+            None => self.parts.channels.now(),
+        };
+        let channels: BTreeSet<ChannelId> = channels
+            .into_iter()
+            .filter(|it| snapshot.is_home(*it))
+            .collect();
+        // Any call waits for the caller's catalog. This one also proves that the node is still the owner.
+        let calls: Vec<_> = channels
+            .into_iter()
+            .map(|it| self.parts.streams.point_of_channel(it, Timestamp::ZERO))
+            .collect();
+        try_join_all(calls).await.map(drop).map_err(|failure| {
+            Failure::new(
+                Code::OutcomeUnknown,
+                format!(
+                    "the name has moved, but the owner of a channel may not know it yet: {failure}"
+                ),
+            )
+        })
+    }
+
+    /// Like [`Self::announce_lost_name`] for a job, which waits for as long as it takes.
+    pub(crate) async fn wait_until_name_is_lost(&self, id: CollectionId) {
+        while let Err(error) = self.announce_lost_name(Some(id)).await {
+            tracing::warn!(collection = %id, %error, "a restore waits for the owners of the collection that it replaces");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
