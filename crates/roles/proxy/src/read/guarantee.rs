@@ -52,10 +52,13 @@ pub(crate) fn guarantee(
         true => meta.consistency,
         false => requested.consistency_level,
     };
-    // A client that names no timestamp, as over REST, may have written through another site.
+    // The timestamp may not cover the client's writes through another proxy or site: REST has none, and
+    // the SDKs keep one for each name by which they call a collection.
+    let may_miss_writes = requested.guarantee_timestamp < TIMESTAMP_MIN || !meta.aliases.is_empty();
     if level == level::SESSION
-        && guarantee == Guarantee::AtLeast(Timestamp::ZERO)
-        && meta.shards.first().is_some_and(is_followed)
+        && may_miss_writes
+        && matches!(guarantee, Guarantee::AtLeast(_))
+        && (proxy.replicas.is_some() || meta.shards.first().is_some_and(is_followed))
     {
         return Ok(Guarantee::Strong);
     }
