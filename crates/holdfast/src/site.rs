@@ -60,6 +60,23 @@ pub(crate) fn fence(
 }
 
 impl Process<'_> {
+    /// Waits until the store has a format level that this release writes.
+    async fn migrate(&self, catalog: &Catalog) -> anyhow::Result<()> {
+        while let Some(why) = holdfast_admin::upgrade::migrate(&*self.meta, catalog).await? {
+            if self
+                .endpoints
+                .starting
+                .send_replace(Some(why.clone()))
+                .as_ref()
+                != Some(&why)
+            {
+                tracing::warn!("{why}");
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        }
+        Ok(())
+    }
+
     /// Seeds this site from its primary if that is due, or waits until another process has.
     pub(crate) async fn seed(
         &self,
@@ -68,7 +85,8 @@ impl Process<'_> {
         wal: &dyn Wal,
         sessions: Option<Arc<dyn Sessions>>,
     ) -> anyhow::Result<()> {
-        let (config, seeding) = (self.config, &self.endpoints.seeding);
+        let (config, starting) = (self.config, &self.endpoints.starting);
+        self.migrate(catalog).await?;
         let seeder = Seeder {
             options: &config.region,
             link: &self.site.link,
@@ -80,10 +98,10 @@ impl Process<'_> {
             catalog,
             store,
             wal,
-            report: &|what| drop(seeding.send_replace(Some(what))),
+            report: &|what| drop(starting.send_replace(Some(format!("seeding: {what}")))),
         };
         seeder.run().await?;
-        seeding.send_replace(None);
+        starting.send_replace(None);
         // Only now, because a standby site has the primary's root.
         if !config.region.standby_of.is_empty() && config.has(ConfiguredRole::Proxy) {
             login::prepare_root(&self.gate, &config.auth).await?;

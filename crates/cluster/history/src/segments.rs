@@ -45,8 +45,7 @@ pub struct StoredSegments {
 pub struct SegmentWriter<'w> {
     /// Its collection.
     pub meta: &'w CollectionMeta,
-    /// The format level of the store.
-    pub level: FormatLevel,
+
     /// The maximum size of a segment.
     pub size: SegmentSize,
     /// Which rows are written.
@@ -72,7 +71,7 @@ impl SegmentWriter<'_> {
         mut segments: Vec<Arc<S>>,
         sink: &mut dyn SegmentSink,
     ) -> Result<StoredSegments, Failure> {
-        let mixes = self.meta.mixes_partitions(self.level);
+        let mixes = self.meta.mixes_partitions();
         let version = |segment: &Arc<S>| S::borrow(segment).schema().version;
         if mixes {
             segments.sort_by_key(version);

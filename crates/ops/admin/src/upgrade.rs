@@ -20,8 +20,9 @@ const ATTEMPTS_MAX: usize = 64;
 /// The metadata store is unreachable, or an entry of a process is damaged.
 pub async fn status(store: &dyn MetaStore) -> Result<UpgradeStatus, Failure> {
     let level = FormatLevel::of(store).await?;
-    let higher = FormatLevel::ALL.into_iter().filter(|it| *it > level);
-    let waiting = higher.flat_map(FormatLevel::features);
+    let waiting = FormatLevel::NEW_FEATURES
+        .iter()
+        .filter(|_| level < FormatLevel::NEWEST);
     Ok(UpgradeStatus {
         level: level.number(),
         newest_level: FormatLevel::NEWEST.number(),
@@ -41,12 +42,45 @@ pub async fn finish(store: &dyn MetaStore, catalog: &Catalog) -> Result<UpgradeS
         if FormatLevel::of(store).await? < FormatLevel::NEWEST {
             refuse_older(&processes)?;
         }
-        if catalog.raise_format_level(unchanged).await? {
+        if catalog
+            .raise_format_level(FormatLevel::NEWEST, unchanged)
+            .await?
+        {
             return status(store).await;
         }
     }
     let text = "processes keep joining the cluster: try again when they have started";
     Err(Failure::new(Code::Conflict, text))
+}
+
+/// Raises a store that is older than the previous release to the level of that release. Returns why
+/// this has to wait, if it does.
+///
+/// # Errors
+/// Those of [`status`].
+pub async fn migrate(store: &dyn MetaStore, catalog: &Catalog) -> Result<Option<String>, Failure> {
+    while catalog.snapshot().format_level() < FormatLevel::PREVIOUS {
+        let level = catalog.snapshot().format_level();
+        let (processes, unchanged) = read_processes(store).await?;
+        let older = processes
+            .iter()
+            .filter(|it| it.level < FormatLevel::PREVIOUS.number());
+        let older: Vec<&str> = older.map(|it| &*it.node).collect();
+        if !older.is_empty() {
+            return Ok(Some(format!(
+                "this release does not write format level {level}, and can't raise it while {} have last run \
+                 a release before 0.4.0: start all nodes with this release at once, or upgrade to 0.4.0 first",
+                older.join(", ")
+            )));
+        }
+        if catalog
+            .raise_format_level(FormatLevel::PREVIOUS, unchanged)
+            .await?
+        {
+            tracing::warn!(from = %level, to = %FormatLevel::PREVIOUS, "the format level was raised, so releases before 0.4.0 no longer open this store");
+        }
+    }
+    Ok(None)
 }
 
 /// All members and log-nodes in order of names, and the conditions that none has joined since.
@@ -162,18 +196,27 @@ mod tests {
         for joining in [old_member(), old_log_node(&log_node)] {
             let (_, unchanged) = read_processes(&*store).await.unwrap();
             write(joining).await;
-            assert!(!catalog.raise_format_level(unchanged).await.unwrap());
+            assert!(
+                !catalog
+                    .raise_format_level(FormatLevel::NEWEST, unchanged)
+                    .await
+                    .unwrap()
+            );
         }
         let refused = finish(&*store, &catalog).await.unwrap_err().message;
         let names = format!("start {}, p with this release", log_node.node);
         assert!(refused.contains(&names), "{refused}");
+        let waits = migrate(&*store, &catalog).await.unwrap().unwrap();
+        assert!(waits.contains("upgrade to 0.4.0 first"), "{waits}");
         let before = status(&*store).await.unwrap();
         assert!(before.level == 1 && !before.waiting.is_empty());
 
         log_node.generation += 1;
         write(new_log_node(&log_node).delete("member/p")).await;
+        assert_eq!(migrate(&*store, &catalog).await.unwrap(), None);
+        assert_eq!(catalog.snapshot().format_level(), FormatLevel::V3);
         let after = finish(&*store, &catalog).await.unwrap();
-        assert_eq!((after.level, after.processes[0].level), (3, 3));
+        assert_eq!((after.level, after.processes[0].level), (4, 4));
         assert!(after.waiting.is_empty());
     }
 }

@@ -80,7 +80,6 @@ impl ChangeStream {
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms.into());
         let catalog = &self.region.catalog;
         let snapshot = catalog.snapshot();
-        snapshot.require_level(FormatLevel::V2, "the change stream")?;
         let named = || {
             let found = reader.resolve(&request.database, &request.collection);
             found.map_err(Refusal)

@@ -50,9 +50,8 @@ pub async fn encrypt_new_server(catalog: &Catalog) -> Result<(), Failure> {
     let snapshot = catalog.snapshot();
     let has_chosen =
         |properties: &[(String, String)]| properties.iter().any(|it| is_cipher_property(&it.0));
-    let is_new = snapshot.format_level() >= FormatLevel::V3
-        && snapshot.topology().is_none()
-        && snapshot.collections_of(DEFAULT_DATABASE)?.is_empty();
+    let is_new =
+        snapshot.topology().is_none() && snapshot.collections_of(DEFAULT_DATABASE)?.is_empty();
     for database in snapshot.databases() {
         if has_chosen(&database.properties) {
             continue;

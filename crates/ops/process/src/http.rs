@@ -84,8 +84,8 @@ pub struct Endpoints {
     readiness: watch::Sender<Readiness>,
     /// Why the metadata cannot be used, if that is so.
     pub metadata_problem: MetadataProblem,
-    /// What this process waits for, while its site is seeded from a primary.
-    pub seeding: watch::Sender<Option<String>>,
+    /// What the roles wait for before they start, such as the seeding of this site.
+    pub starting: watch::Sender<Option<String>>,
     missing: Arc<OnceLock<ListProblems>>,
     restart_blockers: Arc<OnceLock<ListProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
@@ -127,7 +127,7 @@ impl Endpoints {
             metrics,
             readiness: watch::Sender::default(),
             metadata_problem: MetadataProblem::new(None),
-            seeding: watch::Sender::default(),
+            starting: watch::Sender::default(),
             missing: Arc::default(),
             restart_blockers: Arc::default(),
             warnings: Arc::default(),
@@ -296,8 +296,8 @@ fn readiness(endpoints: &Endpoints, query: &ReadyQuery) -> (StatusCode, String) 
     if let Some(metadata_problem) = &*endpoints.metadata_problem.borrow() {
         answer += &format!("metadata: {metadata_problem}\n");
     }
-    if let Some(seeding) = &*endpoints.seeding.borrow() {
-        answer += &format!("seeding: {seeding}\n");
+    if let Some(why) = &*endpoints.starting.borrow() {
+        answer += &format!("{why}\n");
     }
     if readiness != Readiness::Ready {
         return (StatusCode::SERVICE_UNAVAILABLE, answer);

@@ -37,7 +37,7 @@ pub async fn check_channel_count(
         let known = meta.get(CHANNEL_COUNT).await.context("etcd")?;
         if let Some(known) = known {
             let known = channels::decode(&known.value).context("etcd")?;
-            if wanted <= known && catalog.snapshot().format_level() >= FormatLevel::V2 {
+            if wanted <= known {
                 return Ok(());
             }
             return compare(known, wanted);

@@ -74,18 +74,11 @@ pub struct Begun {
     attempt: String,
     /// Whether it reuses none of the objects already at the location.
     is_full: bool,
-    level: FormatLevel,
     /// The damaged collections that it will lack.
     pub left_out: Vec<LeftOut>,
 }
 
 impl Begun {
-    /// Allows the formats of this level, which is that of the server.
-    #[must_use]
-    pub fn at_level(self, level: FormatLevel) -> Self {
-        Self { level, ..self }
-    }
-
     /// Copies all objects, including those already at the location. They are then as new as the
     /// backup, which matters for bucket rules based on an object's age.
     #[must_use]
@@ -122,7 +115,6 @@ impl Location {
             },
             attempt,
             is_full: false,
-            level: FormatLevel::V1,
             left_out: Vec::new(),
         })
     }
@@ -186,7 +178,7 @@ impl Location {
             true => Contents::default(),
             false => self.readable_contents(&needed).await?,
         };
-        let writer = &ObjectWriter::new(self, state.ts, backup.level);
+        let writer = &ObjectWriter::new(self, state.ts);
         self.copy_objects(objects, store, &present, writer, progress)
             .await?;
         manifests.retain(|(content, _)| !present.has(*content));

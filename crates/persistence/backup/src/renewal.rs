@@ -66,17 +66,15 @@ impl Location {
 pub(crate) struct ObjectWriter<'l> {
     location: &'l Location,
     ts: Timestamp,
-    level: FormatLevel,
     /// Set by the first refusal, so that the other objects are sent only once.
     is_write_once: AtomicBool,
 }
 
 impl<'l> ObjectWriter<'l> {
-    pub(crate) fn new(location: &'l Location, ts: Timestamp, level: FormatLevel) -> Self {
+    pub(crate) fn new(location: &'l Location, ts: Timestamp) -> Self {
         Self {
             location,
             ts,
-            level,
             is_write_once: AtomicBool::new(false),
         }
     }
@@ -97,10 +95,7 @@ impl<'l> ObjectWriter<'l> {
                 done => return Ok(done?),
             }
         }
-        self.level.require(
-            FormatLevel::V3,
-            "copying an object to a write-once bucket again",
-        )?;
+
         let number = self.ts.0.max(newest.unwrap_or(0).saturating_add(1));
         put(renewed(digest, number)).await?;
         self.location.renewed.lock().insert(digest, number);

@@ -140,7 +140,7 @@ impl Location {
     }
 
     /// Restores a collection. Returns its definition, to be published. From the server's own store
-    /// it becomes a branch, if the format level allows that.
+    /// it becomes a branch.
     ///
     /// # Errors
     /// `Corrupt` if the backup is damaged; or a store is unreachable. Then what was copied is
@@ -154,29 +154,22 @@ impl Location {
         progress: &Progress,
     ) -> Result<CollectionMeta, Failure> {
         let meta = &collection.meta;
-        let restoring = format!("the restore of collection {}", meta.name);
-        let snapshot = target.catalog.snapshot();
-        snapshot.require_level(FormatLevel::needed_by(meta), &restoring)?;
+
         let within = |f: Failure| f.within(format_args!("restoring collection {}", meta.name));
         let manifests = self.manifests(collection).await.into_iter();
         let manifests: Vec<_> = manifests.collect::<Result<_, _>>().map_err(within)?;
-        if manifests.iter().flatten().any(Manifest::has_mixed_segments) {
-            snapshot.require_level(FormatLevel::V2, &restoring)?;
-        }
-        if manifests.iter().flatten().any(Manifest::has_replacements) {
-            snapshot.require_level(FormatLevel::V3, &restoring)?;
-        }
+
         backup
             .unwrap_keys(&manifests, target.manifests.store().keys())
             .await
             .map_err(within)?;
-        let level = snapshot.format_level();
+
         let source = Source {
             meta,
             manifests: &manifests,
             ts: backup.ts,
             next_id: backup.next_id,
-            files: match self.kept_in.is_some() && level >= FormatLevel::V2 {
+            files: match self.kept_in.is_some() {
                 true => Files::Shared,
                 false => Files::Copied(self, progress),
             },
@@ -224,15 +217,13 @@ impl RestoreTarget {
     /// Returns its definition, to be published.
     ///
     /// # Errors
-    /// The format level does not allow branches; or a store is unreachable.
+    /// A store is unreachable.
     pub async fn branch(
         &self,
         state: &BackedUpState,
         collection: &ExportedCollection,
         placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
-        let snapshot = self.catalog.snapshot();
-        snapshot.require_level(FormatLevel::V2, "a branch")?;
         let source = Source {
             meta: &collection.meta,
             manifests: &collection.manifests,

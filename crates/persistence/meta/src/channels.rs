@@ -166,9 +166,7 @@ pub async fn grow(store: &dyn MetaStore, least: u32, count: u32) -> Result<(), F
                  should be in all"
             )));
         }
-        // A process of level 1 would neither own nor archive the new ones.
-        let level = FormatLevel::of(store).await?;
-        level.require(FormatLevel::V2, "adding channels")?;
+
         let txn = Txn::new()
             .expect_unchanged(keys::CHANNEL_COUNT, stored.as_ref())
             .put(keys::CHANNEL_COUNT, count.to_string().into());

@@ -1,6 +1,6 @@
 //! The format level of a store: which formats its processes may write.
 //!
-//! A new binary keeps writing the level that it finds, so that the release before it can be started
+//! A new binary keeps writing the level of the release before it, so that this release can be started
 //! again, until `holdfast upgrade finish` raises the level. `docs/formats/levels.md` lists what
 //! each level allows.
 //!
@@ -23,9 +23,6 @@ use crate::{
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;
 
-/// What the stored definition of an analyzer with a version begins with: see `holdfast_text::version`.
-const VERSIONED_ANALYZER: &str = r#"{"analyzer_version":"#;
-
 /// Which formats may be written to a store. Once that has data, it only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FormatLevel {
@@ -33,120 +30,31 @@ pub enum FormatLevel {
     V1 = 1,
     /// What release 0.3.0 reads.
     V2 = 2,
-    /// What this release adds.
+    /// What release 0.4.0 reads.
     V3 = 3,
+    /// What this release adds.
+    V4 = 4,
 }
 
 impl FormatLevel {
     /// The highest level that this release knows. New stores have it.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
+    /// The only other level that this release writes. A store below it is raised before any role starts.
+    pub const PREVIOUS: Self = Self::V3;
 
     /// All levels that this release knows, the lowest first.
-    pub const ALL: [Self; 3] = [Self::V1, Self::V2, Self::V3];
+    const ALL: [Self; 4] = [Self::V1, Self::V2, Self::V3, Self::V4];
+    /// What waits for the newest level, as `holdfast upgrade status` lists it.
+    pub const NEW_FEATURES: [&str; 3] = [
+        "a new timeline each time that a site is seeded",
+        "archive and history files that name their server",
+        "the scrub's report of a lost recovery window",
+    ];
 
     /// The number that is stored and shown.
     #[must_use]
     pub fn number(self) -> u32 {
         self as u32
-    }
-
-    /// What this level allows and the one before does not, for `holdfast upgrade status`.
-    #[must_use]
-    pub fn features(self) -> &'static [&'static str] {
-        match self {
-            Self::V1 => &[],
-            Self::V2 => &[
-                "analyzers of version 2, for new fields and in restores",
-                "imports of .npy, .tsv, .txt and compressed files, and the option nullkey",
-                "restores of collections with more than about 60 aliases",
-                "IVF indexes, for new indexes of the IVF types, SCANN and DISKANN",
-                "MinHash functions, and the query mode large_topk",
-                "arrays of structs",
-                "fields of the types Timestamptz, Geometry and Text",
-                "schedules of backups",
-                "NGRAM indexes, indexes of JSON arrays and whole documents, and file resources",
-                "rates, disk quotas and denials as properties",
-                "adding channels",
-                "a standby site in another region",
-                "imports that write segments directly",
-                "segments with rows of several partitions of a partition key",
-                "branches, snapshots, and restores and reads of a moment",
-                "the recovery window, which begins with it",
-            ],
-            Self::V3 => &[
-                "salvages of rows that are older than the archive",
-                "the property auto_id.reserved",
-                "purging the history of a collection",
-                "undoing a delete",
-                "a replica on every query-node",
-                "replacing an index, and a choice of AUTOINDEX for each segment",
-                "merges that do not copy replaced rows",
-                "repairs of the oldest base of the history",
-                "repeated full backups to a write-once bucket",
-                "backups that leave out a damaged collection",
-                "encryption at rest",
-            ],
-        }
-    }
-
-    /// The lowest level at which a store may have this collection.
-    #[must_use]
-    pub fn needed_by(collection: &CollectionMeta) -> Self {
-        let replicas = collection.properties.get(LoadSpec::REPLICAS_PROPERTY);
-        if replicas.is_some_and(|value| value == LoadSpec::ON_ALL_NODES_VALUE) {
-            return Self::V3;
-        }
-        if collection.indexes.iter().any(|it| it.original.is_some()) {
-            return Self::V3;
-        }
-        let mut types = collection
-            .schema
-            .fields
-            .iter()
-            .map(|field| &field.data_type);
-        if !collection.schema.structs.is_empty() || types.any(|t| Self::of_type(t) == Self::V2) {
-            return Self::V2;
-        }
-        let mut functions = collection.schema.functions_of(FunctionKind::MinHash);
-        if functions.next().is_some() || collection.has_large_top_k() {
-            return Self::V2;
-        }
-        let needed = |it: &IndexMeta| Self::needed_by_index(&it.kind, it.json_path.as_ref());
-        if collection
-            .indexes
-            .iter()
-            .any(|index| needed(index) > Self::V1)
-        {
-            return Self::V2;
-        }
-        let fields = collection.schema.fields.iter();
-        let analyzed = fields.filter(|field| field.enables_analyzer());
-        let mut params = analyzed.flat_map(|field| &field.type_params);
-        let mut indexes = collection.indexes.iter();
-        let is_ivf = indexes.any(|index| matches!(index.kind, IndexKind::Ivf { .. }));
-        match is_ivf || params.any(|(_, value)| value.starts_with(VERSIONED_ANALYZER)) {
-            true => Self::V2,
-            false => Self::V1,
-        }
-    }
-
-    /// The lowest level at which a store may have a field of this type.
-    #[must_use]
-    pub fn of_type(data_type: &DataType) -> Self {
-        match [DataType::Timestamptz, DataType::Geometry, DataType::Text].contains(data_type) {
-            true => Self::V2,
-            false => Self::V1,
-        }
-    }
-
-    /// The lowest level at which a store may have this index of scalars or JSON.
-    #[must_use]
-    pub fn needed_by_index(kind: &IndexKind, json_path: Option<&JsonPathMeta>) -> Self {
-        let has_new_cast = json_path.is_some_and(|path| !path.cast.is_primitive());
-        match has_new_cast || matches!(kind, IndexKind::Ngram { .. }) {
-            true => Self::V2,
-            false => Self::V1,
-        }
     }
 
     /// The level with this number.
@@ -209,21 +117,6 @@ impl FormatLevel {
             value.push(0);
         }
         value.into()
-    }
-
-    /// Refuses `feature`, a phrase such as "a branch", if it needs a higher level than this one.
-    ///
-    /// # Errors
-    /// `Unsupported`, with the command that raises the level.
-    pub fn require(self, needed: Self, feature: &str) -> Result<(), Failure> {
-        if self >= needed {
-            return Ok(());
-        }
-        let text = format!(
-            "{feature} needs format level {needed}, and this store is at level {self} so that its \
-             upgrade can be rolled back: run `holdfast upgrade finish` first"
-        );
-        Err(Failure::new(Code::Unsupported, text))
     }
 }
 

@@ -110,16 +110,6 @@ pub fn parse_limit(value: &str) -> Option<f64> {
     number.filter(|number| number.is_finite() && *number >= 0.0)
 }
 
-/// Whether this property makes proxies refuse anything. Those of format level 1 would ignore it.
-#[must_use]
-pub fn restricts(key: &str, value: &str) -> bool {
-    let is_key = |limit: Limit| key == limit.of_collection() || key == limit.of_database();
-    match key == PARTITION_QUOTA || Limit::ALL.into_iter().any(is_key) {
-        true => parse_limit(value).is_some(),
-        false => key.starts_with("database.force.deny.") && is_on(value),
-    }
-}
-
 impl CollectionMeta {
     /// The number that the property of a limit has, if it is set.
     #[must_use]

@@ -54,12 +54,11 @@ impl CollectionMeta {
     /// Whether flushes and merges write mixed segments. They help where each segment adds a fixed cost
     /// to a search of all rows. With a clustering key, its ranges decide which rows are together.
     #[must_use]
-    pub fn mixes_partitions(&self, level: FormatLevel) -> bool {
+    pub fn mixes_partitions(&self) -> bool {
         let is_approximate = |index: &IndexMeta| {
             matches!(index.kind, IndexKind::Hnsw { .. } | IndexKind::Ivf { .. })
         };
-        level >= FormatLevel::V2
-            && self.schema.partition_key().is_some()
+        self.schema.partition_key().is_some()
             && self.isolating_key().is_none()
             && !self.schema.fields.iter().any(|f| f.is_clustering_key)
             && self.indexes.iter().any(is_approximate)

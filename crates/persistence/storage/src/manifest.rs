@@ -214,7 +214,7 @@ impl Manifest {
     }
 
     /// Whether it has a retired segment, or an index file of another kind than that with which the
-    /// index was created. Both need format level 3.
+    /// index was created.
     #[must_use]
     pub fn has_replacements(&self) -> bool {
         self.segments.iter().any(|segment| {

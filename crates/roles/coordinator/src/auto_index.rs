@@ -79,7 +79,7 @@ impl CoordinatorService {
             .remove(&meta.id)
             .map(|it| it.outdated)
             .unwrap_or_default();
-        if choices.is_empty() || self.parts.catalog.snapshot().format_level() < FormatLevel::V3 {
+        if choices.is_empty() {
             return;
         }
         let now = self.parts.clock.monotonic();
@@ -110,19 +110,17 @@ impl CoordinatorService {
     }
 
     /// The kind for the definition of a new index and its reason, unless that is a compact graph. It
-    /// decides how large segments get, and below level 3 all of them have it.
+    /// decides how large segments get.
     pub(crate) async fn first_choice(
         &self,
         meta: &CollectionMeta,
         index: IndexId,
-        level: FormatLevel,
     ) -> Result<Option<(IndexKind, String)>, Failure> {
         let manifests = self.manifests_of(meta).await?;
         let (choices, reason) = self.choose(meta, &manifests);
         let own = choices.iter().filter(|it| it.job.index == index);
         let lowest = own.map(|it| it.tier).min();
-        let lowest = lowest
-            .filter(|it| *it == Tier::Lists || (*it == Tier::Fast && level < FormatLevel::V3));
+        let lowest = lowest.filter(|it| *it == Tier::Lists);
         Ok(lowest.map(|tier| (tier.kind(), reason)))
     }
 

@@ -30,7 +30,6 @@ impl CoordinatorService {
         let settings = Pair::tuples(settings);
         for (key, value) in &settings {
             properties::check_database(key, value)?;
-            self.check_level_of_property(key, value)?;
         }
         let now = self.hlc.next();
         let created = self.parts.catalog.create_database(name, settings, now);
@@ -44,7 +43,6 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         for Pair { key, value } in &change.set {
             properties::check_database(key, value)?;
-            self.check_level_of_property(key, value)?;
         }
         let catalog = &self.parts.catalog;
         let was_encrypted = catalog
@@ -81,19 +79,7 @@ impl CoordinatorService {
         if key == holdfast_restore::WINDOW {
             self.restore.check_window(value)?;
         }
-        self.check_level_of_property(key, value)
-    }
-
-    /// Refuses a property that the previous release would ignore after a rollback.
-    fn check_level_of_property(&self, key: &str, value: &str) -> Result<(), Failure> {
-        let snapshot = self.parts.catalog.snapshot();
-        if properties::asks_for_all_nodes(key, value) {
-            return snapshot.require_level(FormatLevel::V3, "a replica on every query-node");
-        }
-        if !holdfast_meta::limits::restricts(key, value) {
-            return Ok(());
-        }
-        snapshot.require_level(FormatLevel::V2, &format!("the property {key}"))
+        Ok(())
     }
 
     pub(crate) async fn drop_database(&self, name: &str) -> Result<(), Failure> {
@@ -136,11 +122,7 @@ impl CoordinatorService {
         }
         check_schema_supports(&schema, &properties)?;
         properties::check_ttl_field(&schema, &BTreeMap::new(), &properties)?;
-        let level = self.parts.catalog.snapshot().format_level();
-        for function in &schema.functions {
-            functions::check_level(function, level)?;
-        }
-        check_query_mode_level(&properties, level)?;
+
         let (num_partitions, partitions) = match (schema.partition_key(), key_partitions) {
             (None, None | Some(0)) => (0, vec![DEFAULT_PARTITION.to_owned()]),
             (None, Some(_)) => {
@@ -235,7 +217,7 @@ impl CoordinatorService {
                 }
             }
         }
-        check_query_mode_level(&kept, self.parts.catalog.snapshot().format_level())?;
+
         let id = self.resolve(name)?.id;
         let moves_replicas = kept.iter().any(|(key, _)| {
             key == properties::COLLECTION_REPLICAS || key == properties::COLLECTION_RESOURCE_GROUPS
@@ -448,14 +430,6 @@ fn check_schema_supports(
         )));
     }
     Ok(())
-}
-
-/// Nodes of level 1 refuse the large limits of a query mode.
-fn check_query_mode_level(set: &[(String, String)], level: FormatLevel) -> Result<(), Failure> {
-    match set.iter().any(|(key, _)| key == QUERY_MODE) {
-        true => level.require(FormatLevel::V2, "the property query_mode"),
-        false => Ok(()),
-    }
 }
 
 /// Milvus refuses this because its index depends on the mode.

@@ -51,14 +51,11 @@ impl CoordinatorService {
         manifest: &Manifest,
         droppable: Timestamp,
     ) -> Folding {
-        // A worker of level 1 would commit its merge without the deletes that were folded meanwhile.
-        let level = self.parts.catalog.snapshot().format_level();
-        let is_allowed = level >= FormatLevel::V2;
         let (shard, clock) = (manifest.shard, &self.parts.clock);
         let old = self
             .restore
             .start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
-        let churn = merge_plans::churn(manifest, droppable).filter(|_| level >= FormatLevel::V3);
+        let churn = merge_plans::churn(manifest, droppable);
         if let Some(last) = churn {
             let mut all = self.churn.lock();
             let known = all.entry(shard.collection).or_insert(last);
@@ -70,7 +67,7 @@ impl CoordinatorService {
         let is_requested = !is_merging
             && self.requested_folds.lock().remove(&shard)
             && !manifest.delete_logs.is_empty();
-        if !is_allowed || !(is_due || is_requested) {
+        if !(is_due || is_requested) {
             return Folding::Skipped;
         }
         if is_merging {

@@ -37,11 +37,7 @@ impl CoordinatorService {
             .map(|pair| &pair.key)
             .chain(&change.remove)
             .any(|key| key == ENABLE_ANALYZER || key == ANALYZER_PARAMS);
-        if alters_analyzer {
-            // Proxies of level 1 pass a definition on without checking it.
-            let snapshot = self.parts.catalog.snapshot();
-            snapshot.require_level(FormatLevel::V2, "altering an analyzer")?;
-        }
+
         self.change_schema(name, |meta| {
             let schema = Arc::make_mut(&mut meta.schema);
             if alters_analyzer && let Some(found) = schema.field(field) {

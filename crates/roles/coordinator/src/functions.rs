@@ -39,12 +39,11 @@ impl CoordinatorService {
         };
         let index_id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
-        let level = self.parts.catalog.snapshot().format_level();
-        check_level(&function, level)?;
+
         self.change_schema(&name, |meta| {
             add_to_schema(meta, as_added(&output))?;
             define(meta, &function, &output.name)?;
-            if let Some(indexed) = with_index(meta, &index, index_id, created, level)? {
+            if let Some(indexed) = with_index(meta, &index, index_id, created)? {
                 *meta = indexed;
             }
             Ok(())
@@ -94,14 +93,6 @@ impl CoordinatorService {
             remove_by_id(meta, output)
         })
         .await
-    }
-}
-
-/// Refuses a function that a store of this level can't have.
-pub(crate) fn check_level(function: &FunctionSchema, level: FormatLevel) -> Result<(), Failure> {
-    match function.kind {
-        FunctionKind::MinHash => level.require(FormatLevel::V2, "a MinHash function"),
-        FunctionKind::Bm25 | FunctionKind::TextEmbedding => Ok(()),
     }
 }
 

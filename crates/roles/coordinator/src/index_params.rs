@@ -59,12 +59,11 @@ pub(crate) struct ResolvedIndex {
     pub(crate) suffix: String,
 }
 
-/// Checks the parameters of a client, and chooses the index to build in a store of this level.
+/// Checks the parameters of a client, and chooses the index to build.
 pub(crate) fn resolve(
     field: &FieldSchema,
     schema: &CollectionSchema,
     asked: &[(String, String)],
-    level: FormatLevel,
 ) -> Result<ResolvedIndex, Failure> {
     let params = flatten(asked)?;
     for (key, value) in params.iter().filter(|(key, _)| is_alterable(key)) {
@@ -73,12 +72,11 @@ pub(crate) fn resolve(
     let given = params.get(INDEX_TYPE).map_or("", |name| name.as_str());
     let index_type = if given.is_empty() { AUTOINDEX } else { given };
     let mut resolved = if let Some(vector) = field.data_type.element_or_self().vector() {
-        vector::resolve(field, vector, schema, index_type, &params, level)?
+        vector::resolve(field, vector, schema, index_type, &params)?
     } else {
         scalar::resolve(field, schema, index_type, &params)?
     };
-    let needed = FormatLevel::needed_by_index(&resolved.kind, resolved.json_path.as_ref());
-    level.require(needed, &format!("this {index_type} index"))?;
+
     asked.clone_into(&mut resolved.asked);
     resolved
         .asked

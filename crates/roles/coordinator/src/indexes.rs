@@ -19,21 +19,18 @@ impl CoordinatorService {
             check_name(NameOf::Index, &create.index)?;
         }
         let meta = self.resolve(&create.name)?;
-        let level = self.parts.catalog.snapshot().format_level();
         // Refused and repeated calls use up no id.
-        let Some(tried) = with_index(&meta, create, IndexId(0), Timestamp::ZERO, level)? else {
+        let Some(tried) = with_index(&meta, create, IndexId(0), Timestamp::ZERO)? else {
             return self.parts.catalog.confirm(meta.id).await;
         };
         let choice = match tried.indexes.get(meta.indexes.len()) {
-            Some(added) if level >= FormatLevel::V2 && added.is_automatic() => {
-                self.first_choice(&tried, added.id, level).await?
-            }
+            Some(added) if added.is_automatic() => self.first_choice(&tried, added.id).await?,
             _ => None,
         };
         let id = IndexId(self.parts.catalog.allocate_ids(1).await?);
         let created = self.hlc.next();
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
-            let Some(mut new) = with_index(old, create, id, created, level)? else {
+            let Some(mut new) = with_index(old, create, id, created)? else {
                 return Ok(old.clone());
             };
             if let (Some((kind, reason)), Some(index)) =
@@ -125,7 +122,7 @@ impl CoordinatorService {
                 "" => declared.map_or_else(|| is_on_key(i), |id| i.field == id),
                 _ => i.name == index,
             };
-            
+
             if old.indexes.iter().any(|i| is_meant(i) && is_in_use(old, i)) {
                 return Err(Failure::invalid(format!(
                     "vector index cannot be dropped on loaded collection: {}, please release it first",
@@ -156,7 +153,6 @@ pub(crate) fn with_index(
     create: &CreateIndexRequest,
     id: IndexId,
     created: Timestamp,
-    level: FormatLevel,
 ) -> Result<Option<CollectionMeta>, Failure> {
     let field = indexed_field(meta, create)?;
     let mut asked = Pair::tuples(&create.params);
@@ -167,7 +163,7 @@ pub(crate) fn with_index(
     if field.data_type == DataType::Json {
         index_params::add_default_path(&mut asked, &create.field);
     }
-    let resolved = index_params::resolve(field, &meta.schema, &asked, level)?;
+    let resolved = index_params::resolve(field, &meta.schema, &asked)?;
     let default_name = || format!("{}{}", field.name, resolved.suffix);
     // The same path can be written in several ways.
     let place = |json: &Option<JsonPathMeta>| {
@@ -187,7 +183,7 @@ pub(crate) fn with_index(
         }
         let answers_alike = existing.metric == resolved.metric
             && cast(existing.json_path.as_ref()) == cast(resolved.json_path.as_ref());
-        // The kinds may differ: they depend on the format level and on the size of the collection too.
+        // The kinds may differ: they depend on the release that chose them and on the size of the collection too.
         let is_same = answers_alike && index_params::same_request(&existing.asked, &resolved.asked);
         if !replaces {
             return if is_same { Ok(None) } else { Err(distinct()) };
@@ -202,7 +198,7 @@ pub(crate) fn with_index(
                 existing.name
             )));
         }
-        level.require(FormatLevel::V3, "replacing an index")?;
+
         let mut new = meta.clone();
         new.indexes[at] = IndexMeta {
             asked: resolved.asked,

@@ -279,7 +279,7 @@ impl CoordinatorService {
         let fields = merge_plans::Fields {
             outputs: functions::outputs(&meta.schema),
             sparse: sparse.map(|f| f.id).collect(),
-            key: mixed::Key::of(meta, self.parts.catalog.snapshot().format_level()),
+            key: mixed::Key::of(meta),
         };
         for manifest in manifests {
             jobs.extend(merge_plans::plan(
@@ -321,7 +321,7 @@ impl CoordinatorService {
         if goal.is_none() && meta.schema.partition_key().is_none() {
             return Vec::new();
         }
-        let key = mixed::Key::of(meta, self.parts.catalog.snapshot().format_level());
+        let key = mixed::Key::of(meta);
         let mode = Mode::Automatic;
         let limits = self.merge_limits(meta, mode, dead_rows);
         let mut busy = self.busy_segments(meta, manifests, mode);
@@ -364,10 +364,6 @@ impl CoordinatorService {
 
     /// What merges make of the full segments of a collection, if anything.
     fn goal(&self, meta: &CollectionMeta) -> Option<Goal> {
-        // A worker of level 1 holds its result in memory, and divides no rows.
-        if self.parts.catalog.snapshot().format_level() < FormatLevel::V2 {
-            return None;
-        }
         let budget = self.parts.budget.total();
         if meta.schema.fields.iter().any(|f| f.is_clustering_key) {
             let rows_max = budget / BUDGET_PER_DIVIDED_ROW;

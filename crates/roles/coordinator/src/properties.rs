@@ -95,11 +95,6 @@ fn check_warmup(key: &str, value: &str) -> Result<(), Failure> {
     }
 }
 
-/// Whether a property asks for a replica on every query-node.
-pub(crate) fn asks_for_all_nodes(key: &str, value: &str) -> bool {
-    [COLLECTION_REPLICAS, DATABASE_REPLICAS].contains(&key) && value == LoadSpec::ON_ALL_NODES_VALUE
-}
-
 fn replicas_of(key: &str, value: &str) -> Result<u32, Failure> {
     if value == LoadSpec::ON_ALL_NODES_VALUE {
         return Ok(LoadSpec::ON_ALL_NODES);

@@ -51,10 +51,6 @@ pub(crate) async fn collection(
             now.to_utc()
         )));
     }
-    // Earlier releases do not record when a partition is dropped.
-    proxy
-        .snapshot()
-        .require_level(FormatLevel::V2, "going back to a moment")?;
     let today = permitted(proxy, caller, &target, at)?;
     if let Some(meta) = &today {
         check_privileges(proxy, caller, meta, at).await?;

@@ -54,11 +54,7 @@ impl RestoreService {
             return Ok(answer);
         }
         let catalog = &self.parts.catalog;
-        if matches!(task, BackupTask::UndoDelete(_)) {
-            catalog
-                .snapshot()
-                .require_level(FormatLevel::V3, "undoing a delete")?;
-        }
+
         // A site that is the primary of no group would never run the job.
         if let Some(topology) = catalog.snapshot().topology()
             && !topology.groups.iter().any(|group| topology.is_home(group))
@@ -151,7 +147,6 @@ impl RestoreService {
         task: &BackupTask,
         claim: &Claim,
     ) -> Result<BackupJob, Failure> {
-        self.check_not_stale(task, claim)?;
         let progress = Progress::new(backups::bytes_per_second(task));
         let report = tokio::select! {
             report = self.carry_out(task, &progress, claim) => report?,

@@ -104,10 +104,7 @@ impl WorkerService {
         let Some(sources) = sources.filter(|s| !s.is_empty()) else {
             return Ok(OBSOLETE);
         };
-        let meta = match self.parts.catalog.snapshot().format_level() >= FormatLevel::V3 {
-            true => kinds::of_merge(&meta, &sources),
-            false => meta,
-        };
+        let meta = kinds::of_merge(&meta, &sources);
         let may_retire = |source: &SegmentEntry| {
             job.retires_sources
                 && source.retired_at.is_none()
@@ -208,8 +205,7 @@ impl WorkerService {
                 "segments of several partitions can't be merged",
             ));
         }
-        let snapshot = self.parts.catalog.snapshot();
-        snapshot.require_level(FormatLevel::V2, "a merge of several partitions")?;
+
         let spans = sources.iter().map(SegmentEntry::partition_span);
         let span = spans.fold(sources[0].partition_span(), |a, b| {
             (a.0.min(b.0), a.1.max(b.1))

@@ -29,7 +29,7 @@ pub(super) struct Facts {
     /// The settings of the process that answers.
     pub(super) config: Arc<Config>,
     pub(super) status: Status,
-    pub(super) level: FormatLevel,
+
     pub(super) has_default_password: bool,
     /// The schedules that back up everything, outside the server's own store.
     pub(super) schedules: Vec<FullSchedule>,
@@ -126,7 +126,7 @@ impl AdminService {
             now_ms: self.gate.clock().unix_ms(),
             config: Arc::clone(&self.config),
             status,
-            level: snapshot.format_level(),
+
             has_default_password,
             schedules,
             with_one_replica,

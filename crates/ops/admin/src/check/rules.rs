@@ -122,12 +122,7 @@ fn keys(site: &SiteStatus) -> Vec<Gap> {
 
 fn mistakes(facts: &Facts) -> Vec<Gap> {
     let mut gaps = Vec::new();
-    if facts.level < FormatLevel::V2 {
-        gaps.push(gap(
-            "an upgrade is not finished, so there is neither a recovery window nor a schedule",
-            "holdfast upgrade finish",
-        ));
-    }
+
     if facts.config.recovery.window.is_zero() {
         gaps.push(gap(
             "there is no recovery window",

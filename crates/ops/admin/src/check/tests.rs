@@ -84,7 +84,6 @@ fn flawless() -> Facts {
             }],
             ..Status::default()
         },
-        level: FormatLevel::V2,
         has_default_password: false,
         schedules: vec![FullSchedule {
             name: "daily".to_owned(),
@@ -148,7 +147,6 @@ fn backups_must_be_recent_tried_and_protected() {
         single,
         "anyone",
     );
-    check(|it| it.level = FormatLevel::V1, single, "upgrade");
     check(
         |it| config(it).recovery.window = Duration::ZERO,
         single,

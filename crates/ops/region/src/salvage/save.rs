@@ -58,10 +58,9 @@ impl Region {
         let site = topology.site(topology.me).map_or("", |it| &it.name);
         let name = format!("{site}-{}-{}", group.name, diverged.term);
         let (id, saved) = self.saved_before(&name, diverged).await?;
-        // An earlier release would take a copy for records, and miss the deletes.
-        let may_copy = self.catalog.snapshot().format_level() >= FormatLevel::V3;
+
         let summary = match saved {
-            Some(it) if missing_records(&it) == 0 || it.has_tried_copies || !may_copy => it,
+            Some(it) if missing_records(&it) == 0 || it.has_tried_copies => it,
             _ => {
                 Salvages(&self.store).delete(&id).await?;
                 let saver = Saver {
@@ -74,7 +73,7 @@ impl Region {
                         term: diverged.term,
                         forked: group.since.0,
                         is_fork_dated: group.term == diverged.term + 1,
-                        has_tried_copies: may_copy,
+                        has_tried_copies: true,
                         ..Summary::default()
                     },
                     collections: BTreeMap::new(),
@@ -144,8 +143,7 @@ impl Saver<'_> {
             }
             saved => saved.map(|()| false)?,
         };
-        let may_copy = self.summary.has_tried_copies && self.summary.is_fork_dated;
-        if may_copy && missing_records(&self.summary) > 0 {
+        if self.summary.is_fork_dated && missing_records(&self.summary) > 0 {
             Box::pin(self.replace_missing(group, diverged)).await?;
         }
         // So that this site stays fenced with its files.

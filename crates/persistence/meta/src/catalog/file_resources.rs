@@ -36,11 +36,9 @@ impl Catalog {
     /// Adds a file resource. If one with this name and path exists, that stays as it is.
     ///
     /// # Errors
-    /// `Unsupported` at format level 1; `InvalidArgument` for a bad or taken name; `QuotaExceeded`;
+    /// `InvalidArgument` for a bad or taken name; `QuotaExceeded`;
     /// any error of the store.
     pub async fn add_file_resource(&self, resource: &FileResource) -> Result<(), Failure> {
-        self.snapshot()
-            .require_level(FormatLevel::V2, "a file resource")?;
         let name = &resource.name;
         let key = key_of(name).ok_or_else(|| {
             Failure::invalid(format!(

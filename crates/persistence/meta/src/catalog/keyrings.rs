@@ -85,8 +85,6 @@ impl Catalog {
     }
 
     fn key_manager(&self) -> Result<&dyn KeyManager, Failure> {
-        self.snapshot()
-            .require_level(FormatLevel::V3, "encryption at rest")?;
         let manager = self.key_manager.get().map(|manager| &**manager);
         manager.ok_or_else(|| Failure::new(Code::Unsupported, "this process has no root keys"))
     }

@@ -1,4 +1,4 @@
-//! Raises the format level of the store, and keeps older members away from what they would misread.
+//! Raises the format level of the store.
 
 use bytes::Bytes;
 use holdfast_types::{Code, Failure};
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Catalog {
-    /// Raises the store to the newest level, together with `txn`, whose conditions say that no older
+    /// Raises the store to a level, together with `txn`, whose conditions say that no older
     /// process is a member. Returns false when a condition failed, and true also when the store has
     /// that level already.
     ///
@@ -21,11 +21,11 @@ impl Catalog {
     ///
     /// # Errors
     /// Any error of the store.
-    pub async fn raise_format_level(&self, txn: Txn) -> Result<bool, Failure> {
+    pub async fn raise_format_level(&self, to: FormatLevel, txn: Txn) -> Result<bool, Failure> {
         let _ddl = self.take_turn(&self.ddl).await?;
         let stored = self.store.get(keys::FORMAT_LEVEL).await?;
         let level = FormatLevel::decode(stored.as_ref().map(|stored| &stored.value))?;
-        if let Some(stored) = stored.as_ref().filter(|_| level == FormatLevel::NEWEST) {
+        if let Some(stored) = stored.as_ref().filter(|_| level >= to) {
             self.wait_for_revision(stored.mod_revision).await?;
             return Ok(true);
         }
@@ -36,12 +36,12 @@ impl Catalog {
             .expect_unchanged(keys::FORMAT_LEVEL, stored.as_ref())
             .expect_unchanged(keys::TIMELINE, timeline.as_ref())
             .expect_unchanged(keys::CLUSTER_ID, cluster.as_ref())
-            .put(keys::FORMAT_LEVEL, FormatLevel::NEWEST.encode())
+            .put(keys::FORMAT_LEVEL, to.encode())
             .put(keys::TIMELINE, number.unwrap_or(Bytes::from_static(b"0")));
         if let Some(cluster) = cluster {
             let id = cluster_id_in(&cluster.value);
             let id = id.ok_or_else(|| MetaError::damaged(keys::CLUSTER_ID, "not an identity"))?;
-            txn = txn.put(keys::CLUSTER_ID, FormatLevel::NEWEST.cluster_id_value(id));
+            txn = txn.put(keys::CLUSTER_ID, to.cluster_id_value(id));
         }
         self.commit(txn).await
     }
@@ -49,9 +49,16 @@ impl Catalog {
     /// Gives the empty store of a new standby site the lower level of its primary.
     ///
     /// # Errors
-    /// The level allows no second site, or the store fails.
+    /// This release does not write that level, or the store fails.
     pub async fn adopt_format_level(&self, level: FormatLevel) -> Result<(), Failure> {
-        level.require(FormatLevel::V2, "a second region")?;
+        if level < FormatLevel::PREVIOUS {
+            return Err(Failure::new(
+                Code::Unsupported,
+                format!(
+                    "the primary is at format level {level}, which this release does not write: upgrade the primary first"
+                ),
+            ));
+        }
         let _ddl = self.take_turn(&self.ddl).await?;
         if level < self.snapshot().format_level() {
             let txn = Txn::new().expect(keys::TOPOLOGY, Expect::Absent);
@@ -59,25 +66,5 @@ impl Catalog {
                 .await?;
         }
         Ok(())
-    }
-
-    /// Refuses a new band of ids while a process of level 1 runs: it would keep handing out the ids
-    /// that it has taken. One that starts later takes ids of the new band.
-    pub(super) async fn refuse_older_members(&self) -> Result<(), Failure> {
-        if self.snapshot().format_level() > FormatLevel::V1 {
-            return Ok(());
-        }
-        let (mut members, _) = member_levels(&*self.store).await?;
-        members.retain(|(_, level)| *level == FormatLevel::V1.number());
-        if members.is_empty() {
-            return Ok(());
-        }
-        let names: Vec<String> = members.into_iter().map(|(name, _)| name).collect();
-        let text = format!(
-            "a collection with auto_id can't be restored while processes of an older release run, \
-             because they could generate its keys again: upgrade {} first",
-            names.join(", ")
-        );
-        Err(Failure::new(Code::Unsupported, text))
     }
 }

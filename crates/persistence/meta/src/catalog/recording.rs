@@ -102,7 +102,7 @@ impl Catalog {
             let needs_date = changes
                 .iter()
                 .any(|it| dated(it, Timestamp::ZERO).is_some());
-            if needs_date && self.snapshot().format_level() >= FormatLevel::V2 {
+            if needs_date {
                 return with_dates(txn, &changes, recorder.date(&changes));
             }
             return Ok(txn);

@@ -108,9 +108,6 @@ impl Catalog {
         let is_done = if fits(whole.clone().expect(RENAMING, Expect::Absent)) {
             self.commit_names(whole).await?
         } else {
-            // An older coordinator would not finish it.
-            self.snapshot()
-                .require_level(FormatLevel::V2, "a change of so many aliases at once")?;
             let steps = self.decide_in_steps(database.id, &to, from.as_ref(), with, &added);
             let decided = Box::pin(steps).await;
             match (decided, self.settle_names().await) {

@@ -77,15 +77,12 @@ impl Catalog {
     /// `floor`: see [`crate::band_above_keys`].
     ///
     /// # Errors
-    /// `Unsupported` with a floor while a member does not honour it; any error of the store.
+    /// Any error of the store.
     pub async fn begin_restore(
         &self,
         channel: ChannelId,
         floor: i64,
     ) -> Result<CollectionId, Failure> {
-        if floor > 0 {
-            self.refuse_older_members().await?;
-        }
         let id = CollectionId(
             self.allocate_ids_in(|it| it.group_of(channel), floor, 1)
                 .await?,

@@ -25,11 +25,9 @@ impl Catalog {
     /// Adds a schedule, unless the same one exists.
     ///
     /// # Errors
-    /// `Unsupported` at format level 1; `InvalidArgument` for a bad or taken name; `QuotaExceeded`;
+    /// `InvalidArgument` for a bad or taken name; `QuotaExceeded`;
     /// any error of the store.
     pub async fn add_schedule(&self, schedule: &Schedule) -> Result<(), Failure> {
-        self.snapshot()
-            .require_level(FormatLevel::V2, "a schedule")?;
         schedule.check()?;
         self.check_may_write_to(&schedule.template.backup.location)
             .await?;

@@ -60,14 +60,6 @@ impl CatalogSnapshot {
         self.format_level
     }
 
-    /// Refuses `feature`, a phrase such as "a branch", while the store is below this level.
-    ///
-    /// # Errors
-    /// `Unsupported`, with the command that raises the level.
-    pub fn require_level(&self, needed: FormatLevel, feature: &str) -> Result<(), Failure> {
-        self.format_level.require(needed, feature)
-    }
-
     /// Timestamp of the last change of a definition that was recorded for the recovery window.
     #[must_use]
     pub fn last_change(&self) -> Timestamp {

@@ -121,8 +121,6 @@ impl Catalog {
         store: &dyn MetaStore,
         change: impl Fn(Option<&Topology>) -> Result<Topology, Failure> + Send + Sync,
     ) -> Result<Arc<Topology>, Failure> {
-        self.snapshot()
-            .require_level(FormatLevel::V2, "a second region")?;
         for _ in 0..ATTEMPTS_MAX {
             let read = self.read::<Topology>(keys::TOPOLOGY).await?;
             let new = change(read.as_ref().map(|(old, _)| old))?;

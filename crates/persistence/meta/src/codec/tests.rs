@@ -167,18 +167,11 @@ fn values_survive_a_round_trip() {
         }
     }
     check(&with_fast_graph);
-    assert_eq!(
-        crate::FormatLevel::needed_by(&with_fast_graph),
-        crate::FormatLevel::V1
-    );
+
     for (nlist, refine) in [(None, true), (Some(128), false)] {
         let mut clustered = full_collection();
         clustered.indexes[1].kind = IndexKind::Ivf { nlist, refine };
         check(&clustered);
-        assert_eq!(
-            crate::FormatLevel::needed_by(&clustered),
-            crate::FormatLevel::V2
-        );
     }
     check(&DatabaseMeta {
         id: DatabaseId(1),

@@ -26,8 +26,8 @@ async fn old_store() -> Arc<MemoryStore> {
     Arc::new(store_of_level_1().await)
 }
 
-fn level_four() -> Txn {
-    let value = envelope::seal(keys::FORMAT_LEVEL, &[4, 0, 0, 0, b'm', b'o', b'r', b'e']);
+fn level_five() -> Txn {
+    let value = envelope::seal(keys::FORMAT_LEVEL, &[5, 0, 0, 0, b'm', b'o', b'r', b'e']);
     Txn::new().put(keys::FORMAT_LEVEL, value)
 }
 
@@ -49,8 +49,6 @@ fn the_bytes_of_level_two_stay() {
 async fn only_a_store_that_nobody_has_used_starts_at_the_newest_level() {
     let new = open(&Arc::new(MemoryStore::new())).await.unwrap();
     assert_eq!(new.snapshot().format_level(), FormatLevel::NEWEST);
-    let branch = new.snapshot().require_level(FormatLevel::V2, "a branch");
-    branch.unwrap();
 
     let begun = old_store().await;
     let without_identity = old_store().await;
@@ -61,10 +59,6 @@ async fn only_a_store_that_nobody_has_used_starts_at_the_newest_level() {
         let snapshot = open(&store).await.unwrap().snapshot();
         assert_eq!(snapshot.format_level(), FormatLevel::V1);
         assert_eq!(store.get(keys::FORMAT_LEVEL).await.unwrap(), None);
-        let refused = snapshot.require_level(FormatLevel::V2, "a branch");
-        let refused = refused.unwrap_err().message;
-        assert!(refused.starts_with("a branch needs format level 2"));
-        assert!(refused.contains("`holdfast upgrade finish`"), "{refused}");
     }
 }
 
@@ -75,11 +69,15 @@ async fn the_level_is_raised_only_if_the_conditions_hold() {
     let listed = store.range("member/").await.unwrap().revision;
     let nobody_joined = |since| Txn::new().expect("member/", Expect::NoPutAfter(since));
     let joined = put(&*store, "member/old", "").await.unwrap();
-    let raised = catalog.raise_format_level(nobody_joined(listed)).await;
+    let raised = catalog
+        .raise_format_level(FormatLevel::V3, nobody_joined(listed))
+        .await;
     assert!(!raised.unwrap());
     assert_eq!(FormatLevel::of(&*store).await.unwrap(), FormatLevel::V1);
 
-    let raised = catalog.raise_format_level(nobody_joined(joined)).await;
+    let raised = catalog
+        .raise_format_level(FormatLevel::V3, nobody_joined(joined))
+        .await;
     assert!(raised.unwrap());
     assert_eq!(catalog.snapshot().format_level(), FormatLevel::V3);
     let seen = other.wait_for_revision(catalog.last_change_revision());
@@ -95,10 +93,10 @@ async fn the_level_is_raised_only_if_the_conditions_hold() {
 async fn an_unknown_level_is_refused_and_nothing_changes() {
     let store = Arc::new(MemoryStore::new());
     drop(open(&store).await.unwrap());
-    store.txn(level_four()).await.map(drop).unwrap();
+    store.txn(level_five()).await.map(drop).unwrap();
     let before = store.range("").await.unwrap();
     let refused = open(&store).await.err().unwrap();
-    assert!(matches!(refused, MetaError::UnknownLevel(4)), "{refused}");
+    assert!(matches!(refused, MetaError::UnknownLevel(5)), "{refused}");
     assert_eq!(store.range("").await.unwrap(), before);
 }
 
@@ -107,11 +105,11 @@ async fn the_level_of_a_file_is_read_without_changing_it() {
     let dir = tempfile::tempdir().unwrap();
     let (path, crashed) = (dir.path().join("meta"), dir.path().join("crashed"));
     let store = RedbStore::open(&path).await.unwrap();
-    store.txn(level_four()).await.map(drop).unwrap();
+    store.txn(level_five()).await.map(drop).unwrap();
     std::fs::copy(&path, &crashed).unwrap();
     let before = std::fs::read(&crashed).unwrap();
     let refused = RedbStore::peek_format_level(&crashed).await.unwrap_err();
-    assert!(matches!(refused, MetaError::UnknownLevel(4)), "{refused}");
+    assert!(matches!(refused, MetaError::UnknownLevel(5)), "{refused}");
     assert!(std::fs::read(&crashed).unwrap() == before);
 }
 
@@ -123,61 +121,16 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
         generation: 5,
     };
     let (key, value) = run.note();
-    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[3, 0, 0, 0]].concat();
+    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[4, 0, 0, 0]].concat();
     assert_eq!((&*key, &value[5..]), ("wal/level/a", &payload[..]));
     let notes = [Versioned {
         key,
         value,
         mod_revision: 1,
     }];
-    assert_eq!((run.level(&notes), run.level(&[])), (3, 1));
+    assert_eq!((run.level(&notes), run.level(&[])), (4, 1));
     let (mut restarted, mut other_disk) = (run, run);
     restarted.generation += 1;
     other_disk.storage = [2; 16];
     assert_eq!((restarted.level(&notes), other_disk.level(&notes)), (1, 1));
-}
-
-#[tokio::test]
-async fn a_restore_with_generated_keys_waits_until_older_members_are_gone() {
-    let store = old_store().await;
-    let catalog = open(&store).await.unwrap();
-    let member = |format_level| {
-        let entry = pb::Member {
-            node: "p1".to_owned(),
-            format_level,
-            ..pb::Member::default()
-        };
-        let value = envelope::seal("member/p1", &entry.encode_to_vec());
-        store.txn(Txn::new().put("member/p1", value))
-    };
-    member(0).await.map(drop).unwrap();
-    catalog.begin_restore(ChannelId(0), 0).await.unwrap();
-    let refused = catalog
-        .begin_restore(ChannelId(0), 1 << 32)
-        .await
-        .unwrap_err();
-    assert!(refused.message.contains("p1"), "{refused}");
-    member(2).await.map(drop).unwrap();
-    catalog.begin_restore(ChannelId(0), 1 << 32).await.unwrap();
-}
-
-#[tokio::test]
-async fn names_move_in_several_transactions_only_from_level_two_on() {
-    let store = old_store().await;
-    let catalog = open(&store).await.unwrap();
-    let (new, now) = (new_collection("c"), Timestamp(2));
-    let made = catalog.create_collection(DEFAULT_DATABASE, &new, now).await;
-    let id = made.unwrap().id;
-    for n in 0..MAX_TXN_OPERATIONS {
-        let alias = format!("a{n}");
-        let created = catalog.create_alias(DEFAULT_DATABASE, &alias, "c").await;
-        created.unwrap();
-    }
-    let before = store.range("").await.unwrap();
-    let refused = catalog.drop_aliases(DEFAULT_DATABASE, id).await;
-    let refused = refused.unwrap_err();
-    assert!(refused.message.contains("upgrade finish"), "{refused}");
-    assert_eq!(store.range("").await.unwrap(), before);
-    assert!(catalog.raise_format_level(Txn::new()).await.unwrap());
-    catalog.drop_aliases(DEFAULT_DATABASE, id).await.unwrap();
 }

@@ -215,20 +215,6 @@ async fn only_one_coordinator_starts_a_job_and_none_for_a_removed_schedule() {
     assert!(!start(third, 3).await);
 }
 
-#[tokio::test]
-async fn a_schedule_needs_level_2() {
-    let store = Arc::new(MemoryStore::new());
-    let id = crate::FormatLevel::V1.cluster_id_value([7; 16]);
-    store
-        .txn(Txn::new().put(keys::CLUSTER_ID, id))
-        .await
-        .map(drop)
-        .unwrap();
-    let catalog = Catalog::open(store, Timestamp(1)).await.unwrap();
-    let refused = catalog.add_schedule(&hourly()).await.unwrap_err();
-    assert_eq!(refused.code, Code::Unsupported);
-}
-
 proptest! {
     #![proptest_config(Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
 

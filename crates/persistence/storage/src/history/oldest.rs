@@ -24,10 +24,6 @@ impl History {
     }
 
     async fn try_copy(&self) -> Result<(), LoadError> {
-        // An earlier release would prune the history, and leave the copy.
-        if FormatLevel::of(self.manifests.meta()).await? < FormatLevel::V3 {
-            return Ok(());
-        }
         match self.list().await?.oldest_base() {
             Some(oldest) => {
                 let (base, copy) = self.names_of(oldest).await?;

@@ -44,14 +44,10 @@ fn params(text: &str) -> Vec<(String, String)> {
 }
 
 fn resolved(field: &str, asked: &str) -> Result<ResolvedIndex, Failure> {
-    resolved_at(FormatLevel::V1, field, asked)
-}
-
-fn resolved_at(level: FormatLevel, field: &str, asked: &str) -> Result<ResolvedIndex, Failure> {
     let field = field_of(field);
     let mut schema = schema();
     schema.fields = vec![field.clone()];
-    resolve(&field, &schema, &params(asked), level)
+    resolve(&field, &schema, &params(asked))
 }
 
 /// A short description of the index.
@@ -86,7 +82,7 @@ fn shown(r: &ResolvedIndex) -> String {
 }
 
 #[test]
-fn from_level_two_the_types_with_lists_are_clustered() {
+fn the_types_with_lists_are_clustered() {
     for (field, asked, expected) in [
         ("float", "IVF_FLAT nlist=128", "ivf Some(128) false COSINE"),
         ("half", "IVF_SQ8 metric_type=L2", "ivf None true L2"),
@@ -122,17 +118,17 @@ fn from_level_two_the_types_with_lists_are_clustered() {
         ),
         ("binary", "BIN_IVF_FLAT", "bin_flat HAMMING"),
     ] {
-        let resolved = resolved_at(FormatLevel::V2, field, asked).unwrap();
+        let resolved = resolved(field, asked).unwrap();
         assert_eq!(shown(&resolved), expected, "{asked}");
     }
     let mut wide = field_of("float");
     wide.dim = Some(4_097);
-    let resolved = resolve(&wide, &schema(), &params("DISKANN"), FormatLevel::V2);
+    let resolved = resolve(&wide, &schema(), &params("DISKANN"));
     assert_eq!(shown(&resolved.unwrap()), "hnsw 16 200 COSINE");
 }
 
 #[test]
-fn patterns_arrays_and_whole_documents_are_indexed_from_level_two() {
+fn patterns_arrays_and_whole_documents_are_indexed() {
     let json = |rest: &str| format!("json_path=json[\"a\"] {rest}");
     let grams = "NGRAM min_gram=2 max_gram=3";
     for (field, asked, expected) in [
@@ -155,7 +151,7 @@ fn patterns_arrays_and_whole_documents_are_indexed_from_level_two() {
             "inverted /a JSON",
         ),
     ] {
-        let found = shown(&resolved_at(FormatLevel::V2, field, &asked).unwrap());
+        let found = shown(&resolved(field, &asked).unwrap());
         assert!(found.starts_with(expected), "{asked}: {found}");
         assert_eq!(resolved(field, &asked).unwrap_err().code, Code::Unsupported);
     }
@@ -187,7 +183,7 @@ fn patterns_arrays_and_whole_documents_are_indexed_from_level_two() {
             "needs DOUBLE",
         ),
     ] {
-        let found = resolved_at(FormatLevel::V2, field, &asked).unwrap_err();
+        let found = resolved(field, &asked).unwrap_err();
         assert!(found.message.contains(problem), "{asked}: {found}");
     }
 }
@@ -589,12 +585,7 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
             output: FIRST_USER_FIELD,
             params: Vec::new(),
         }];
-        match resolve(
-            &schema.fields[0],
-            &schema,
-            &params(asked),
-            FormatLevel::NEWEST,
-        ) {
+        match resolve(&schema.fields[0], &schema, &params(asked)) {
             Ok(resolved) => shown(&resolved),
             Err(failure) => failure.message,
         }
@@ -676,7 +667,7 @@ fn equivalent_parameters_ask_for_the_same_index() {
 fn overlong_parameters_are_refused() {
     let asked = [(PARAMS.to_owned(), "[".repeat(PARAMS_BYTES_MAX + 1))];
     let field = field_of("float");
-    let failure = resolve(&field, &schema(), &asked, FormatLevel::NEWEST).unwrap_err();
+    let failure = resolve(&field, &schema(), &asked).unwrap_err();
     assert_eq!(
         failure.message,
         "index params of 65543 bytes are more than 65536"

@@ -63,7 +63,6 @@ pub(super) fn resolve(
     schema: &CollectionSchema,
     index_type: &str,
     params: &ParamMap,
-    level: FormatLevel,
 ) -> Result<ResolvedIndex, Failure> {
     let is_array = field.data_type.is_vector_array();
     let types: &[&str] = match vector {
@@ -143,7 +142,7 @@ pub(super) fn resolve(
             }
         }
         VectorType::Float | VectorType::Float16 | VectorType::BFloat16 | VectorType::Int8 => {
-            dense(field, index_type, params, level)?
+            dense(field, index_type, params)?
         }
     };
     Ok(ResolvedIndex {
@@ -300,12 +299,7 @@ pub(super) fn float<T: FromStr>(params: &ParamMap, key: &str) -> Result<Option<T
 /// Checks the parameters of the index type. The IVF types, `SCANN` and `DISKANN` are served by the
 /// IVF index where that is possible, unless the client names the layout of a graph. The graph uses the
 /// client's graph parameters if the index type has them.
-fn dense(
-    field: &FieldSchema,
-    index_type: &str,
-    params: &ParamMap,
-    level: FormatLevel,
-) -> Result<IndexKind, Failure> {
+fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<IndexKind, Failure> {
     match index_type {
         "FLAT" | "GPU_BRUTE_FORCE" => return Ok(IndexKind::Flat),
         "HNSW_SQ" => {
@@ -348,9 +342,8 @@ fn dense(
         false => None,
     };
     one_of(params, LAYOUT, &["compact", "fast"])?;
-    let can_cluster = level >= FormatLevel::V2
-        && field.dim.unwrap_or(0) as usize <= IvfParams::DIM_MAX
-        && !params.contains_key(LAYOUT);
+    let can_cluster =
+        field.dim.unwrap_or(0) as usize <= IvfParams::DIM_MAX && !params.contains_key(LAYOUT);
     if can_cluster && (has_lists || index_type == "DISKANN") {
         let refine = params.get("refine");
         return Ok(IndexKind::Ivf {

@@ -32,10 +32,10 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    pub(crate) fn of(meta: &CollectionMeta, level: FormatLevel) -> Self {
+    pub(crate) fn of(meta: &CollectionMeta) -> Self {
         Self {
             partitions: meta.partition_range(),
-            mixes: meta.mixes_partitions(level),
+            mixes: meta.mixes_partitions(),
         }
     }
 }

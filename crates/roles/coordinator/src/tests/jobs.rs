@@ -333,43 +333,6 @@ async fn the_next_coordinator_goes_on_with_a_compaction_unless_it_is_cancelled()
 }
 
 #[tokio::test]
-async fn an_undo_that_a_rollback_may_have_left_behind_is_not_carried_out() {
-    use holdfast_meta::{Job, JobState, MemoryStore, Work, testing::store_of_level_1};
-    use holdfast_runtime::Clock;
-    use holdfast_types::backup::BackupTask;
-
-    // The last is what an undo says that is carried out.
-    for (store, minutes, why) in [
-        (store_of_level_1().await, 61, "more than an hour ago"),
-        (store_of_level_1().await, 59, "not restored in place"),
-        (MemoryStore::new(), 61, "not restored in place"),
-    ] {
-        let w = World::over(store, long_periods()).await;
-        w.collection().await;
-        let task = BackupTask::Undo {
-            database: "default".to_owned(),
-            collection: "c".to_owned(),
-        };
-        let job = Job {
-            state: JobState::Running,
-            attempt: 1,
-            ..Job::new(1, Work::Backup(task, Default::default()), w.clock.unix_ms())
-        };
-        w.catalog.add_job(&job).await.unwrap();
-        w.clock.advance(Duration::from_secs(minutes * 60));
-        let running = w.run();
-        let job = async || w.catalog.job(1).await.unwrap().unwrap();
-        eventually("it has ended", async || job().await.has_ended()).await;
-        let state = job().await.state;
-        assert!(
-            matches!(&state, JobState::Failed { reason, .. } if reason.contains(why)),
-            "{state:?}"
-        );
-        running.stop().await;
-    }
-}
-
-#[tokio::test]
 async fn small_segments_are_merged_without_being_asked() {
     let w = World::with(long_periods()).await;
     let partition = w.collection().await.partitions[0].id;

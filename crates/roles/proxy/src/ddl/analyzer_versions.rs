@@ -1,4 +1,4 @@
-//! Gives the analyzers of new fields the newest version that the format level allows, and their files.
+//! Gives the analyzers of new fields the newest version, and their files.
 
 use holdfast_meta::FormatLevel;
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
@@ -13,18 +13,13 @@ use crate::Proxy;
 
 /// A new field as it is stored.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
-    let level = proxy.snapshot().format_level();
-    if level >= FormatLevel::V2 || !field.enables_analyzer() {
-        let files = file_resource::contents(proxy, files::named_by(&field)).await;
-        let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
-        version::assign_with_files(&mut field, &files);
-        return Ok(field);
-    }
-    // This may load dictionaries.
-    proxy.pool.run(move || at_level_1(field)).await?
+    let files = file_resource::contents(proxy, files::named_by(&field)).await;
+    let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
+    version::assign_with_files(&mut field, &files);
+    Ok(field)
 }
 
-/// A new schema as it is stored at level 1.
+/// A schema as a store of format level 1 would have it, to compare it with a collection from then.
 pub(super) async fn all_at_level_1(
     proxy: &Proxy,
     mut schema: CollectionSchema,
@@ -42,11 +37,10 @@ fn at_level_1(mut field: FieldSchema) -> Result<FieldSchema, Failure> {
     let asked = version::assign_first(&mut field);
     let asked = asked.map_err(|e| Failure::invalid(format!("field {}: {e}", field.name)))?;
     if asked > Version::One {
-        let feature = format!(
-            "version {} of the analyzer of field {}",
-            asked as u8, field.name
-        );
-        FormatLevel::V1.require(FormatLevel::V2, &feature)?;
+        return Err(Failure::invalid(format!(
+            "field {}: format level 1 has no such analyzer",
+            field.name
+        )));
     }
     Ok(field)
 }

@@ -50,12 +50,6 @@ pub(crate) async fn create(
         schema::read_default_in(field, &zone)?;
     }
     let sent = schema::to_domain(&sent)?;
-    for field in &sent.fields {
-        super::field::require_type(proxy, field)?;
-    }
-    if !sent.structs.is_empty() {
-        super::field::require_structs(proxy)?;
-    }
     let mut schema = sent.clone();
     let creating = async {
         for field in &mut schema.fields {

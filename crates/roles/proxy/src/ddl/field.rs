@@ -65,7 +65,6 @@ async fn add_field(
     schema::read_default_in(&mut field, &zone)?;
     // The coordinator assigns the id.
     let field = schema::field_to_domain(&field, FieldId(0))?;
-    require_type(proxy, &field)?;
     let field = analyzer_versions::assign(proxy, field).await?;
     let meta = meta?;
     if field.enables_analyzer() {
@@ -88,7 +87,6 @@ pub(crate) async fn add_struct(
     let given = request.struct_array_field_schema.as_ref();
     let given = given.ok_or_else(|| Failure::invalid("struct array field schema is nil"))?;
     let (parent, fields) = schema::struct_to_domain(given, FIRST_USER_FIELD)?;
-    require_structs(proxy)?;
     let add = AddStruct {
         name,
         parent,
@@ -96,20 +94,6 @@ pub(crate) async fn add_struct(
     };
     proxy.coordinator.add_struct(add).await?;
     Ok(status::ok())
-}
-
-/// Refuses a field of a type that the release before does not know, while it may still be started.
-pub(super) fn require_type(proxy: &Proxy, field: &FieldSchema) -> Result<(), Failure> {
-    let what = format!("a field of the type {}", field.data_type);
-    let needed = FormatLevel::of_type(&field.data_type);
-    proxy.snapshot().require_level(needed, &what)
-}
-
-/// Refuses structs while a coordinator of the release before may get the call: it would take their
-/// fields for plain arrays.
-pub(super) fn require_structs(proxy: &Proxy) -> Result<(), Failure> {
-    let snapshot = proxy.snapshot();
-    snapshot.require_level(FormatLevel::V2, "an array of structs")
 }
 
 /// Changes the type parameters of a field or a struct.

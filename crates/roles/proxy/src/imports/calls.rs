@@ -64,7 +64,7 @@ pub(crate) async fn start(
         }
         Form::of(name)?;
     }
-    check_level(proxy.snapshot().format_level(), &request.files, &options)?;
+
     let database = caller.database(&request.db_name);
     open(proxy, database, &request.files[0]).await?;
     // This process may not have heard of a restore in place or a changed alias.
@@ -139,24 +139,6 @@ fn repeated(
     is_same
         .then(|| started(first))
         .ok_or_else(idempotency::reused)
-}
-
-/// Refuses what a coordinator of level 1 could not run if it took over.
-fn check_level(level: FormatLevel, files: &[String], options: &Options) -> Result<(), Failure> {
-    const ENDS_OF_LEVEL_1: [&str; 5] = [".parquet", ".json", ".jsonl", ".ndjson", ".csv"];
-    if !options.csv.null_key.is_empty() {
-        level.require(FormatLevel::V2, "the option nullkey")?;
-    }
-    for name in files {
-        let lower = name.to_ascii_lowercase();
-        if !ENDS_OF_LEVEL_1.iter().any(|end| lower.ends_with(end)) {
-            level.require(
-                FormatLevel::V2,
-                &format!("the import of a file like {name}"),
-            )?;
-        }
-    }
-    Ok(())
 }
 
 /// Tells how far an import is.

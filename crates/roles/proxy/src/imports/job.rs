@@ -334,7 +334,6 @@ impl<'j> Importing<'j> {
     /// stored piece by piece, so that no crash wastes it.
     fn is_direct(&self) -> bool {
         bytes_of(&self.import.files) >= self.proxy.files.options().direct_bytes_min
-            && self.proxy.snapshot().format_level() >= FormatLevel::V2
             && !asks_model(self.proxy, &self.import)
             && !self.is_slow()
     }

@@ -37,8 +37,6 @@ pub(crate) async fn compact(
                 meta.name
             )));
         }
-        let catalog = proxy.snapshot();
-        catalog.require_level(FormatLevel::V2, "a clustering compaction")?;
     }
     let id = proxy.coordinator.compact(&name, force).await?;
     let plans = match id {

@@ -31,9 +31,8 @@ pub(super) async fn reserve(
     };
     let snapshot = proxy.snapshot();
     let floor = floor_above_keys(numbers.iter().copied());
-    // A coordinator of an earlier level does not know the property.
-    let high = high_keys_among(numbers.iter().copied())
-        .filter(|_| snapshot.format_level() >= FormatLevel::V3);
+
+    let high = high_keys_among(numbers.iter().copied());
     let set = meta.reserving(floor, high);
     if set.is_empty() {
         return Ok(());

@@ -37,7 +37,6 @@ impl RestoreService {
             return Ok(before.report);
         }
         let snapshot = self.parts.catalog.snapshot();
-        snapshot.require_level(FormatLevel::V2, "a branch")?;
         let to = CollectionName {
             database: branch.to_database.clone(),
             collection: branch.to_collection.clone(),

@@ -62,8 +62,8 @@ impl RestoreService {
         let (locations, place) = (Arc::clone(&self.parts.locations), location.clone());
         let objects = may_block(move || locations.for_backups(&place)).await?;
         let location = Location::open_or_create(objects, location).await?;
-        let level = self.parts.catalog.snapshot().format_level();
-        let mut begun = location.begin(name).await?.at_level(level);
+
+        let mut begun = location.begin(name).await?;
         let lifecycle = self.parts.locations.lifecycle(location.name()).await;
         // Rules count from when an object was written, so older ones would expire before this
         // backup.

@@ -53,23 +53,7 @@ impl RestoreService {
                 }
             }
         }
-        self.check_partial(state, left_out)
-    }
-
-    /// Refuses a backup that would leave out everything, or that the previous release could not read.
-    fn check_partial(&self, state: &BackedUpState, left_out: &[LeftOut]) -> Result<(), Failure> {
-        match left_out.first() {
-            None => Ok(()),
-            Some(_) if state.collections.is_empty() => Err(all_damaged(left_out)),
-            Some(first) => {
-                let allowed = self
-                    .parts
-                    .catalog
-                    .snapshot()
-                    .require_level(FormatLevel::V3, "a backup of the other collections");
-                allowed.map_err(|failure| failure.within(first))
-            }
-        }
+        check_partial(state, left_out)
     }
 
     /// Copies a state. Copying verifies, so damage is looked for only once it has shown: first where
@@ -81,7 +65,7 @@ impl RestoreService {
         mut state: BackedUpState,
         progress: &Progress,
     ) -> Result<Backup, Failure> {
-        self.check_partial(&state, &begun.left_out)?;
+        check_partial(&state, &begun.left_out)?;
         let mut rereads = [0, u64::MAX].into_iter();
         loop {
             match (
@@ -219,4 +203,12 @@ mod tests {
         backups.pop_last();
         assert_eq!(expired(&last, &backups), [1, 3, 5]);
     }
+}
+
+/// Refuses a backup that would leave out everything.
+fn check_partial(state: &BackedUpState, left_out: &[LeftOut]) -> Result<(), Failure> {
+    if state.collections.is_empty() && !left_out.is_empty() {
+        return Err(all_damaged(left_out));
+    }
+    Ok(())
 }

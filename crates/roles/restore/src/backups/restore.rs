@@ -323,12 +323,7 @@ impl RestoreService {
             let files = location.files(collection).await?;
             lost = Box::pin(verifier.verify_files(files.iter().collect())).await?;
         }
-        if !lost.is_empty() {
-            self.parts
-                .catalog
-                .snapshot()
-                .require_level(FormatLevel::V2, "a restore without a damaged index")?;
-        }
+
         let restored = location.restore(backup, collection, &target, &placement, progress);
         let meta = restored.await?;
         verifier.remove_indexes(&meta, &lost).await?;

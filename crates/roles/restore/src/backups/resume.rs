@@ -24,10 +24,6 @@ use holdfast_types::{
 use super::restore::{Selected, name_of_state};
 use crate::RestoreService;
 
-/// How long a task that replaces or deletes something may stay interrupted while a rollback to the
-/// previous release is possible.
-const INTERRUPTED_MAX: Duration = Duration::from_secs(3_600);
-
 /// What earlier attempts of a task that makes branches have published.
 #[derive(Debug, Default)]
 pub(super) struct Published {
@@ -71,24 +67,6 @@ impl RestoreService {
         let is_done = |[parent, ..]: &[u64; 3]| published.parents.contains(&id(*parent));
         published.is_all = !noted.is_empty() && noted.iter().all(is_done);
         Ok(published)
-    }
-
-    /// Refuses to resume a job that a rollback left behind. The previous release knows nothing of
-    /// the job, and clients may have written for weeks to what it would replace.
-    pub(crate) fn check_not_stale(&self, task: &BackupTask, claim: &Claim) -> Result<(), Failure> {
-        let is_harmless = matches!(
-            task,
-            BackupTask::Create(_) | BackupTask::Verify(_) | BackupTask::VerifyByRestore(_)
-        );
-        let is_stale = claim.is_resumed()
-            && claim.job().saved_ms < self.parts.clock.unix_ms_ago(INTERRUPTED_MAX)
-            && self.parts.catalog.snapshot().format_level() == FormatLevel::V1;
-        match is_stale && !is_harmless {
-            false => Ok(()),
-            true => Err(Failure::invalid(
-                "it was interrupted more than an hour ago, and an earlier release may have served clients since: look how far it got, and start it again if it is still wanted",
-            )),
-        }
     }
 
     /// The backup, if an attempt of this job has completed it.

@@ -59,7 +59,6 @@ impl RestoreService {
         } = new.clone();
         let catalog = &self.parts.catalog;
         let definitions = catalog.snapshot();
-        definitions.require_level(FormatLevel::V2, "a snapshot")?;
         check_name(NameOf::Snapshot, &name)?;
         let meta = definitions.require_collection(collection)?;
         let others = catalog.collection_snapshots(Some(collection)).await?;

@@ -89,8 +89,7 @@ impl RestoreService {
         pace: Pace,
     ) -> Result<u64, Failure> {
         let snapshot = self.parts.catalog.snapshot();
-        let may_filter =
-            snapshot.format_level() >= FormatLevel::V3 && kept.listing.oldest_base().is_some();
+        let may_filter = kept.listing.oldest_base().is_some();
         // A standby site that has to catch up would be seeded again because of a scratch collection.
         let purges_drops = pace == Pace::Prompt || snapshot.topology().is_none();
         let (mut freed, mut outcome) = (0, Ok(()));

@@ -62,15 +62,11 @@ impl RestoreService {
     /// Gives up the history of the collections that have or had a name, and frees its bytes.
     ///
     /// # Errors
-    /// `CollectionNotFound`; the format level is too low; or as [`Self::trim_history`].
+    /// `CollectionNotFound`; or as [`Self::trim_history`].
     pub async fn purge_history(
         &self,
         request: &PurgeHistoryRequest,
     ) -> Result<TrimmedHistory, Failure> {
-        self.parts
-            .catalog
-            .snapshot()
-            .require_level(FormatLevel::V3, "purging a collection's history")?;
         let name = &request.name;
         let present = self.resolve(name).ok().filter(|_| !request.only_dropped);
         let dropped = self.dropped_ids(&name.database, &name.collection).await?;

@@ -35,7 +35,7 @@ impl RestoreService {
     /// The present catalog and its history.
     ///
     /// # Errors
-    /// The format level is too low, or no window is kept; or a store is unreachable.
+    /// No window is kept; or a store is unreachable.
     pub(super) async fn past(&self) -> Result<Past, Failure> {
         let (snapshot, now) = self.present().await?;
         self.past_of(snapshot, now).await
@@ -47,7 +47,6 @@ impl RestoreService {
         snapshot: Arc<CatalogSnapshot>,
         now: Timestamp,
     ) -> Result<Past, Failure> {
-        snapshot.require_level(FormatLevel::V2, "the recovery window")?;
         let complete_since = Box::pin(self.complete_followed(&snapshot)).await?;
         // After the snapshot, so that it has every change of that.
         let (listing, inventory) = self.window.history.list_expected().await?;

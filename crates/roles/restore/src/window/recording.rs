@@ -41,9 +41,6 @@ pub(super) struct Written {
 #[async_trait]
 impl ChangeRecorder for RestoreService {
     async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure> {
-        if self.parts.catalog.snapshot().format_level() < FormatLevel::V2 {
-            return Ok(None);
-        }
         let recording = Box::pin(self.record_changes(changes));
         let recorded = self.parts.store.unless_down(STORE_WAIT, recording).await;
         recorded.map_err(|error| match error {
@@ -122,7 +119,7 @@ impl RestoreService {
         let snapshot = self.parts.catalog.snapshot();
         let is_wanted = !self.parts.recovery.window.is_zero()
             || snapshot.collections().any(|meta| self.has_window(meta));
-        if snapshot.format_level() < FormatLevel::V2 || !is_wanted {
+        if !is_wanted {
             return Ok(());
         }
         let writing = Box::pin(async {

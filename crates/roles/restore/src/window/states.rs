@@ -174,7 +174,6 @@ impl RestoreService {
     async fn moment(&self, at: Timestamp) -> Result<Moment, Failure> {
         self.wait_for_changes_until(None, at).await?;
         let (today, now) = self.present().await?;
-        today.require_level(FormatLevel::V2, "going back to a moment")?;
         if at.unix_ms() > now.unix_ms() {
             return Err(Failure::invalid(format!(
                 "{} is in the future: the server's time is {}",

@@ -86,7 +86,7 @@ impl Flusher {
                 continue;
             };
             let (rows, mut fresh) = self.fresh_rows(&shard, now);
-            if meta.mixes_partitions(catalog.format_level()) {
+            if meta.mixes_partitions() {
                 fresh.partitions = 1;
             }
             // Each vector in an array counts as a row. Their bytes tell about how many there are.

@@ -41,7 +41,6 @@ impl Flusher {
     ) -> Result<WriteAck, Failure> {
         let (channel, started) = (&self.channel, self.clock().monotonic());
         let catalog = channel.node.components.catalog.snapshot();
-        catalog.require_level(FormatLevel::V2, "an import that writes segments")?;
         let meta = catalog.require_collection(request.collection)?;
         channel.check_writable()?;
         channel.check_partitions(&request)?;

@@ -82,7 +82,7 @@ impl Flusher {
         let writer = SegmentWriter {
             store: self.store(),
             meta,
-            level: catalog.format_level(),
+
             size,
             rows,
             deletes_lsn,

@@ -22,7 +22,7 @@ impl ChangeRecorder for Recorder {
 async fn a_move_is_dated_by_the_recorder_and_not_by_its_request() {
     for has_history in [true, false] {
         let catalog = fresh().await;
-        assert!(catalog.raise_format_level(Txn::new()).await.unwrap());
+
         catalog.create_database("d", vec![], at(2)).await.unwrap();
         let before = catalog
             .create_collection(DB, &new("c"), at(2))

@@ -202,7 +202,7 @@ impl ShardReplay {
         let writer = SegmentWriter {
             store: &parts.store,
             meta: &self.meta,
-            level: parts.catalog.snapshot().format_level(),
+
             size: segment_size_max(&self.meta, parts.budget.total(), parts.graph_builder),
             rows: SealedRows::VisibleAt(self.at),
             deletes_lsn: self.applied,
