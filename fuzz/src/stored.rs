@@ -236,6 +236,7 @@ static ARCHIVED: LazyLock<[([u8; 4], Vec<u8>); 2]> = LazyLock::new(|| {
         payload: Bytes::from_static(b"record"),
     });
     let file = archive::RecordFile {
+        server: Some([7; 16]),
         channel: ChannelId(1),
         timeline: 2,
         records: records.collect(),

@@ -26,6 +26,7 @@ use holdfast_meta::{
 use holdfast_runtime::{Clock, Shutdown};
 use holdfast_sites::{Link, Options};
 use holdfast_storage::mirror::Position;
+use holdfast_storage::timeline::Timeline;
 use holdfast_types::{Code, Failure, Timestamp};
 use tokio::sync::watch;
 
@@ -65,6 +66,8 @@ pub struct Fence {
 pub(crate) struct Started {
     /// Of the metadata. Processes restart when it changes.
     pub(crate) timeline: u64,
+    /// The timeline of the archive, which a seeding changes too.
+    pub(crate) archive_timeline: Timeline,
     pub(crate) at: Timestamp,
 }
 
@@ -113,7 +116,12 @@ impl Fence {
         self.catalog.get_or_init(|| Arc::downgrade(catalog));
         let timeline = Position::of(&*self.meta).await?.timeline;
         let at = Timestamp::from_unix_ms(self.clock.unix_ms());
-        self.started.get_or_init(|| Started { timeline, at });
+        let archive_timeline = Timeline::of(&*self.meta).await?;
+        self.started.get_or_init(|| Started {
+            timeline,
+            archive_timeline,
+            at,
+        });
         let known = catalog.snapshot().topology().cloned();
         if let Some(topology) = known.filter(|it| it.groups.iter().any(|group| it.is_home(group))) {
             let asking =

@@ -68,7 +68,10 @@ impl Region {
         channel: ChannelId,
         from: Lsn,
     ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
-        let (timeline, store) = (self.fence.started()?.timeline, Arc::clone(&self.store));
+        let (timeline, store) = (
+            self.fence.started()?.archive_timeline,
+            Arc::clone(&self.store),
+        );
         let reader = Reader::new(&self.wal, channel, from, async move {
             let archive = Archive::new(store, timeline, channel);
             Ok(match only {

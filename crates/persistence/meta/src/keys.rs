@@ -43,6 +43,7 @@
 //! | `cluster/store`                      | the object store that all processes must use       |
 //! | `cluster/channels`                   | the number of channels, the same for all processes |
 //! | `cluster/era`                        | how often the metadata were bootstrapped             |
+//! | `cluster/timeline`                   | the timeline that the last seeding began           |
 //! | `cluster/origin`                     | what a bootstrapped server remembers of its source |
 //! | `cluster/rebuild/…`                  | what log-nodes have, during a bootstrap            |
 //! | `access/user/<name>`                 | a user, with its roles and API keys                |
@@ -89,6 +90,8 @@ pub const NAME_MOVED: &str = "coordinator/name-moved";
 /// Key of the number of the timeline: how often the metadata were bootstrapped after a loss. Decimal text,
 /// absent or 0 before the first time.
 pub const TIMELINE: &str = "cluster/era";
+/// Key of the timeline that the last seeding of this site began. The `storage` crate defines the value.
+pub const SEEDED_TIMELINE: &str = "cluster/timeline";
 /// Key of what a bootstrapped server remembers of its source.
 pub const ORIGIN: &str = "cluster/origin";
 /// Key of the number of channels, as decimal text.

@@ -126,6 +126,12 @@ pub struct Fork {
     pub is_planned: bool,
 }
 
+/// The term in which an epoch of a channel was claimed.
+#[must_use]
+pub fn term_of(epoch: Epoch) -> u64 {
+    epoch.0 / TERM_EPOCHS + 1
+}
+
 /// How a primary depends on one standby site, its partner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pairing {

@@ -1,8 +1,8 @@
 //! The archive: the records of a channel's log as objects, shortly after they were acknowledged.
 //!
 //! A file has consecutive records. Committed records never differ, so files may overlap: two owners
-//! of a channel need not agree on who writes which. But after the metadata were bootstrapped, the log
-//! may use a position for another record. So each [timeline](crate::mirror) has its own files, and a
+//! of a channel need not agree on who writes which. But after a bootstrap or a seeding, the log
+//! may use a position for another record. So each [timeline](crate::timeline) has its own files, and a
 //! **fork** says up to which position those of the timeline before belong to it.
 //!
 //! A **flush mark** says which manifests replace the records up to a position. Without it, an archive
@@ -40,7 +40,11 @@ use bytes::Bytes;
 use holdfast_types::{ChannelId, Code, Coded, CollectionId, Epoch, Lsn, ShardId, Timestamp};
 use parking_lot::Mutex;
 
-use crate::{StorageError, Store, store::blocking};
+use crate::{
+    StorageError, Store,
+    store::blocking,
+    timeline::{ServerId, Timeline},
+};
 use codec::RecordFile;
 use names::{Kind, Name};
 
@@ -115,6 +119,8 @@ impl Coded for ArchiveError {
 pub struct Archive {
     store: Arc<Store>,
     timeline: u64,
+    /// As [`Timeline::server`].
+    server: Option<ServerId>,
     channel: ChannelId,
     folder_files: usize,
     /// See [`Self::for_collections`].
@@ -139,10 +145,11 @@ struct Writer {
 impl Archive {
     /// The archive of a channel in this timeline of the metadata.
     #[must_use]
-    pub fn new(store: Arc<Store>, timeline: u64, channel: ChannelId) -> Self {
+    pub fn new(store: Arc<Store>, timeline: Timeline, channel: ChannelId) -> Self {
         Self {
             store,
-            timeline,
+            timeline: timeline.number,
+            server: timeline.server,
             channel,
             folder_files: FOLDER_FILES,
             wanted: None,
@@ -154,7 +161,7 @@ impl Archive {
     /// Writes may be acknowledged before a timeline has a complete copy of the definitions.
     pub(crate) async fn newest(
         store: Arc<Store>,
-        timeline: u64,
+        timeline: Timeline,
         channel: ChannelId,
     ) -> Result<Self, StorageError> {
         let archive = Self::new(store, timeline, channel);
@@ -166,7 +173,7 @@ impl Archive {
         let timeline = marks
             .map(|name| name.timeline)
             .chain(folders)
-            .fold(timeline, u64::max);
+            .fold(timeline.number, u64::max);
         Ok(Self {
             timeline,
             ..archive
@@ -184,7 +191,7 @@ impl Archive {
         let listing = self.list_some(&overview, marked.next(), usize::MAX).await?;
         let folders = listing.files.iter().filter_map(|file| file.name.folder());
         let own: Vec<Lsn> = folders
-            .filter(|it| it.timeline == self.timeline)
+            .filter(|it| it.timeline == self.timeline && it.start > listing.fork)
             .map(|it| it.start)
             .collect();
         let start = own.iter().copied().max().unwrap_or(listing.last().next());
@@ -227,6 +234,7 @@ impl Archive {
         let name = self.name(kind).to_string();
         let size = records.iter().map(|record| record.payload.len()).sum();
         let file = RecordFile {
+            server: self.server,
             channel: self.channel,
             timeline: self.timeline,
             records,
@@ -315,4 +323,13 @@ async fn compute<T: Send + 'static>(
         return Ok(work());
     }
     blocking("convert", &name, move || Ok(work())).await
+}
+
+/// The channels that have objects in the archive.
+pub(crate) async fn channels(store: &Store) -> Result<Vec<ChannelId>, StorageError> {
+    let (_, folders) = store.list_top(FOLDER).await?;
+    Ok(folders
+        .iter()
+        .filter_map(|name| name.rsplit('/').next()?.parse().ok().map(ChannelId))
+        .collect())
 }

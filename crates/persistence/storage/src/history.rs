@@ -37,16 +37,19 @@ use prost::Message;
 use tokio::sync::OnceCell;
 
 pub use self::inventory::{Hole, Inventory};
-use self::listing::FOLDER;
 pub use self::listing::{Entry, Kind, Listing, Subject};
 pub(crate) use self::{
+    listing::FOLDER,
     sites::{COMPLETE, UNRECEIVED},
     timelines::carry_over,
 };
 use crate::{
-    Manifest, Manifests, ObjectInfo, StorageError, decode_manifest, envelope,
+    Manifest, Manifests, ObjectInfo, StorageError,
+    archive::Archive,
+    decode_manifest, envelope,
     manifests::{self, LoadError},
     mirror::Position,
+    timeline::{Timeline, check_server},
 };
 
 const MAGIC: [u8; 4] = *b"HFHS";
@@ -128,7 +131,7 @@ fn position(key: &str, value: &Bytes) -> Result<(Lsn, Timestamp), MetaError> {
 #[derive(Debug)]
 pub struct History {
     manifests: Arc<Manifests>,
-    timeline: OnceCell<u64>,
+    timeline: OnceCell<Timeline>,
 }
 
 impl History {
@@ -145,13 +148,21 @@ impl History {
     ///
     /// # Errors
     /// The metadata store is unreachable.
-    pub async fn timeline(&self) -> Result<u64, LoadError> {
-        let read = async || {
-            Position::of(self.manifests.meta())
-                .await
-                .map(|at| at.timeline)
-        };
+    pub async fn timeline(&self) -> Result<Timeline, LoadError> {
+        let read = || Timeline::of(self.manifests.meta());
         Ok(*self.timeline.get_or_try_init(read).await?)
+    }
+
+    /// The archive of a channel in the same store and timeline.
+    ///
+    /// # Errors
+    /// The metadata store is unreachable.
+    pub async fn archive(&self, channel: ChannelId) -> Result<Archive, LoadError> {
+        Ok(Archive::new(
+            Arc::clone(self.manifests.store()),
+            self.timeline().await?,
+            channel,
+        ))
     }
 
     /// What there is.
@@ -161,7 +172,7 @@ impl History {
     pub async fn list(&self) -> Result<Listing, LoadError> {
         let timeline = self.timeline().await?;
         let names = self.manifests.store().list_named(FOLDER).await?;
-        Ok(Listing::new(timeline, names))
+        Ok(Listing::new(timeline.number, names))
     }
 
     /// The present base of one collection, or of all.
@@ -229,7 +240,7 @@ impl History {
             ts,
             kind: Kind::Purge(id),
         }
-        .name(self.timeline().await?);
+        .name(self.timeline().await?.number);
         Ok(self
             .manifests
             .store()
@@ -259,7 +270,7 @@ impl History {
         let is_spare = matches!(entry.kind, Kind::Base(only) if only.is_none_or(is_of_drop))
             && listing.oldest_base().is_some_and(|it| it < entry);
         if is_spare {
-            let name = entry.name(self.timeline().await?);
+            let name = entry.name(self.timeline().await?.number);
             self.manifests.store().delete_named(&name).await?;
         }
         Ok(is_spare)
@@ -307,7 +318,7 @@ impl History {
         match <[StoredKey; 1]>::try_from(self.read(entry).await?) {
             Ok([before]) => Ok(before),
             Err(_) => {
-                let name = entry.name(self.timeline().await?);
+                let name = entry.name(self.timeline().await?.number);
                 Err(StorageError::damaged(&name, "it does not have exactly one key").into())
             }
         }
@@ -367,7 +378,7 @@ impl History {
     /// A store is unreachable.
     pub async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
         let timeline = self.timeline().await?;
-        let (name, store) = (entry.name(timeline), self.manifests.store());
+        let (name, store) = (entry.name(timeline.number), self.manifests.store());
         Ok(store.put_named(&name, encode(timeline, keys)).await?)
     }
 
@@ -376,28 +387,31 @@ impl History {
     /// # Errors
     /// It is missing or damaged, or a store is unreachable.
     pub async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
-        let name = entry.name(self.timeline().await?);
+        let timeline = self.timeline().await?;
+        let name = entry.name(timeline.number);
         let bytes = self.manifests.store().get_named(&name).await?;
-        Ok(decode(&bytes).map_err(|problem| StorageError::damaged(&name, problem))?)
+        Ok(decode(timeline, &bytes).map_err(|problem| StorageError::damaged(&name, problem))?)
     }
 }
 
-fn encode(timeline: u64, keys: &[StoredKey]) -> Bytes {
+fn encode(timeline: Timeline, keys: &[StoredKey]) -> Bytes {
     let keys = keys.iter().map(|(key, value)| wire::Key {
         key: key.clone(),
         revision: 0,
         value: value.clone(),
     });
     let message = wire::Keys {
-        timeline,
+        timeline: timeline.number,
+        server: timeline.server.into_iter().flatten().collect(),
         keys: keys.collect(),
         ..wire::Keys::default()
     };
     envelope::seal(MAGIC, FORMAT_VERSION, &message.encode_to_vec())
 }
 
-fn decode(bytes: &Bytes) -> Result<Vec<StoredKey>, String> {
+fn decode(timeline: Timeline, bytes: &Bytes) -> Result<Vec<StoredKey>, String> {
     let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)?;
     let message = wire::Keys::decode(payload).map_err(|e| e.to_string())?;
+    check_server(timeline.server, message.server[..].try_into().ok())?;
     Ok(message.keys.into_iter().map(|k| (k.key, k.value)).collect())
 }

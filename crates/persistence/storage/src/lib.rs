@@ -17,6 +17,7 @@
 //! | [`mirror`]     | definitions as objects, from which metadata can be bootstrapped               |
 //! | [`archive`]    | the records of the logs as objects                                          |
 //! | [`history`]    | what definitions and shards were at earlier moments                         |
+//! | [`timeline`]   | whose history the archive and the recovery window belong to                 |
 //! | [`second_bucket`] | another store that gets the history continuously                         |
 //! | [`replica`]    | objects between the stores of a primary and a standby site                  |
 //! | [`salvage`]    | records that only a former primary site had                                 |
@@ -63,6 +64,7 @@ pub mod staging;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod timeline;
 pub mod transfer;
 mod uncommitted;
 

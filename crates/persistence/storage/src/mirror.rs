@@ -75,7 +75,7 @@ pub(crate) fn is_mirrored(key: &str) -> bool {
 /// Where the mirror, or a metadata store, is in its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// How often the metadata store was bootstrapped before.
+    /// The timeline that the last bootstrap began; 0 before the first.
     pub timeline: u64,
     /// The newest revision that is known.
     pub revision: u64,
@@ -88,17 +88,8 @@ impl Position {
     /// The store is unreachable, or the number of the timeline is damaged.
     pub async fn of(meta: &dyn MetaStore) -> Result<Self, MetaError> {
         let found = meta.range(TIMELINE).await?;
-        let timeline = match found.items.iter().find(|item| item.key == TIMELINE) {
-            None => 0,
-            Some(item) => {
-                let text = std::str::from_utf8(&item.value).ok();
-                let timeline = text.and_then(|text| text.parse().ok());
-                timeline.ok_or_else(|| MetaError::Damaged {
-                    what: TIMELINE.to_owned(),
-                    problem: "it is not a number".to_owned(),
-                })?
-            }
-        };
+        let stored = found.items.iter().find(|item| item.key == TIMELINE);
+        let timeline = crate::timeline::of_last_bootstrap(stored.map(|item| &item.value))?;
         Ok(Self {
             timeline,
             revision: found.revision,
@@ -172,23 +163,32 @@ impl Mirror {
         }
     }
 
-    /// Begins a timeline above all earlier ones, and returns its number. From then on no change of an
+    /// Begins a timeline above `parent` and all others, and returns its number. From then on no change of an
     /// earlier timeline is acknowledged any more: the writer of one checks for this before it returns.
     ///
     /// # Errors
     /// The object store is unreachable.
-    pub async fn begin_timeline(&self) -> Result<u64, StorageError> {
+    pub async fn begin_timeline(&self, parent: u64) -> Result<u64, StorageError> {
         let listed = self.store.list_named(names::FOLDER).await?;
         let last = listed
             .iter()
             .filter_map(|name| names::timeline_of(name))
             .max();
-        let timeline = last.map_or(1, |last| last + 1);
+        let next = last.map_or(1, |last| last + 1);
+        let timeline = next.max(
+            crate::timeline::highest_used(&self.store)
+                .await?
+                .max(parent)
+                + 1,
+        );
         let note =
             "The metadata were made again from here on. Changes of earlier eras are refused.\n";
-        self.store
-            .put_named(&names::begun(timeline), Bytes::from_static(note.as_bytes()))
-            .await?;
+        // Writers look for the number after that of their bootstrap, even if seedings have used it.
+        for begun in std::collections::BTreeSet::from([next, timeline]) {
+            self.store
+                .put_named(&names::begun(begun), Bytes::from_static(note.as_bytes()))
+                .await?;
+        }
         Ok(timeline)
     }
 

@@ -64,6 +64,7 @@ use crate::{
     archive::{Archive, ArchivedRecord},
     history::History,
     mirror::Position,
+    timeline::Timeline,
 };
 
 pub use claim::location;
@@ -142,7 +143,9 @@ struct Session<'s> {
     mirror: Mirror,
     history: History,
     cluster: String,
-    timeline: u64,
+    timeline: Timeline,
+    /// The timeline of the mirror, which only a bootstrap changes.
+    mirror_timeline: u64,
     /// Held until the second bucket has a change, so that nobody sees the state ahead of it.
     state: Mutex<State>,
     records: parking_lot::Mutex<BTreeMap<ChannelId, Arc<Records>>>,
@@ -190,13 +193,24 @@ impl SecondBucket {
         let timeline = history.timeline().await?;
         let revision = present.revision;
         let position = before.as_ref().map(|before| before.position);
-        if position > Some(Position { timeline, revision }) {
+        let mirror_timeline = Position::of(&*self.meta).await?.timeline;
+        let parent = before
+            .as_ref()
+            .map(|it| Timeline::from_keys(&it.keys))
+            .transpose()?;
+        if position
+            > Some(Position {
+                timeline: mirror_timeline,
+                revision,
+            })
+            || parent.is_some_and(|it| it.number > timeline.number)
+        {
             return Err(claim::has_more("schemas"));
         }
-        // In an earlier timeline it may have what this server has lost, and so has never salvaged.
+        // From before a bootstrap it may have what this server has lost, and so has never salvaged.
         let forks = match before
             .as_ref()
-            .filter(|it| it.position.timeline == timeline)
+            .filter(|it| it.position.timeline == mirror_timeline)
         {
             Some(before) => rewind::forks(&before.keys, &present, &self.channels.now())?,
             None => BTreeMap::new(),
@@ -208,18 +222,25 @@ impl SecondBucket {
             history,
             cluster,
             timeline,
+            mirror_timeline,
             state: Mutex::new(State::new(before.map(|before| before.keys))),
             records: parking_lot::Mutex::default(),
             copied_keys: parking_lot::Mutex::default(),
         };
+        let mut earlier = parent.filter(|it| it.number < timeline.number);
+        if let Some(seeded) =
+            earlier.take_if(|_| position.is_some_and(|at| at.timeline == mirror_timeline))
+        {
+            Box::pin(session.follow_seeding(seeded, &forks)).await?;
+        } else {
+            Box::pin(session.truncate_archives(&forks)).await?;
+        }
         if !forks.is_empty() {
             Box::pin(session.rewind(&forks, &present)).await?;
             files = Files::find(&session.second).await?;
         }
         files.check_not_ahead(&present)?;
-        let earlier = position
-            .map(|at| at.timeline)
-            .filter(|earlier| *earlier < timeline);
+
         let channels = self.channels.now().into_iter();
         let opening = channels.map(|id| Records::open(&session, id, earlier, &present.items));
         let opening: Vec<_> = opening.collect();

@@ -22,7 +22,7 @@ use futures::StreamExt;
 use holdfast_runtime::{Backoff, MemoryKind, Shutdown};
 use holdfast_storage::{
     archive::{Archive, ArchivedRecord},
-    mirror::Position,
+    timeline::Timeline,
 };
 use holdfast_types::{Code, Failure, Lsn};
 use holdfast_wal::{WalEntry, WalError};
@@ -169,7 +169,7 @@ impl Archiver {
     async fn open(&self) -> Result<Archive, Failure> {
         let channel = &self.channel;
         let components = &channel.node.components;
-        let timeline = Position::of(&*components.meta).await?.timeline;
+        let timeline = Timeline::of(&*components.meta).await?;
         let archive = Archive::new(Arc::clone(&components.store), timeline, channel.id);
         let listing = components.store.unless_down(PATIENCE, archive.resume());
         let listing = listing.await?;

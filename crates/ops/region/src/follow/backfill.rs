@@ -209,16 +209,13 @@ impl Follower {
             && !copied.has_archive
         {
             let base = unless_lost(history.base(oldest).await.map_err(Failure::from))?;
-            let (topology, timeline) = (self.region.topology()?, history.timeline().await?);
+            let topology = self.region.topology()?;
             let group = topology.group(&self.copier.group);
             for channel in group
                 .map(|it| self.region.channels_of(it))
                 .unwrap_or_default()
             {
-                unless_lost(
-                    self.copy_archive(timeline, channel, base.checkpoint(channel))
-                        .await,
-                )?;
+                unless_lost(self.copy_archive(channel, base.checkpoint(channel)).await)?;
             }
             copied.has_archive = true;
         }
@@ -324,17 +321,12 @@ impl Follower {
     }
 
     /// Copies the records after `after` that neither the log nor the archive has here.
-    async fn copy_archive(
-        &self,
-        timeline: u64,
-        channel: ChannelId,
-        after: Lsn,
-    ) -> Result<(), Failure> {
+    async fn copy_archive(&self, channel: ChannelId, after: Lsn) -> Result<(), Failure> {
         let last = match self.region.wal.tail(channel, after.next()).await.map(drop) {
             Err(WalError::Trimmed { first }) => Lsn(first.0 - 1),
             logged => return Ok(logged?),
         };
-        let archive = Archive::new(Arc::clone(&self.region.store), timeline, channel);
+        let archive = self.copier.history().archive(channel).await?;
         for range in archive.list_from(after).await?.missing(after, last) {
             self.copy_records(&archive, channel, range).await?;
         }

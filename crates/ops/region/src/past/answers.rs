@@ -99,8 +99,7 @@ impl Region {
         if !(own.primary == theirs.me && own.term == group.term && is_in_step(&ours, own)) {
             self.as_primary(&group.name, group.term).await?;
         }
-        let timeline = self.history().timeline().await?;
-        let archive = Archive::new(Arc::clone(&self.store), timeline, channel).for_collections([]);
+        let archive = self.history().archive(channel).await?.for_collections([]);
         let mut reply = pb::ReplicatedRecords {
             channel: channel.0,
             first: request.first.max(1),

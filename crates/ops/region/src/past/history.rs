@@ -168,8 +168,7 @@ impl Copier {
         if last == Lsn(0) {
             return Ok(last);
         }
-        let timeline = self.history().timeline().await?;
-        let archive = Archive::new(Arc::clone(self.store()), timeline, channel);
+        let archive = self.history().archive(channel).await?;
         let Some(Ok(ours)) = archive.read(last).next().await else {
             return Ok(Lsn(0));
         };

@@ -7,15 +7,15 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    Txn, claim_from, keys,
+    FormatLevel, Txn, claim_from, keys,
     topology::{Freshness, Phase, Topology},
 };
 use holdfast_proto::admin as pb;
 use holdfast_storage::{
     ObjectPath,
     archive::{Archive, ArchivedRecord},
-    mirror::Position,
     staging::Staging,
+    timeline::{Seeding, Timeline},
 };
 use holdfast_stream_node::{LostChannel, append_records};
 use holdfast_types::{ChannelId, CollectionId, Epoch, Failure, Lsn, Timestamp};
@@ -45,6 +45,7 @@ impl Seeder<'_> {
         copier.copy_lacking(&files, &AtomicU64::new(0)).await?;
 
         let (topology, group) = (topology(self.catalog)?, &copier.group);
+        Box::pin(self.leave_lost_history(&seed)).await?;
         Box::pin(install_history(
             &copier.manifests,
             &topology,
@@ -77,12 +78,31 @@ impl Seeder<'_> {
         self.finish(&copier.group, &seed.base.topology).await
     }
 
+    /// Begins a timeline whose archive has only the records that the primary has too.
+    async fn leave_lost_history(&self, seed: &Seed) -> Result<(), Failure> {
+        let shared = seed.base.logs.iter().map(|log| {
+            (
+                ChannelId(log.channel),
+                Lsn(seed.past.shared.get(&log.channel).copied().unwrap_or(0)),
+            )
+        });
+        let seeding = Seeding {
+            topology: &seed.base.topology,
+            keys: &seed.base.keys,
+            manifests: seed.manifests.iter().map(|it| &it.manifest).collect(),
+            shared: shared.collect(),
+        };
+        if self.catalog.snapshot().format_level() == FormatLevel::V3 {
+            return self.truncate_archives(&seeding.shared).await;
+        }
+        Timeline::begin(&**self.meta, self.store, &seeding).await
+    }
+
     /// Replaces the logs of the group's channels by the staged records.
     async fn install_logs(&self, group: &str, seed: &Seed) -> Result<(), Failure> {
         let (staging, mut writers) = (Staging::new(self.store, group), BTreeMap::new());
         for log in &seed.base.logs {
-            let shared = seed.past.shared.get(&log.channel).copied().unwrap_or(0);
-            writers.insert(log.channel, self.reset_log(log, Lsn(shared)).await?);
+            writers.insert(log.channel, self.reset_log(log).await?);
         }
         for name in &seed.records {
             let staged = pb::StagedRecords::decode(staging.get(name).await?).map_err(damaged)?;
@@ -103,12 +123,8 @@ impl Seeder<'_> {
         Ok(())
     }
 
-    /// Discards the log of a channel, and its archive after `shared`. Its next record is the first of `log`.
-    async fn reset_log(
-        &self,
-        log: &pb::ReplicatedLog,
-        shared: Lsn,
-    ) -> Result<Box<dyn WalWriter>, Failure> {
+    /// Discards the log of a channel. Its next record is the first of `log`.
+    async fn reset_log(&self, log: &pb::ReplicatedLog) -> Result<Box<dyn WalWriter>, Failure> {
         let (id, before) = (ChannelId(log.channel), Lsn(log.before));
         let topology = topology(self.catalog)?;
         let lowest = topology.first_epoch(topology.group_of(id));
@@ -128,10 +144,7 @@ impl Seeder<'_> {
         .into_iter();
         let start = start.fold(Txn::new(), |txn, (key, value)| txn.put(key, value));
         self.meta.txn(start).await.map(drop)?;
-        let timeline = Position::of(&**self.meta).await?.timeline;
-        Archive::new(Arc::clone(self.store), timeline, id)
-            .truncate(shared)
-            .await?;
+
         Ok(self.wal.reset(id, epoch, before).await?)
     }
 

@@ -1,7 +1,7 @@
 //! The older records at a site that was seeded: it keeps those that its primary has too, and gets the
 //! others from there.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use holdfast_types::Lsn;
 
@@ -80,7 +80,10 @@ impl Archive {
                 && name.timeline == self.timeline
                 && end > last
             {
-                let parent = Self::new(Arc::clone(&self.store), parent, self.channel);
+                let parent = Self {
+                    timeline: parent,
+                    ..self.clone()
+                };
                 parent.fork(self.timeline, last).await?;
             }
         }
@@ -97,8 +100,11 @@ impl Archive {
             return Ok(());
         };
         // The owner may be filling that folder, and a new one after it would hide the archive's end.
-        let folders = self.overview().await?.folders;
-        let folder = (folders.iter()).rfind(|it| it.timeline == self.timeline && it.start <= first);
+        let overview = self.overview().await?;
+        let folder = overview
+            .history(self.timeline)
+            .into_iter()
+            .rfind(|it| it.start <= first);
         let start = folder.map_or(Lsn(1), |it| it.start);
         self.put_into(start, records).await
     }
@@ -109,8 +115,11 @@ mod tests {
     use futures::TryStreamExt;
     use holdfast_types::{ChannelId, Epoch};
 
+    use std::sync::Arc;
+
     use super::*;
     use crate::Store;
+    use crate::timeline::Timeline;
 
     fn records(range: RangeInclusive<u64>, payload: &'static [u8]) -> Vec<ArchivedRecord> {
         let record = |lsn| ArchivedRecord {
@@ -126,7 +135,13 @@ mod tests {
         for last in 0..=9 {
             let folder = tempfile::tempdir().unwrap();
             let store = Arc::new(Store::open_local(folder.path()).unwrap());
-            let open = |timeline| Archive::new(Arc::clone(&store), timeline, ChannelId(0));
+            let open = |timeline| {
+                Archive::new(
+                    Arc::clone(&store),
+                    Timeline::anonymous(timeline),
+                    ChannelId(0),
+                )
+            };
             open(1).put(records(1..=3, b"old")).await.unwrap();
             open(1).fork(2, Lsn(2)).await.unwrap();
             open(2).put(records(3..=5, b"old")).await.unwrap();
@@ -150,7 +165,7 @@ mod tests {
     async fn lost_records_are_replaced_while_new_ones_are_archived() {
         let folder = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open_local(folder.path()).unwrap());
-        let open = || Archive::new(Arc::clone(&store), 1, ChannelId(0));
+        let open = || Archive::new(Arc::clone(&store), Timeline::anonymous(1), ChannelId(0));
         open().put(records(1..=2, b"kept")).await.unwrap();
         let mixed = [records(3..=3, b"kept"), records(4..=5, b"lost")];
         open().put(mixed.concat()).await.unwrap();

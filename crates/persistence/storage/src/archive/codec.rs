@@ -8,19 +8,24 @@ use holdfast_types::{ChannelId, CollectionId, Epoch, Lsn, ShardId, Timestamp};
 
 use super::{ArchivedRecord, FlushMark};
 use crate::envelope;
+use crate::timeline::ServerId;
 
 const RECORDS_MAGIC: [u8; 4] = *b"HFAR";
 const MARK_MAGIC: [u8; 4] = *b"HFAM";
 const FORMAT_VERSION: u32 = 1;
+/// The version of a file of records that begins with the id of its server.
+const SERVER_VERSION: u32 = 2;
 
 /// Bytes before the first record of a file.
-const HEAD_BYTES: usize = 4 + 8 + 8;
+const HEAD_BYTES: usize = size_of::<ServerId>() + 4 + 8 + 8;
 /// Bytes before the payload of each record.
 const RECORD_HEAD_BYTES: usize = 8 + 4;
 
 /// A file of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordFile {
+    /// The server that wrote it. A file of version 1 names none.
+    pub server: Option<ServerId>,
     /// The channel.
     pub channel: ChannelId,
     /// The timeline in which it was written.
@@ -39,6 +44,7 @@ pub fn encode_records(file: &RecordFile) -> Bytes {
     let sizes = sizes.map(|record| RECORD_HEAD_BYTES + record.payload.len());
     let mut out = Vec::with_capacity(HEAD_BYTES + sizes.sum::<usize>());
     let mut next = file.records[0].lsn;
+    out.extend(file.server.iter().flatten());
     out.put_u32_le(file.channel.0);
     out.put_u64_le(file.timeline);
     out.put_u64_le(next.0);
@@ -50,7 +56,11 @@ pub fn encode_records(file: &RecordFile) -> Bytes {
         out.put_slice(&record.payload);
         next = next.next();
     }
-    envelope::seal(RECORDS_MAGIC, FORMAT_VERSION, &out)
+    envelope::seal(
+        RECORDS_MAGIC,
+        file.server.map_or(FORMAT_VERSION, |_| SERVER_VERSION),
+        &out,
+    )
 }
 
 /// Reads a file. The records share memory with `bytes`.
@@ -58,7 +68,15 @@ pub fn encode_records(file: &RecordFile) -> Bytes {
 /// # Errors
 /// A message that says what is wrong.
 pub fn decode_records(bytes: &Bytes) -> Result<RecordFile, String> {
-    let mut rest = envelope::open(RECORDS_MAGIC, FORMAT_VERSION, bytes)?;
+    let version = envelope::claimed_version(bytes)
+        .unwrap_or(0)
+        .clamp(FORMAT_VERSION, SERVER_VERSION);
+    let mut rest = envelope::open(RECORDS_MAGIC, version, bytes)?;
+    let server = (version == SERVER_VERSION).then(|| rest.try_get_u128());
+    let server = server
+        .transpose()
+        .map_err(cut_short)?
+        .map(u128::to_be_bytes);
     let channel = ChannelId(rest.try_get_u32_le().map_err(cut_short)?);
     let timeline = rest.try_get_u64_le().map_err(cut_short)?;
     let mut lsn = Lsn(rest.try_get_u64_le().map_err(cut_short)?);
@@ -81,6 +99,7 @@ pub fn decode_records(bytes: &Bytes) -> Result<RecordFile, String> {
         lsn = lsn.next();
     }
     Ok(RecordFile {
+        server,
         channel,
         timeline,
         records,

@@ -231,6 +231,7 @@ mod tests {
     use holdfast_types::{ChannelId, Epoch};
 
     use super::*;
+    use crate::timeline::Timeline;
     use crate::{Store, archive::FlushMark};
 
     #[tokio::test]
@@ -238,7 +239,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let archive = Archive::new(
             Arc::new(Store::open_local(dir.path()).unwrap()),
-            1,
+            Timeline::anonymous(1),
             ChannelId(0),
         );
         let record = |n: u64| {

@@ -8,6 +8,7 @@ use holdfast_types::Lsn;
 
 use super::{Archive, ArchiveError, ArchivedRecord, Listing, codec, compute, listing::File};
 use crate::StorageError;
+use crate::timeline::check_server;
 
 /// Maximum files that are read concurrently.
 const READS: usize = 32;
@@ -122,6 +123,8 @@ impl Archive {
         let bytes = self.store.get_named(&name).await?;
         let decoded = compute(&name, bytes.len(), move || codec::decode_records(&bytes)).await?;
         let mut found = decoded.map_err(|problem| StorageError::damaged(&name, problem))?;
+        check_server(self.server, found.server)
+            .map_err(|problem| StorageError::damaged(&name, problem))?;
         let span = (
             found.records[0].lsn,
             found.records[found.records.len() - 1].lsn,

@@ -7,12 +7,13 @@ use holdfast_types::CollectionId;
 use proptest::prelude::*;
 
 use super::*;
+use crate::timeline::Timeline;
 
 const CHANNEL: ChannelId = ChannelId(3);
 
 fn archive(dir: &tempfile::TempDir, timeline: u64) -> Archive {
     let store = Arc::new(Store::open_local(dir.path()).unwrap());
-    Archive::new(store, timeline, CHANNEL)
+    Archive::new(store, Timeline::anonymous(timeline), CHANNEL)
 }
 
 /// Records that name the timeline in which they were appended.
@@ -79,6 +80,7 @@ async fn objects(archive: &Archive) -> Vec<String> {
 fn version_1_is_read_and_written_as_these_bytes() {
     let hex = |bytes: &Bytes| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let file = RecordFile {
+        server: None,
         channel: CHANNEL,
         timeline: 2,
         records: records(2, 5..=6),
@@ -141,7 +143,8 @@ async fn a_timeline_has_the_records_of_earlier_ones_only_up_to_its_fork() {
     first.put_mark(&mark(7)).await.unwrap();
     assert_eq!(read(&second, 1).await, (Vec::new(), None));
     first.fork(given_up.timeline, Lsn(2)).await.unwrap();
-    let newest = async || Archive::newest(Arc::clone(&first.store), 0, CHANNEL).await;
+    let newest =
+        async || Archive::newest(Arc::clone(&first.store), Timeline::anonymous(0), CHANNEL).await;
     assert_eq!(newest().await.unwrap().timeline, 0);
     first.fork(second.timeline, Lsn(5)).await.unwrap();
     put(&second, [6..=7]).await;
@@ -275,7 +278,7 @@ proptest! {
             let (dir, objects) = (tempfile::tempdir().unwrap(), object_store::memory::InMemory::new());
             let cache = crate::CacheOptions { folder: dir.path().to_owned(), bytes_max: 1 << 20 };
             let store = Store::new(Arc::new(objects), &cache).unwrap();
-            let archive = Archive::new(Arc::new(store), 0, CHANNEL);
+            let archive = Archive::new(Arc::new(store), Timeline::anonymous(0), CHANNEL);
             let (mut stored, mut unneeded) = (std::collections::BTreeSet::new(), 0);
             for (first, more, clean_up) in steps {
                 put(&archive, [first..=first + more]).await;

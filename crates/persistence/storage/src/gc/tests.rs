@@ -419,7 +419,7 @@ async fn metadata_that_were_bootstrapped_elsewhere_delete_nothing() {
     world.commit(vec![world.upload(1).await], 0).await;
     world.upload(2).await; // never committed
     let mirror = crate::Mirror::new(Arc::clone(world.manifests.store()));
-    mirror.begin_timeline().await.unwrap();
+    mirror.begin_timeline(0).await.unwrap();
     let mut collector = world.collector();
     for seconds in [150, 400, 650] {
         let report = collector.run_once(world.now(seconds)).await.unwrap();

@@ -12,6 +12,7 @@ use holdfast_types::{Code, Coded, CollectionId, Timestamp};
 use tokio::sync::OnceCell;
 
 use super::{Entry, History, Kind, Listing, Subject};
+use crate::timeline::Timeline;
 use crate::{Manifests, manifests::LoadError};
 
 /// Objects that are read concurrently.
@@ -104,7 +105,7 @@ impl fmt::Display for Hole {
 
 impl History {
     /// The history of a timeline that the metadata have left.
-    pub(crate) fn of_timeline(manifests: Arc<Manifests>, timeline: u64) -> Self {
+    pub(crate) fn of_timeline(manifests: Arc<Manifests>, timeline: Timeline) -> Self {
         Self {
             timeline: OnceCell::from(timeline),
             ..Self::new(manifests)
@@ -176,7 +177,7 @@ impl History {
             };
             let at = entry.ts.to_utc();
             Hole {
-                name: entry.name(timeline),
+                name: entry.name(timeline.number),
                 subject,
                 problem: format!("the history of {of} has a hole at {at}: {error}"),
             }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{CollectionId, DatabaseId, Timestamp};
 
 /// The folder of all of them.
-pub(super) const FOLDER: &str = "history";
+pub(crate) const FOLDER: &str = "history";
 
 const MINUTE_MS: u64 = 60_000;
 /// Of the bases that are older than one of these periods, the last of each such period stays.

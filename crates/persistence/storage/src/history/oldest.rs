@@ -44,7 +44,7 @@ impl History {
         let (store, timeline) = (self.manifests.store(), self.timeline().await?);
         for copy in store.list_named(COPIES).await? {
             let base = copy.split_once('/').unwrap_or_default().1;
-            if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == timeline)
+            if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == timeline.number)
                 && !store.has_named(base).await?
                 && store.has_named(&copy).await?
             {
@@ -89,15 +89,16 @@ impl History {
     }
 
     async fn intact(&self, name: &str) -> Result<Option<Bytes>, LoadError> {
+        let timeline = self.timeline().await?;
         match self.manifests.store().get_named(name).await {
             Err(error) if error.code() == Code::Corrupt => Ok(None),
-            read => Ok(Some(read?).filter(|bytes| decode(bytes).is_ok())),
+            read => Ok(Some(read?).filter(|bytes| decode(timeline, bytes).is_ok())),
         }
     }
 
     /// The name of a base, and that of its copy.
     async fn names_of(&self, entry: Entry) -> Result<(String, String), LoadError> {
-        let base = entry.name(self.timeline().await?);
+        let base = entry.name(self.timeline().await?.number);
         let copy = format!("{COPIES}/{base}");
         Ok((base, copy))
     }

@@ -267,7 +267,10 @@ impl History {
             .fold(Txn::new(), |txn, item| txn.delete(item.key));
         self.commit(forgetting).await?;
         let (timeline, store) = (self.timeline().await?, self.manifests.store());
-        let kept: BTreeSet<String> = kept.iter().map(|entry| entry.name(timeline)).collect();
+        let kept: BTreeSet<String> = kept
+            .iter()
+            .map(|entry| entry.name(timeline.number))
+            .collect();
         Ok(store.delete_folder_except(FOLDER, &kept).await?)
     }
 }

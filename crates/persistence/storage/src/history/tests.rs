@@ -49,8 +49,8 @@ fn names_and_bytes_are_as_documented() {
         ("c".to_owned(), None),
     ];
     let golden = Bytes::from_static(GOLDEN);
-    assert_eq!(encode(2, &keys), golden);
-    assert_eq!(decode(&golden).unwrap(), keys);
+    assert_eq!(encode(Timeline::anonymous(2), &keys), golden);
+    assert_eq!(decode(Timeline::anonymous(2), &golden).unwrap(), keys);
 }
 
 const GOLDEN: &[u8] = b"HFHS\x01\x00\x00\x00\x0f\x00\x00\x00\x00\x00\x00\x00\xf2\xd1\x7a\xf6\

@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{Base, Entry, FOLDER, Kind, Listing, decode, encode};
-use crate::{StorageError, Store};
+use crate::{StorageError, Store, timeline::Timeline};
 
 /// Objects that are copied concurrently.
 const COPIES: usize = 32;
@@ -15,25 +15,25 @@ const COPIES: usize = 32;
 /// The store is unreachable. What was copied until then is a shorter history.
 pub(crate) async fn carry_over(
     store: &Store,
-    from: u64,
+    from: Timeline,
     to: u64,
     is_valid: impl Fn(&Base) -> bool + Sync,
 ) -> Result<(), StorageError> {
-    let listing = Listing::new(from, store.list_named(FOLDER).await?);
+    let listing = Listing::new(from.number, store.list_named(FOLDER).await?);
     let is_full = |entry: &Entry| entry.kind == Kind::Base(None);
     let (bases, others): (Vec<Entry>, Vec<Entry>) = listing.entries().partition(is_full);
     let is_valid = &is_valid;
     // The bases come last, because the history begins with the oldest one.
     for entries in [others, bases] {
         let copies = entries.into_iter().map(|entry| async move {
-            let bytes = store.get_named(&entry.name(from)).await?;
-            let bytes = match decode(&bytes) {
+            let bytes = store.get_named(&entry.name(from.number)).await?;
+            let bytes = match decode(from, &bytes) {
                 Ok(keys) => {
                     let base = is_full(&entry).then(|| Base::from_keys(keys.clone()));
                     if matches!(base, Some(Ok(base)) if !is_valid(&base)) {
                         return Ok(());
                     }
-                    encode(to, &keys)
+                    encode(Timeline { number: to, ..from }, &keys)
                 }
                 // It stays damaged, so that the moments that need it are refused.
                 Err(_) => bytes,

@@ -27,6 +27,7 @@ use crate::{
     mirror::bootstrap::write,
     parked::ParkedEntry,
     paths::{FOLDERS, ObjectName},
+    timeline::LostManifests,
 };
 
 /// Shards whose manifests are read concurrently.
@@ -40,6 +41,7 @@ const MANIFESTS: &str = "man";
 #[derive(Default)]
 struct Objects {
     sizes: HashMap<ObjectPath, u64>,
+    lost: LostManifests,
     /// Whether hashes are compared too.
     verifies: bool,
     /// Those that were read, and what is wrong with each.
@@ -121,22 +123,20 @@ pub(crate) struct FirstManifest {
 /// # Errors
 /// The store is unreachable.
 pub(crate) async fn find(store: &Store) -> Result<FoundManifests, StorageError> {
-    find_some(store, None, false).await
+    find_some(store, None, false, LostManifests::default()).await
 }
 
-/// Like [`find`], and reads every byte, so that a damaged object counts like a missing one.
-pub(crate) async fn find_verified(store: &Store) -> Result<FoundManifests, StorageError> {
-    find_some(store, None, true).await
-}
-
-/// Like [`find`], but reads the manifests of these shards only.
-async fn find_some(
+/// Like [`find`], for some shards or all. If it `verifies`, it reads every byte, so that a damaged object
+/// counts like a missing one.
+pub(crate) async fn find_some(
     store: &Store,
     shards: Option<&BTreeSet<ShardId>>,
     verifies: bool,
+    lost: LostManifests,
 ) -> Result<FoundManifests, StorageError> {
     let mut objects = Objects {
         verifies,
+        lost,
         ..Objects::default()
     };
     let mut versions: BTreeMap<ShardId, BTreeMap<ManifestVersion, Vec<ObjectPath>>> =
@@ -236,7 +236,7 @@ async fn ahead(
     if known.is_empty() {
         return Ok((Vec::new(), 0));
     }
-    let found = find_some(store, Some(&known), false).await?;
+    let found = find_some(store, Some(&known), false, LostManifests::of(meta).await?).await?;
     let current = pointers(meta).await?;
     let ahead = found.shards.into_iter().filter_map(|(shard, found)| {
         let pointer = current.get(&shard).copied().unwrap_or(ManifestVersion(0));
@@ -384,7 +384,7 @@ async fn find_shard(
     Ok(found)
 }
 
-/// Reads a manifest. `None` if it was deleted since it was listed.
+/// Reads a manifest. `None` if it was deleted since it was listed, or belongs to a lost history.
 async fn load(
     store: &Store,
     path: &ObjectPath,
@@ -420,6 +420,7 @@ async fn load(
         has_rows: false,
     };
     let checked = match codec::decode_manifest(&bytes) {
+        Ok(read) if objects.lost.contains(&read) => return Ok(None),
         Ok(read) if (read.shard, read.version, read.epoch) == (shard, version, epoch) => {
             objects.verify(store, &read).await?;
             let check = |object: &ObjectInfo| check_object(object, objects);

@@ -37,6 +37,7 @@ use crate::{
         found::{self, FoundManifests},
     },
     paths, second_bucket,
+    timeline::{LostManifests, Timeline},
 };
 
 use definitions::Definitions;
@@ -67,6 +68,8 @@ pub struct Recovered {
     verifies: bool,
     /// The timeline that begins with these metadata.
     timeline: u64,
+    /// The timeline in which the archive and the history were left.
+    parent: Timeline,
     origin: Origin,
     found: FoundManifests,
     /// The definitions, and a catalog over them.
@@ -111,7 +114,7 @@ impl Recovered {
     /// # Errors
     /// The object store is unreachable.
     pub async fn archive(&self, channel: ChannelId) -> Result<Archive, StorageError> {
-        Archive::newest(Arc::clone(&self.store), self.mirrored.timeline, channel).await
+        Archive::newest(Arc::clone(&self.store), self.parent, channel).await
     }
 
     /// Makes the records of [`Self::archive`] up to `last` a part of the new timeline, and discards the
@@ -126,7 +129,7 @@ impl Recovered {
     /// The history as it was left.
     fn history(&self) -> History {
         let manifests = crate::Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
-        History::of_timeline(Arc::new(manifests), self.mirrored.timeline)
+        History::of_timeline(Arc::new(manifests), self.parent)
     }
 
     /// Expects no manifest of a restored shard whose first rows were lost in a failover. Some of its
@@ -197,7 +200,7 @@ impl Recovered {
                 Some(lsn) <= covered.max(logs.get(&channel).map(|log| log.last))
             })
         };
-        history::carry_over(&self.store, self.mirrored.timeline, self.timeline, is_valid).await
+        history::carry_over(&self.store, self.parent, self.timeline, is_valid).await
     }
 }
 
@@ -259,14 +262,15 @@ impl Mirror {
         // Before anything is changed.
         FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
         let was_second = second_bucket::promote(&self.store).await?;
-        let timeline = self.begin_timeline().await?;
+        let timeline = self
+            .begin_timeline(Timeline::from_keys(&before.keys)?.number)
+            .await?;
         let Some(mirrored) = self.read().await? else {
             return Ok(None);
         };
-        let found = match self.verifies {
-            true => found::find_verified(&self.store).await?,
-            false => found::find(&self.store).await?,
-        };
+        let parent = Timeline::from_keys(&mirrored.keys)?;
+        let lost = LostManifests::from_keys(&mirrored.keys)?;
+        let found = found::find_some(&self.store, None, self.verifies, lost).await?;
         let mut all = mirrored.keys;
         let log_nodes = all.extract_if(.., |key, _| key.starts_with(LOG_NODES));
         let log_nodes = log_nodes.collect();
@@ -320,6 +324,7 @@ impl Mirror {
             was_second,
             verifies: self.verifies,
             timeline,
+            parent,
             found,
             meta,
             catalog,

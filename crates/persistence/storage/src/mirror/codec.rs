@@ -39,6 +39,7 @@ pub(super) fn encode(keys: &Keys) -> Bytes {
         timeline: position.timeline,
         revision: position.revision,
         is_complete: *is_complete,
+        server: Bytes::new(),
         keys: keys
             .iter()
             .map(|change| wire::Key {
@@ -60,6 +61,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Keys, String> {
         revision,
         is_complete,
         keys,
+        server: _,
     } = wire::Keys::decode(payload).map_err(|e| e.to_string())?;
     let keys = keys.into_iter().map(|key| {
         let wire::Key {

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     history::{self, Kind},
     mirror::Position,
+    timeline::Timeline,
 };
 
 /// Maximum transactions that share one object.
@@ -33,13 +34,13 @@ impl Session<'_> {
     pub(super) async fn catch_up(
         &self,
         present: Range,
-        earlier: Option<u64>,
+        earlier: Option<Timeline>,
     ) -> Result<(), Failure> {
         if let Some(earlier) = earlier {
-            history::carry_over(&self.second, earlier, self.timeline, |_| true).await?;
+            history::carry_over(&self.second, earlier, self.timeline.number, |_| true).await?;
         }
         let newest = self.history.list().await?.newest();
-        let (timeline, revision) = (self.timeline, present.revision);
+        let (timeline, revision) = (self.mirror_timeline, present.revision);
         let state = &mut *self.state.lock().await;
         let puts = state.jump(present, newest, self.parts.now());
         self.put_history(&puts).await?;
@@ -85,7 +86,7 @@ impl Session<'_> {
             }
             progress.waiting(Lane::Definitions, Some(since));
             objects = (objects + 1) % CHANGES_MAX;
-            let (timeline, mut pause) = (self.timeline, BACKOFF);
+            let (timeline, mut pause) = (self.mirror_timeline, BACKOFF);
             loop {
                 let putting = async {
                     self.put_history(&puts).await?;

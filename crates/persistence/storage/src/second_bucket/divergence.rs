@@ -33,7 +33,10 @@ impl Session<'_> {
         last: Lsn,
     ) -> Result<(), Failure> {
         // The server deletes its record after the recovery window, so a marker keeps the result.
-        let marker = format!("second-bucket.diverged/{}.{channel}.{last}", self.timeline);
+        let marker = format!(
+            "second-bucket.diverged/{}.{channel}.{last}",
+            self.timeline.number
+        );
         match self.compare_record(channel, last).await? {
             Comparison::Same => return Ok(()),
             _ if self.second.has_named(&marker).await? => {}

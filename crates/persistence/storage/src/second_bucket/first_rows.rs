@@ -84,7 +84,9 @@ impl Session<'_> {
             if entry.kind == Kind::Purge(id) {
                 // It may also stand for the files of a later base.
                 files.owed.search_again();
-                self.second.delete_named(&entry.name(self.timeline)).await?;
+                self.second
+                    .delete_named(&entry.name(self.timeline.number))
+                    .await?;
             }
         }
         Ok(())

@@ -37,7 +37,7 @@ impl Session<'_> {
         let listing = self.history.prune(listing, Some(horizon), self.parts.now());
         let listing = listing.await?;
         Box::pin(self.history.copy_oldest_base()).await;
-        self.mirror.delete_old(self.timeline).await?;
+        self.mirror.delete_old(self.mirror_timeline).await?;
         // Until the first base, nothing is known to be complete.
         let Some(oldest) = listing.oldest_base() else {
             return Ok(());

@@ -22,6 +22,7 @@ use super::{BACKOFF, Lane, Session, claim, progress::count_gap, state};
 use crate::{
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
     imported,
+    timeline::Timeline,
 };
 
 /// Time between two questions to the owner.
@@ -88,7 +89,7 @@ impl Records {
     pub(super) async fn open(
         session: &Session<'_>,
         channel: ChannelId,
-        earlier: Option<u64>,
+        earlier: Option<Timeline>,
         present: &[Versioned],
     ) -> Result<(ChannelId, Arc<Self>), Failure> {
         let (store, timeline) = (session.parts.manifests.store(), session.timeline);
@@ -99,7 +100,7 @@ impl Records {
             if last > first.list().await?.fork() {
                 return Err(claim::has_more(&format!("records of channel {channel}")));
             }
-            old.fork(timeline, last).await?;
+            old.fork(timeline.number, last).await?;
         }
         let second = Archive::new(Arc::clone(&session.second), timeline, channel);
         let listing = second.list().await?;

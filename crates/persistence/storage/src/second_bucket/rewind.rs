@@ -1,8 +1,8 @@
 //! Lets the second bucket of a site that has lost a failover follow the history that has won.
 //!
 //! The site has salvaged what only it had, and was seeded. So its records and manifests have positions
-//! and versions under which the second bucket has others. Those are deleted; the time before the fork
-//! stays. The definitions are written afterwards, so an interrupted attempt is repeated.
+//! and versions under which the second bucket has others. The records stay behind in the former
+//! timeline, and the manifests are deleted. The definitions are written afterwards, so an interrupted attempt is repeated.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -24,6 +24,7 @@ use crate::{
     archive::Archive,
     manifests,
     paths::{self, ObjectName},
+    timeline::Timeline,
 };
 
 /// For each channel whose history was replaced, a record that both histories have.
@@ -83,7 +84,41 @@ fn was_seeded(me: SiteId, was: &Group, is: &Group) -> bool {
 }
 
 impl Session<'_> {
-    /// Deletes what the second bucket has after these forks.
+    /// Continues the archive and the history of `parent` in the timeline that a seeding has begun.
+    pub(super) async fn follow_seeding(
+        &self,
+        parent: Timeline,
+        forks: &Forks,
+    ) -> Result<(), Failure> {
+        for channel in self.parts.channels.now() {
+            let archive = Archive::new(Arc::clone(&self.second), parent, channel);
+            let last = archive.resume().await?.last();
+            archive
+                .fork(
+                    self.timeline.number,
+                    forks.get(&channel).map_or(last, |fork| last.min(*fork)),
+                )
+                .await?;
+        }
+        Ok(
+            crate::history::carry_over(&self.second, parent, self.timeline.number, |_| true)
+                .await?,
+        )
+    }
+
+    /// Deletes the records after these forks, for a site that has stayed in its timeline.
+    pub(super) async fn truncate_archives(&self, forks: &Forks) -> Result<(), Failure> {
+        for (channel, fork) in forks {
+            self.history
+                .archive(*channel)
+                .await?
+                .truncate(*fork)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the manifests and bases that the second bucket has after these forks.
     pub(super) async fn rewind(&self, forks: &Forks, present: &Range) -> Result<(), Failure> {
         let mut state = State::new(None);
         state.jump(present.clone(), Timestamp::ZERO, Timestamp::ZERO);
@@ -139,10 +174,7 @@ impl Session<'_> {
             diverged.extend(is_diverged.then_some(path));
         }
         self.delete_bases(forks, &diverged).await?;
-        for (channel, fork) in forks {
-            let archive = Archive::new(Arc::clone(&self.second), self.timeline, *channel);
-            archive.truncate(*fork).await?;
-        }
+
         tracing::warn!(
             ?forks,
             manifests = diverged.len(),
@@ -182,7 +214,9 @@ impl Session<'_> {
                     .values()
                     .any(|it| diverged.contains(&it.path))
             {
-                self.second.delete_named(&entry.name(self.timeline)).await?;
+                self.second
+                    .delete_named(&entry.name(self.timeline.number))
+                    .await?;
             }
         }
         Ok(())

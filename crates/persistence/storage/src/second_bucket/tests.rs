@@ -24,6 +24,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::timeline::Timeline;
 use crate::{
     CommitError, FileEntry, NextManifest, ObjectPath, SegmentEntry,
     history::Kind,
@@ -211,7 +212,11 @@ impl World {
             epoch: Epoch(1),
             payload: Bytes::from(lsn.to_string()),
         };
-        let archive = Archive::new(Arc::clone(self.parts.manifests.store()), 0, CHANNEL);
+        let archive = Archive::new(
+            Arc::clone(self.parts.manifests.store()),
+            Timeline::anonymous(0),
+            CHANNEL,
+        );
         if !is_lost {
             archive.put(vec![record]).await.unwrap();
         }
@@ -252,7 +257,7 @@ impl World {
 
     /// The positions of the records that the second bucket has from `first` on.
     async fn records(&self, first: u64) -> Vec<u64> {
-        let batches = Archive::new(self.second(), 0, CHANNEL).read(Lsn(first));
+        let batches = Archive::new(self.second(), Timeline::anonymous(0), CHANNEL).read(Lsn(first));
         let records: Vec<ArchivedRecord> = batches.try_concat().await.unwrap();
         records.iter().map(|record| record.lsn.0).collect()
     }
@@ -326,7 +331,9 @@ async fn only_its_own_retention_deletes() {
     assert_eq!(objects(second, "data").await.len(), 2);
     assert_eq!(objects(second, "man").await.len(), 1);
     assert_eq!(objects(second, "history").await.len(), 1);
-    let archive = Archive::new(world.second(), 0, CHANNEL).list().await;
+    let archive = Archive::new(world.second(), Timeline::anonymous(0), CHANNEL)
+        .list()
+        .await;
     assert_eq!(archive.unwrap().runs(), []);
 }
 
@@ -401,7 +408,11 @@ async fn check_gap_is_filled(world: &World) {
         epoch: Epoch(0),
         payload: Bytes::from("late"),
     };
-    let archive = Archive::new(Arc::clone(world.parts.manifests.store()), 0, CHANNEL);
+    let archive = Archive::new(
+        Arc::clone(world.parts.manifests.store()),
+        Timeline::anonymous(0),
+        CHANNEL,
+    );
     archive.backfill(vec![record]).await.unwrap();
     sleep(A_WHILE).await;
     assert_eq!(world.records(1).await, [1, 2, 3]);

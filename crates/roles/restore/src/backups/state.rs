@@ -12,6 +12,7 @@ use holdfast_meta::{
     CatalogSnapshot, CollectionMeta, DatabaseMeta, format_level::cluster_id_in, keys,
 };
 use holdfast_node_api::read::Guarantee;
+use holdfast_storage::mirror::Position;
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
 use holdfast_types::{
     Code, CollectionId, Failure, Timestamp,
@@ -62,10 +63,12 @@ impl RestoreService {
     pub(super) async fn server_id(&self) -> Result<String, Failure> {
         let stored = self.parts.manifests.meta().get(keys::CLUSTER_ID).await?;
         let cluster = stored.and_then(|it| cluster_id_in(&it.value));
-        let cluster = cluster.map_or(0, u128::from_be_bytes);
+        let cluster = cluster
+            .map(u128::from_be_bytes)
+            .ok_or_else(|| Failure::internal("the metadata store has no cluster id"))?;
         Ok(format!(
             "{cluster:032x}/{}",
-            self.window.history.timeline().await?
+            Position::of(self.parts.manifests.meta()).await?.timeline
         ))
     }
 

@@ -20,16 +20,6 @@ use super::{
     unless_damaged,
 };
 
-impl Target {
-    async fn archive(&self, channel: ChannelId) -> Result<Archive, Failure> {
-        Ok(Archive::new(
-            Arc::clone(&self.store),
-            self.history.timeline().await?,
-            channel,
-        ))
-    }
-}
-
 impl Pass<'_> {
     /// Adds the files that its records name to `imported`.
     pub(super) async fn scrub_archive(
@@ -38,7 +28,7 @@ impl Pass<'_> {
         channel: ChannelId,
         imported: &mut Vec<ObjectInfo>,
     ) -> Result<(), Failure> {
-        let archive = &target.archive(channel).await?;
+        let archive = &target.history.archive(channel).await?;
         let mut files = archive.list().await?.files_in_use();
         files.retain(|file| !self.was_read(&target.span_of_records(channel, *file), &file.name()));
         files.sort_by_key(|file| *file.positions().end());
@@ -123,6 +113,7 @@ impl Pass<'_> {
         for channel in channels {
             let mut batches = self
                 .first
+                .history
                 .archive(channel)
                 .await?
                 .read(base.checkpoint(channel).next());
@@ -231,6 +222,7 @@ impl Pass<'_> {
         let mut found = None;
         if let Some((other, name)) = self.other_in_step(target).await {
             let batch = other
+                .history
                 .archive(channel)
                 .await
                 .ok()?

@@ -36,7 +36,9 @@ impl Pass<'_> {
     pub(super) async fn scrub_mirror(&self, target: &Target) -> Result<(), Failure> {
         let (mirror, timeline) = (
             Mirror::new(Arc::clone(&target.store)),
-            target.history.timeline().await?,
+            Position::of(self.service.parts.manifests.meta())
+                .await?
+                .timeline,
         );
         let present = self.service.parts.manifests.meta().range("").await?;
         if mirror.verify(timeline, &present).await?.is_empty() {
@@ -81,7 +83,7 @@ impl Pass<'_> {
     async fn scrub_oldest_base(&self) -> Result<(), Failure> {
         let history = &self.first.history;
         if let Some(entry) = history.missing_base().await? {
-            let name = entry.name(history.timeline().await?);
+            let name = entry.name(history.timeline().await?.number);
             let is_back = self.request.repairs && history.restore_base(entry).await?;
             let problem = format!("the history has lost its beginning: object {name} is missing");
             self.note_other(

@@ -55,11 +55,7 @@ struct Sweep<'a> {
 
 impl RestoreService {
     pub(super) async fn archive_of(&self, channel: ChannelId) -> Result<Archive, Failure> {
-        Ok(Archive::new(
-            Arc::clone(&self.parts.store),
-            self.window.history.timeline().await?,
-            channel,
-        ))
+        Ok(self.window.history.archive(channel).await?)
     }
 
     /// Removes the records again that a repair has brought back to the archive of a channel.

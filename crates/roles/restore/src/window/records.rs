@@ -18,8 +18,7 @@ impl RestoreService {
         until: Timestamp,
     ) -> Result<Reader, Failure> {
         let end = self.parts.streams.point_of_channel(channel, until).await?;
-        let timeline = self.window.history.timeline().await?;
-        let archive = Archive::new(Arc::clone(&self.parts.store), timeline, channel);
+        let archive = self.window.history.archive(channel).await?;
         let after = wanted
             .iter()
             .map(|(_, after)| *after)

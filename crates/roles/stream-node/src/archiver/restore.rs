@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc};
 use futures::{Stream, TryStreamExt};
 use holdfast_storage::{
     archive::{Archive, ArchiveError, ArchivedRecord},
-    mirror::Position,
+    timeline::Timeline,
 };
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
 use holdfast_wal::{WalError, WalWriter};
@@ -20,7 +20,7 @@ use crate::{claim::Claim, node::Node};
 /// The archive does not go back to the end of the log, or one of them can't be read.
 pub(crate) async fn restore_log(id: ChannelId, node: &Node) -> Result<(), Failure> {
     let components = &node.components;
-    let timeline = Position::of(&*components.meta).await?.timeline;
+    let timeline = Timeline::of(&*components.meta).await?;
     let archive = Archive::new(Arc::clone(&components.store), timeline, id);
     let archived = archive.resume().await?.last();
     let logged = components.wal.committed(id).await;

@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use holdfast_meta::{Catalog, MemoryStore, MetaStore};
 use holdfast_node_api::write::{EncodedRows, WritePart, WriteRequest};
 use holdfast_runtime::{CpuPool, MemoryBudget, SystemClock};
+use holdfast_storage::timeline::Timeline;
 use holdfast_storage::{Manifests, Mirror, MirroredStore, Store, archive::Archive};
 use holdfast_types::{CollectionId, Lsn, ShardId, Timestamp, columns};
 use holdfast_wal::{LocalWal, Wal, WalError};
@@ -94,7 +95,11 @@ impl Owner {
     }
 
     pub(super) fn archive(&self) -> Archive {
-        Archive::new(Arc::clone(&self.node.components.store), 0, CHANNEL)
+        Archive::new(
+            Arc::clone(&self.node.components.store),
+            Timeline::anonymous(0),
+            CHANNEL,
+        )
     }
 
     /// The first folder of the archive's files.

@@ -23,6 +23,7 @@ use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
 use holdfast_runtime::{Clock, MemoryBudget, Shutdown};
 use holdfast_storage::archive::Archive;
+use holdfast_storage::timeline::Timeline;
 use holdfast_testkit::{Change, Fleet, Model, Rig, Settings, rows, until};
 use holdfast_types::{
     ChannelId, Code, CollectionId, Epoch, Failure, Timestamp,
@@ -622,7 +623,7 @@ async fn a_gap_in_the_archive_is_refused_by_name() {
     };
     let mut world = World::new(settings, 0).await;
     let store = Arc::clone(world.rig.manifests.store());
-    let archive = Archive::new(store, 0, ChannelId(0));
+    let archive = Archive::new(store, Timeline::anonymous(0), ChannelId(0));
     let archived = async |rig: &Rig, key| {
         rig.put(&[(key, 1)], 2, false).await.unwrap();
         let point = rig

@@ -18,7 +18,7 @@ use super::{BootstrapError, write};
 use crate::mirror::Mirror;
 
 /// Prefixes of keys that do not depend on collections. Their changes are never rolled back.
-const INDEPENDENT: [&str; 7] = [
+const INDEPENDENT: [&str; 8] = [
     keys::KEYRINGS,
     keys::DIVERGED_KEYRINGS,
     "access/",
@@ -26,6 +26,7 @@ const INDEPENDENT: [&str; 7] = [
     keys::FORMAT_LEVEL,
     keys::CLUSTER_ID,
     keys::TIMELINE,
+    keys::SEEDED_TIMELINE,
 ];
 
 /// Definitions in memory, and a catalog over them. The catalog has checked every value.

@@ -5,6 +5,7 @@ use prost::Message;
 
 use super::*;
 use crate::imported;
+use crate::timeline::Timeline;
 
 /// Archives the first record, and returns one of the missing files that it names.
 async fn import_and_purge(world: &World, shard: ShardId) -> ObjectPath {
@@ -27,7 +28,11 @@ async fn import_and_purge(world: &World, shard: ShardId) -> ObjectPath {
         epoch: Epoch(1),
         payload: Record { body }.encode_to_vec().into(),
     };
-    let archive = Archive::new(Arc::clone(world.parts.manifests.store()), 0, CHANNEL);
+    let archive = Archive::new(
+        Arc::clone(world.parts.manifests.store()),
+        Timeline::anonymous(0),
+        CHANNEL,
+    );
     archive.put(vec![record]).await.unwrap();
     world.server.last.store(1, Ordering::SeqCst);
     segment.files[0].object.path.clone()

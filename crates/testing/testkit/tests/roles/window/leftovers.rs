@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
 use holdfast_node_api::StreamNode;
+use holdfast_storage::timeline::Timeline;
 use holdfast_storage::{archive::Archive, paths::FOLDERS};
 use holdfast_testkit::until;
 use holdfast_types::Timestamp;
@@ -22,7 +23,11 @@ impl World {
         let mut ends = Vec::new();
         for channel in self.channels() {
             let point = self.rig.fleet.point_of_channel(channel, Timestamp::ZERO);
-            let archive = Archive::new(Arc::clone(self.rig.manifests.store()), 0, channel);
+            let archive = Archive::new(
+                Arc::clone(self.rig.manifests.store()),
+                Timeline::anonymous(0),
+                channel,
+            );
             ends.push((archive, point.await.unwrap().lsn));
         }
         let objects = self.rig.objects();
