@@ -12,12 +12,14 @@
 //! | `listing` | the names of the objects, and which may be deleted |
 //! | `inventory` | which objects must exist, and which do not      |
 //! | `upgrade` | the inventory of what earlier releases recorded    |
+//! | `beginning` | tells a lost history from a new one              |
 //! | `oldest`  | a second copy of the oldest base                   |
 //! | `sites`   | keeps the history of a standby site complete       |
 //! | `timelines`    | carries the history over into a later timeline          |
 //!
 //! **Invariant:** every change after the oldest base of all collections is there.
 
+mod beginning;
 mod inventory;
 mod listing;
 mod oldest;

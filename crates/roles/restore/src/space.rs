@@ -52,7 +52,7 @@ struct Passes {
 /// The moments that this coordinator has given up. Merges need not keep dead rows for them.
 #[derive(Clone, Debug, Default)]
 pub struct Trimmed {
-    all: Timestamp,
+    pub(crate) all: Timestamp,
     purged: HashMap<CollectionId, Timestamp>,
     /// When the last were given up, in monotonic time.
     at: Option<Duration>,

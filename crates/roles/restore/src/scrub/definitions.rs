@@ -97,9 +97,34 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Reports a recovery window that was lost with the store. It is not copied back from the second
+    /// bucket, because nothing says any more which of its moments were purged.
+    async fn scrub_beginning(&self) -> Result<(), Failure> {
+        let history = &self.first.history;
+        let Some(due) = history
+            .lost_since(self.service.first_wanted_moment())
+            .await?
+        else {
+            return Ok(());
+        };
+        if history.missing_base().await?.is_none() {
+            let problem = format!(
+                "the recovery window should reach back to {}, but the store has lost that history: restore what you \
+                 need of it at a standby site, or at a server that is bootstrapped from a copy of the second bucket; \
+                 then accept the loss with `holdfast store trim --keep {}s`",
+                due.to_utc(),
+                self.service.parts.recovery.window.as_secs()
+            );
+            self.note_other(&self.first, "history/".to_owned(), problem, None)
+                .await;
+        }
+        Ok(())
+    }
+
     pub(super) async fn scrub_history(&self, target: &Target) -> Result<(), Failure> {
         if !target.is_second {
             self.scrub_oldest_base().await?;
+            self.scrub_beginning().await?;
         }
         target.history.copy_oldest_base().await;
         let suspects = target.history.check().await?;

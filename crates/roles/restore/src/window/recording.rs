@@ -99,6 +99,7 @@ impl RestoreService {
     async fn protect_history(&self) -> Result<(), Failure> {
         let history = &self.window.history;
         history.copy_oldest_base().await;
+        self.note_beginning(&history.list().await?).await?;
         let changes = history
             .build_inventory(&self.parts.catalog.snapshot())
             .await?;

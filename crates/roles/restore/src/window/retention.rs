@@ -120,6 +120,9 @@ impl RestoreService {
         let horizons = kept.collections.values().filter_map(|it| it.horizon);
         let horizons: Vec<Timestamp> = horizons.chain(kept.default).collect();
         let loses_all = horizons.is_empty() && kept.listing.oldest_base().is_some();
+        let gives_up = loses_all || cut > Timestamp::ZERO;
+        // On a full disk this may succeed only after the pruning.
+        let must_forget = gives_up && self.window.history.forget_beginning().await.is_err();
         let pruned = self
             .window
             .history
@@ -136,6 +139,15 @@ impl RestoreService {
             tracing::warn!(%error, "the inventory of the history could not be pruned yet; it is tried again");
         }
         kept.listing = pruned?;
+        let noting = async {
+            if must_forget {
+                self.window.history.forget_beginning().await?;
+            }
+            self.note_beginning(&kept.listing).await
+        };
+        if let Err(error) = Box::pin(noting).await {
+            tracing::warn!(%error, "the beginning of the recovery window could not be noted yet; it is tried again");
+        }
         self.read_bases(&mut kept).await?;
         for error in &kept.damage {
             tracing::error!(%error, "a base of the recovery window is damaged; moments that need it can't be restored");
@@ -212,6 +224,26 @@ impl RestoreService {
             true => self.start_of_window(window),
             false => Timestamp::ZERO,
         })
+    }
+
+    /// The earliest moment that the history must still have, if it ever had it.
+    pub(crate) fn first_wanted_moment(&self) -> Timestamp {
+        let window = self.parts.recovery.window;
+        if window.is_zero() {
+            return Timestamp::MAX;
+        }
+        self.start_of_window(window).max(self.trimmed().all)
+    }
+
+    /// Remembers where the history begins, so that the scrub notices its loss.
+    pub(super) async fn note_beginning(&self, listing: &Listing) -> Result<(), Failure> {
+        if let Some(oldest) = listing.oldest_base() {
+            self.window
+                .history
+                .note_beginning(oldest.ts, self.first_wanted_moment())
+                .await?;
+        }
+        Ok(())
     }
 
     /// The history and the horizons, none of them before `cut`.
