@@ -14,7 +14,10 @@ pub const GROUPS: &[&str] = &[
     "log",
     "cluster",
     "api",
+    "past",
     "roles",
+    // Replication drives the roles, whereas the roles use the other crates of its folder.
+    "past/region",
     "ops",
     "holdfast",
     "fuzz",
@@ -39,7 +42,7 @@ pub fn check(metadata: &str, groups: &[&str]) -> Result<Vec<String>, String> {
             let folders = [root.join("crates").join(group), root.join(group)];
             folders.iter().any(|f| Path::new(manifest).starts_with(f))
         };
-        match groups.iter().position(is_in) {
+        match groups.iter().rposition(is_in) {
             Some(level) => drop(levels.insert(name, level)),
             None => findings.push(format!("{name}: its folder is not in GROUPS")),
         }

@@ -111,7 +111,7 @@ const MAY_SLEEP: &[&str] = &[
     // On a simulated or a paused clock.
     "crates/testing/sim-os/tests/os.rs",
     "crates/testing/mock-s3/tests/bucket.rs",
-    "crates/persistence/backup/tests/simulated/main.rs",
+    "crates/past/backup/tests/simulated/main.rs",
     "crates/roles/coordinator/src/tests/space.rs",
 ];
 
