@@ -83,7 +83,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config, stop_at_eof: bool) -> a
         audit.log(),
         &shutdown,
     );
-    let mut seeding = endpoints.seeding.subscribe();
+    let mut seeding = endpoints.starting.subscribe();
     // Seeding may take hours, and goes on at the next start.
     let stopped_seeding = async {
         drop(seeding.wait_for(Option::is_some).await);

@@ -167,7 +167,6 @@ def test_stored_fields_answer_as_their_release_did_and_can_be_moved_over(start_s
         assert sorted(hit["id"] for hit in client.search(name, ["ln"], anns_field="terms")[0]) == [5, 105, 205]
 
         operator = Operator(server, tmp_path / "backups")
-        operator.run("upgrade", "finish")
 
         # A further field.
         options = {"max_length": 200, "nullable": True, "enable_analyzer": True, "enable_match": True}

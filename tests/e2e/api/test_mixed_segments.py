@@ -7,8 +7,7 @@ import numpy as np
 import pytest
 from backups import Operator, moment
 from pymilvus import DataType, MilvusClient
-from released import unpack
-from server import run_holdfast, wait_until
+from server import wait_until
 
 TENANTS = 20
 
@@ -103,16 +102,16 @@ def test_with_isolation_each_partition_keeps_its_segments(client, name):
 
 
 @pytest.mark.process
-def test_partitions_are_mixed_from_level_2_on_and_divided_as_they_grow(start_server, tmp_path):
+def test_partitions_are_mixed_once_isolation_ends_and_divided_as_they_grow(start_server):
     env = {"HOLDFAST_COORDINATOR__SEGMENT_BYTES": "1MiB", "HOLDFAST_STREAM_NODE__EARLY_FLUSH_BYTES": "1MiB"}
     env["HOLDFAST_STREAM_NODE__EARLY_FLUSH_DELAY"] = "100ms"
-    server = start_server(data_dir=unpack("standalone-383e80d7", tmp_path / "data"), env=env)
+    server = start_server(env=env)
     with closing(MilvusClient(server.uri)) as client:
-        create(client, "old", 4)
+        create(client, "old", 4, **{"partitionkey.isolation": True})
         tenants = write(client, "old", range(100))
         client.flush("old")
         assert len(flushed(client, "old")) == 4
-        assert run_holdfast("upgrade", "finish", "--server", server.grpc_address).returncode == 0
+        client.alter_collection_properties("old", {"partitionkey.isolation": False})
         client.compact("old")
         wait_until("the partitions are merged", lambda: flushed(client, "old") == [100])
         wait_until("one segment is searched", lambda: searched(client, "old") == 1)

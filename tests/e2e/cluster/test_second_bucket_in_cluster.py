@@ -65,7 +65,6 @@ def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied
     assert done.returncode == 0, done.stderr + done.stdout
     with closing(MilvusClient(first.uri)) as client:
         assert keys(client, "books") == list(range(15))
-        # That needs format level 2, which has come back with the definitions.
         Operator(first, None).run("restore", "collection", "books", "--at", before_the_mistake)
         assert keys(client, "books") == list(range(20))
         books.write(client)

@@ -23,7 +23,7 @@ from server import PROJECT, Server, StartFailed, find_binary, run_holdfast, wait
 from upgrade_load import CITY, TIMEOUT, Balancer, Load, operate, post
 
 #: The release whose format level is the one before the newest.
-RELEASE, LEVEL = "b55654ea", 2
+RELEASE, LEVEL = "f709db80", 3
 LAYOUTS = {"separate": SEPARATE_ROLES, "all": ALL_ROLES}
 
 

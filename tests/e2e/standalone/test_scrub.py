@@ -238,3 +238,33 @@ def test_partial_backups_expire_and_the_last_whole_one_stays(start_server, tmp_p
         assert "scratch is left out" in operator.run("backup", "schedule", "list")
         operator.restore("collection scratch", whole, "--as", "again")
         assert keys(client, "again") == ROWS
+
+
+def test_a_recovery_window_that_was_lost_with_the_store_is_reported(start_server, tmp_path):
+    second = tmp_path / "second"
+    server = start_server(env=ON_COMMAND | {"HOLDFAST_SECOND_BUCKET__LOCATION": str(second)})
+    wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+    wait_for_copy(server, second)
+    server.stop()
+    shutil.rmtree(server.data_dir / "objects/history")
+    server.start()
+    wait_until("it has a new base", lambda: list(server.data_dir.glob("objects/history/*/*[0-9].base")), timeout=120)
+    code, findings = scrub(server, "--repair")
+    assert code == 1
+    assert "the store has lost that history" in json.dumps(findings)
+
+
+def test_an_archive_file_of_another_server_is_reported(start_server):
+    def first_file(server):
+        with closing(MilvusClient(server.uri)) as client:
+            fill(client, "books")
+        wait_until("it has archived", lambda: list(server.data_dir.glob("objects/archive/*/*/*-*")), timeout=120)
+        return min(server.data_dir.glob("objects/archive/*/*/*-*"))
+
+    other, server = start_server(env=ON_COMMAND), start_server(env=ON_COMMAND)
+    shutil.copy(first_file(other), first_file(server))
+    code, findings = scrub(server)
+    assert code == 1
+    assert "it was written by another server" in json.dumps(findings)

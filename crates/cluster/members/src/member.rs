@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::{FormatLevel, MetaError, envelope, keys};
+use holdfast_meta::{MetaError, envelope, keys};
 use holdfast_proto::persisted::member as pb;
 use prost::Message;
 

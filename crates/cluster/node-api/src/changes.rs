@@ -1,7 +1,7 @@
 //! Changes that the server itself makes to a collection or database that it knows by id.
 
 use futures::future::BoxFuture;
-use holdfast_types::{Code, Failure};
+use holdfast_types::Failure;
 
 use crate::{
     Coordinator,

@@ -146,7 +146,7 @@ impl StreamRouter {
         let code = match idempotency {
             Idempotency::NoSideEffects => Code::Unavailable,
             Idempotency::Idempotent => Code::OutcomeUnknown,
-            Idempotency::NotIdempotent => return answer.await,
+            Idempotency::ByRequestId | Idempotency::NotIdempotent => return answer.await,
         };
         tokio::select! {
             answer = answer => answer,

@@ -203,6 +203,7 @@ impl From<MemberReport> for Member {
             leaving: report.leaving,
             version: report.version.into(),
             memory_budget: 0,
+            format_level: 0,
         }
     }
 }

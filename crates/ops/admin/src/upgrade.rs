@@ -68,8 +68,8 @@ pub async fn migrate(store: &dyn MetaStore, catalog: &Catalog) -> Result<Option<
         let older: Vec<&str> = older.map(|it| &*it.node).collect();
         if !older.is_empty() {
             return Ok(Some(format!(
-                "this release does not write format level {level}, and can't raise it while {} have last run \
-                 a release before 0.4.0: start all nodes with this release at once, or upgrade to 0.4.0 first",
+                "this release does not write format level {level}, and can't raise it while nodes have last run \
+                 a release before 0.4.0 ({}): start all nodes with this release at once, or upgrade to 0.4.0 first",
                 older.join(", ")
             )));
         }

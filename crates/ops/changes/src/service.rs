@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::try_join_all;
 use holdfast_admission::CollectionReader;
-use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{coordinator::DefinitionsRequest, stream_node::ChannelPoint};
 use holdfast_proto::{
     admin::{
@@ -79,7 +79,6 @@ impl ChangeStream {
         check_limit("bytes_max", request.bytes_max, BATCH_BYTES_MAX)?;
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms.into());
         let catalog = &self.region.catalog;
-        let snapshot = catalog.snapshot();
         let named = || {
             let found = reader.resolve(&request.database, &request.collection);
             found.map_err(Refusal)

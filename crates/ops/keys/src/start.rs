@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use holdfast_meta::{
-    Catalog, CatalogSnapshot, DEFAULT_DATABASE, FormatLevel,
+    Catalog, CatalogSnapshot, DEFAULT_DATABASE,
     keyring::{CIPHER_ENABLED, is_cipher_property},
 };
 use holdfast_types::Failure;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use holdfast_meta::{
-    Catalog, FormatLevel, MetaError, MetaStore, Txn, channels,
+    Catalog, MetaError, MetaStore, Txn, channels,
     keys::{self, CHANNEL_COUNT},
     store::Expect,
 };

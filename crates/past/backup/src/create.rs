@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use holdfast_crypto::WrappedKeyring;
-use holdfast_meta::{CollectionMeta, DatabaseMeta, FormatLevel};
+use holdfast_meta::{CollectionMeta, DatabaseMeta};
 use holdfast_storage::{
     Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest,
     transfer::{Content, Destination, copy_lacking},

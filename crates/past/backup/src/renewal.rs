@@ -8,7 +8,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use holdfast_meta::FormatLevel;
 use holdfast_storage::{Digest, StorageError};
 use holdfast_types::{Failure, Timestamp};
 use object_store::{ObjectMeta, path::Path};

@@ -13,8 +13,8 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    Catalog, CollectionMeta, CollectionState, FormatLevel, IndexMeta, LoadSpec, PartitionMeta,
-    SegmentIndex, band_above_keys,
+    Catalog, CollectionMeta, CollectionState, IndexMeta, LoadSpec, PartitionMeta, SegmentIndex,
+    band_above_keys,
 };
 use holdfast_storage::{
     IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry, Store,

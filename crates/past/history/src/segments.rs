@@ -3,7 +3,7 @@
 use std::{borrow::Borrow, sync::Arc};
 
 use async_trait::async_trait;
-use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{Clock, CpuPool, Reservation};
 use holdfast_scan::Cancel;
 use holdfast_segment::{

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use holdfast_backup::Progress;
 use holdfast_jobs::{Claim, Executor, logged};
 use holdfast_meta::{
-    FormatLevel, Job, Work, check_no_secret,
+    Job, Work, check_no_secret,
     topology::{Group, Topology},
 };
 use holdfast_types::{

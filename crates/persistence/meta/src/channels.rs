@@ -6,7 +6,7 @@ use futures::StreamExt;
 use holdfast_types::{ChannelId, Failure};
 use tokio::sync::watch;
 
-use crate::{FormatLevel, MetaError, MetaStore, Txn, TxnOutcome, keys};
+use crate::{MetaError, MetaStore, Txn, TxnOutcome, keys};
 
 /// Maximum number of channels.
 pub const CHANNELS_MAX: u32 = 64;

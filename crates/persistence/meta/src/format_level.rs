@@ -13,12 +13,8 @@ pub mod processes;
 use std::fmt;
 
 use bytes::Bytes;
-use holdfast_types::{Code, DataType, Failure, FunctionKind};
 
-use crate::{
-    CollectionMeta, Expect, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, MetaError, MetaStore,
-    Txn, envelope, keys,
-};
+use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;

@@ -42,7 +42,7 @@
 //! | `cluster/outdated`                   | this etcd lost changes, and must not be used       |
 //! | `cluster/store`                      | the object store that all processes must use       |
 //! | `cluster/channels`                   | the number of channels, the same for all processes |
-//! | `cluster/era`                        | how often the metadata were bootstrapped             |
+//! | `cluster/era`                        | the timeline that the last bootstrap began         |
 //! | `cluster/timeline`                   | the timeline that the last seeding began           |
 //! | `cluster/origin`                     | what a bootstrapped server remembers of its source |
 //! | `cluster/rebuild/…`                  | what log-nodes have, during a bootstrap            |
@@ -87,7 +87,7 @@ pub const RESTORING: &str = "restoring/";
 pub const RENAMING: &str = "renaming";
 /// Key that is put with each change that takes a name from a collection. Only its revision matters.
 pub const NAME_MOVED: &str = "coordinator/name-moved";
-/// Key of the number of the timeline: how often the metadata were bootstrapped after a loss. Decimal text,
+/// Key of the number of the timeline that the last bootstrap began. Decimal text,
 /// absent or 0 before the first time.
 pub const TIMELINE: &str = "cluster/era";
 /// Key of the timeline that the last seeding of this site began. The `storage` crate defines the value.

@@ -29,16 +29,6 @@ pub enum Limit {
 }
 
 impl Limit {
-    const ALL: [Self; 7] = [
-        Self::Insert,
-        Self::Upsert,
-        Self::Delete,
-        Self::BulkLoad,
-        Self::Search,
-        Self::Query,
-        Self::Disk,
-    ];
-
     /// Its property of a collection.
     #[must_use]
     pub const fn of_collection(self) -> &'static str {

@@ -8,7 +8,7 @@ use std::slice::Chunks;
 
 use holdfast_types::{Failure, PartitionId, Pk};
 
-use crate::{CollectionMeta, FormatLevel, IndexKind, IndexMeta};
+use crate::{CollectionMeta, IndexKind, IndexMeta};
 
 /// The partitions of a partition key have this name, followed by their number.
 const NAME_PREFIX: &str = "_default_";

@@ -50,7 +50,6 @@ use crate::{
     archive::Archive,
     decode_manifest, envelope,
     manifests::{self, LoadError},
-    mirror::Position,
     timeline::{Timeline, check_server},
 };
 

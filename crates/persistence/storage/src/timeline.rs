@@ -12,9 +12,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_meta::{
-    FormatLevel, MetaError, MetaStore, Topology, Txn, envelope,
+    FormatLevel, MetaError, MetaStore, Txn, envelope,
     format_level::{CLUSTER_ID_BYTES, cluster_id_in},
     keys,
+    topology::Topology,
 };
 use holdfast_proto::persisted::mirror::SeededTimeline;
 use holdfast_types::{ChannelId, Failure, Lsn};

@@ -6,7 +6,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, build_bytes};
-use holdfast_meta::{CollectionMeta, FormatLevel, IndexKind, SegmentIndex};
+use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
 use holdfast_node_api::worker::IndexJob;
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId};

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_meta::keyring::is_cipher_property;
 use holdfast_meta::{
-    CollectionMeta, FormatLevel, NewCollection,
+    CollectionMeta, NewCollection,
     keyring::CIPHER_ENABLED,
     property::{DYNAMIC, ISOLATION, QUERY_MODE, is_on},
 };
@@ -14,7 +14,7 @@ use holdfast_types::{
     limits::{MAX_PARTITIONS, MAX_SHARDS},
 };
 
-use crate::{CoordinatorService, functions, known_id, properties};
+use crate::{CoordinatorService, known_id, properties};
 
 /// Number of partitions of a collection with a partition key, if the client gives none.
 const KEY_PARTITIONS_DEFAULT: u32 = 16;

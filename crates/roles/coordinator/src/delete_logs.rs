@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::FormatLevel;
 use holdfast_node_api::worker::{CompactionJob, JobOutcome};
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, Failure, Timestamp};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_expr::qualified_path;
-use holdfast_meta::{CollectionMeta, FormatLevel, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, VectorType,

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::{
     AddFunction, CollectionName, CreateIndexRequest, FunctionChange, Pair,
 };

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_meta::{FormatLevel, IndexKind, IndexMeta, JsonPathMeta};
+use holdfast_meta::{IndexKind, IndexMeta, JsonPathMeta};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, Metric};
 
 use crate::properties::{MMAP, WARMUP, check_bool, check_field};

@@ -1,7 +1,7 @@
 //! DDL of indexes.
 
 use holdfast_expr::{name_of_path, parse_json_path};
-use holdfast_meta::{CollectionMeta, FormatLevel, IndexMeta, JsonPathMeta, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, IndexMeta, JsonPathMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateIndexRequest, Pair};
 use holdfast_types::{
     Code, DataType, Failure, FieldSchema, IndexId, Timestamp, limits::MAX_NAME_LENGTH,

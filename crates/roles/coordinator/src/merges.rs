@@ -11,7 +11,7 @@ use std::{
 
 use futures::{StreamExt, channel::mpsc};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, Compaction, FormatLevel, IndexKind, IndexMeta, Work};
+use holdfast_meta::{CollectionMeta, Compaction, IndexKind, IndexMeta, Work};
 use holdfast_node_api::{
     coordinator::{CollectionName, CompactionProgress, MergeState, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},

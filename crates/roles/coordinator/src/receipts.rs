@@ -32,7 +32,7 @@ impl CoordinatorService {
             match self.parts.catalog.forget_receipts(revision).await {
                 Ok(present) => revision = present,
                 Err(error) => {
-                    tracing::debug!(%error, "old receipts can't be deleted; it is tried again")
+                    tracing::debug!(%error, "old receipts can't be deleted; it is tried again");
                 }
             }
         }

@@ -5,7 +5,7 @@
 //! a write with an outdated name before it stores anything.
 
 use bytes::Bytes;
-use holdfast_admission::{Caller, Class, Target};
+use holdfast_admission::{Caller, Target, audit::Class};
 use holdfast_types::{Code, Failure};
 
 use crate::{

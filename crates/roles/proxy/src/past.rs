@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 pub(crate) use holdfast_admission::past::{refuse, split};
-use holdfast_meta::{CollectionMeta, FormatLevel, LoadSpec, collection_from_bytes};
+use holdfast_meta::{CollectionMeta, LoadSpec, collection_from_bytes};
 use holdfast_node_api::{
     coordinator::{CollectionName, DefinitionsRequest, OpenMomentRequest},
     read::Guarantee,

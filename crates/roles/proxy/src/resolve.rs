@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_admission::Needs;
 pub(crate) use holdfast_admission::resolve::{DEFAULT_PARTITION, target};
 use holdfast_meta::{CollectionMeta, NameOf, check_name, database_not_found};
 use holdfast_node_api::coordinator::CollectionName;

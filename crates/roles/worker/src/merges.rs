@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_meta::{CollectionMeta, FormatLevel, KeyPartitions, partition_key};
+use holdfast_meta::{CollectionMeta, KeyPartitions, partition_key};
 use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;

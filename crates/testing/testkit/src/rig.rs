@@ -9,8 +9,8 @@ use std::{
 };
 
 use holdfast_meta::{
-    Catalog, CollectionMeta, DEFAULT_DATABASE, IndexKind, IndexMeta, LoadSpec, MemoryStore,
-    MetaStore, NewCollection, testing::FaultyMetaStore,
+    Catalog, CollectionMeta, DEFAULT_DATABASE, FormatLevel, IndexKind, IndexMeta, LoadSpec,
+    MemoryStore, MetaStore, NewCollection, keys, testing::FaultyMetaStore,
 };
 use holdfast_node_api::{
     QueryNode, StreamNode, Worker,
@@ -226,6 +226,9 @@ impl Rig {
     pub async fn new(settings: Settings) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let meta = FaultyMetaStore::new(Arc::new(MemoryStore::new()));
+        let id = FormatLevel::NEWEST.cluster_id_value([7; 16]);
+        let identity = FormatLevel::for_new_store().put(keys::CLUSTER_ID, id);
+        meta.txn(identity).await.expect("the store is new");
         let mut rig = Self {
             dir,
             meta,

@@ -9,7 +9,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::{Gate, model::ROOT, password};
 use holdfast_members::available_query_nodes;
-use holdfast_meta::{FormatLevel, ScheduleStep};
+use holdfast_meta::ScheduleStep;
 use holdfast_region::SiteStatus;
 use holdfast_settings::Config;
 use holdfast_types::{Code, Failure};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_meta::{FormatLevel, topology::DEFAULT_GROUP};
+use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
 use holdfast_settings::Kind;
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_meta::{FormatLevel, ScheduleStep};
+use holdfast_meta::ScheduleStep;
 use holdfast_region::{GroupStatus, Protection, Role, SiteStatus};
 use holdfast_settings::{Config, Kind};
 

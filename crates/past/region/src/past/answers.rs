@@ -6,7 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::snapshots::SnapshotBackups;
 use holdfast_proto::admin as pb;
 use holdfast_storage::{
-    archive::{Archive, ArchiveError},
+    archive::ArchiveError,
     history::{Entry, Kind},
 };
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, Timestamp};

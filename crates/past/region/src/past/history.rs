@@ -12,7 +12,6 @@ use holdfast_proto::admin as pb;
 use holdfast_sites::failure_of;
 use holdfast_storage::{
     Manifests,
-    archive::Archive,
     history::{Entry, History, Kind, StoredKey, Subject},
 };
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use holdfast_history::{Change, Decoder, Rows};
 use holdfast_meta::{
-    CatalogSnapshot, CollectionMeta, FormatLevel, Work, collection_to_bytes, database_to_bytes,
+    CatalogSnapshot, CollectionMeta, Work, collection_to_bytes, database_to_bytes,
     topology::{Fork, Group, Topology},
 };
 use holdfast_proto::persisted::salvage::{self as pb, Summary};
@@ -418,6 +418,7 @@ impl Saver<'_> {
         }
         let bytes = encode_records(&RecordFile {
             channel,
+            server: None,
             timeline: 0,
             records: std::mem::take(&mut self.records),
         });

@@ -1,9 +1,6 @@
 //! Replaces the logs and keys of this site by a staged seed. The primary may be gone by then.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::AtomicU64},
-};
+use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
@@ -13,7 +10,7 @@ use holdfast_meta::{
 use holdfast_proto::admin as pb;
 use holdfast_storage::{
     ObjectPath,
-    archive::{Archive, ArchivedRecord},
+    archive::ArchivedRecord,
     staging::Staging,
     timeline::{Seeding, Timeline},
 };

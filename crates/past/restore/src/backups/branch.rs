@@ -8,7 +8,7 @@ use std::{collections::HashMap, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection, Progress};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, FormatLevel, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_storage::ObjectPath;
 use holdfast_types::{
@@ -36,7 +36,6 @@ impl RestoreService {
         if before.is_all {
             return Ok(before.report);
         }
-        let snapshot = self.parts.catalog.snapshot();
         let to = CollectionName {
             database: branch.to_database.clone(),
             collection: branch.to_collection.clone(),

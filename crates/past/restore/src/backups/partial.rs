@@ -6,7 +6,7 @@ use std::{
 };
 
 use holdfast_backup::{BackedUpState, Backup, Begun, LeftOut, Location, Progress};
-use holdfast_meta::{CollectionMeta, DatabaseMeta, FormatLevel, Retention};
+use holdfast_meta::{CollectionMeta, DatabaseMeta, Retention};
 use holdfast_storage::ObjectPath;
 use holdfast_types::{Code, Failure, backup::BackupReport};
 

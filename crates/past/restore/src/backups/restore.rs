@@ -10,10 +10,10 @@ use futures::future::try_join_all;
 use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
-    AliasChanges, CollectionMeta, FormatLevel, LoadSpec, NameOf, RestoredCollection as Unpublished,
-    check_name, property,
+    AliasChanges, CollectionMeta, LoadSpec, NameOf, RestoredCollection as Unpublished, check_name,
+    property,
 };
-use holdfast_node_api::{coordinator::CollectionName, read::Guarantee};
+use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
     backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},

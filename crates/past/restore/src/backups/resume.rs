@@ -10,15 +10,13 @@
 //! | branch, restore of a moment or a snapshot | the same, and the number of its rows      |
 //! | undo    | the restored collection, and the timestamp in the name under which it is kept |
 
-use std::time::Duration;
-
 use holdfast_backup::Backup;
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
     CollectionId, Failure, Timestamp,
-    backup::{BackupName, BackupReport, BackupTask, RestoredCollection},
+    backup::{BackupName, BackupReport, RestoredCollection},
 };
 
 use super::restore::{Selected, name_of_state};

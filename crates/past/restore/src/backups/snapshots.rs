@@ -12,7 +12,7 @@ use holdfast_backup::{
 };
 use holdfast_jobs::Claim;
 use holdfast_meta::{
-    CollectionSnapshot, FormatLevel, NameOf, Work, check_name, snapshot_exists, snapshot_not_found,
+    CollectionSnapshot, NameOf, Work, check_name, snapshot_exists, snapshot_not_found,
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{

@@ -1,7 +1,7 @@
 //! Verifies and repairs the archive. Each copy of it divides the records into files in its own way, so
 //! a repair goes by positions.
 
-use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use futures::{StreamExt, stream};
 use holdfast_storage::{

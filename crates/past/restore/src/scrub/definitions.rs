@@ -6,6 +6,7 @@ use holdfast_node_api::coordinator::ScrubRequest;
 use holdfast_storage::{
     Mirror,
     history::{Entry, Kind},
+    mirror::Position,
 };
 use holdfast_types::{Code, Failure};
 use tokio::time::{Instant, sleep};

@@ -3,12 +3,8 @@
 //! The owner of a channel only deletes what precedes the oldest base. After that base there may be
 //! records that were purged, and others whose window has passed while a dropped collection holds the base.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::collections::{BTreeSet, HashMap};
 
-use holdfast_meta::FormatLevel;
 use holdfast_storage::{
     archive::{Archive, Cursor, FolderSizes, Verdict},
     history::Base,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_meta::{Definition, FormatLevel};
+use holdfast_meta::Definition;
 use holdfast_node_api::{
     coordinator::{PurgeHistoryRequest, TrimmedHistory},
     stream_node::FlushChannelRequest,

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection};
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta, Definition, FormatLevel};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta, Definition};
 use holdfast_storage::{
     gc::Pin,
     history::{Inventory, Listing, Subject},

@@ -7,9 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
 use futures::future::{join_all, try_join, try_join_all};
-use holdfast_meta::{
-    ChangeRecorder, CollectionMeta, Definition, DefinitionChange, FormatLevel, MetaError,
-};
+use holdfast_meta::{ChangeRecorder, CollectionMeta, Definition, DefinitionChange, MetaError};
 use holdfast_runtime::Shutdown;
 use holdfast_storage::{
     history::{Base, Subject},

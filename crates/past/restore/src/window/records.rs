@@ -1,9 +1,6 @@
 //! The records of a channel up to a timestamp of the window.
 
-use std::sync::Arc;
-
 use holdfast_history::Reader;
-use holdfast_storage::archive::Archive;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 
 use crate::RestoreService;

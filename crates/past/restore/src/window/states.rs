@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use holdfast_backup::{ExportedCollection, LeftOut};
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, FormatLevel};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_storage::{gc::Pin, history::Subject};
 use holdfast_types::{Code, DatabaseId, Failure, Timestamp, backup::BackupScope};

@@ -3,7 +3,7 @@
 use holdfast_types::{Code, Failure, limits::MAX_NAME_LENGTH};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
-use crate::{FormatLevel, Txn, TxnOutcome, codec, keys};
+use crate::{Txn, TxnOutcome, codec, keys};
 
 /// Maximum number of file resources.
 const RESOURCES_MAX: usize = 64;

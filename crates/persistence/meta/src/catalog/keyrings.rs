@@ -11,7 +11,7 @@ use holdfast_types::{Code, DatabaseId, Failure};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
-    DEFAULT_DATABASE_ID, DatabaseMeta, FormatLevel, MetaError, Txn, Versioned, codec,
+    DEFAULT_DATABASE_ID, DatabaseMeta, MetaError, Txn, Versioned, codec,
     keyring::{
         CIPHER_ENABLED, CIPHER_KEY, Cipher, KeyManager, Keyring, KeyringHealth, parse_root_keys,
         set_root_keys,

@@ -4,11 +4,7 @@ use bytes::Bytes;
 use holdfast_types::{Code, Failure};
 
 use super::Catalog;
-use crate::{
-    Expect, FormatLevel, MetaError, Txn,
-    format_level::{cluster_id_in, processes::member_levels},
-    keys,
-};
+use crate::{Expect, FormatLevel, MetaError, Txn, format_level::cluster_id_in, keys};
 
 impl Catalog {
     /// Raises the store to a level, together with `txn`, whose conditions say that no older

@@ -11,10 +11,7 @@ use bytes::Bytes;
 use holdfast_types::{Coded, Failure, Timestamp, limits::MAX_NAME_LENGTH};
 
 use super::{Catalog, inventory::RecordedChange};
-use crate::{
-    CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError, Txn, codec, envelope,
-    keys,
-};
+use crate::{CollectionMeta, CollectionState, DatabaseMeta, MetaError, Txn, codec, envelope, keys};
 
 /// Keeps definitions that are about to change.
 #[async_trait]

@@ -19,7 +19,7 @@ use tokio::sync::MutexGuard;
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put, recording::fits, size::too_large};
 use crate::{
-    CollectionMeta, DatabaseMeta, Expect, FormatLevel, Txn, TxnOutcome, Versioned,
+    CollectionMeta, DatabaseMeta, Expect, Txn, TxnOutcome, Versioned,
     codec::{self, NameEntry, Renaming},
     keys::{self, RENAMING},
     store::MAX_VALUE_BYTES,

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use holdfast_types::{Code, Failure};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
-use crate::{FormatLevel, Job, Schedule, ScheduleStatus, Txn, TxnOutcome, Versioned, codec, keys};
+use crate::{Job, Schedule, ScheduleStatus, Txn, TxnOutcome, Versioned, codec, keys};
 
 /// Maximum number of schedules.
 const SCHEDULES_MAX: usize = 16;

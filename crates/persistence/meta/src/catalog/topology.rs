@@ -6,7 +6,7 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
-    CatalogSnapshot, CollectionMeta, DatabaseMeta, Expect, FormatLevel, MetaStore, Txn, TxnOutcome,
+    CatalogSnapshot, CollectionMeta, DatabaseMeta, Expect, MetaStore, Txn, TxnOutcome,
     channels::{self, CHANNELS_MAX},
     keys,
     topology::{Freshness, Group, Phase, SiteId, Topology},

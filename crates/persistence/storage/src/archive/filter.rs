@@ -195,6 +195,7 @@ impl Archive {
         let name = Name { kind, ..file.name }.to_string();
         let size = records.iter().map(|record| record.payload.len()).sum();
         let filtered = RecordFile {
+            server: self.server,
             channel: self.channel,
             timeline: file.name.timeline,
             records,

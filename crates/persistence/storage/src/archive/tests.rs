@@ -101,6 +101,24 @@ fn version_1_is_read_and_written_as_these_bytes() {
     assert_eq!(codec::decode_mark(&bytes), Ok(mark(5)));
 }
 
+#[test]
+fn version_2_is_the_id_of_the_server_before_the_contents_of_version_1() {
+    const ENVELOPE_BYTES: usize = 20;
+    let mut file = RecordFile {
+        server: None,
+        channel: CHANNEL,
+        timeline: 2,
+        records: records(2, 5..=6),
+    };
+    let version_1 = codec::encode_records(&file);
+    file.server = Some(*b"0123456789abcdef");
+    let version_2 = codec::encode_records(&file);
+    assert_eq!(&version_2[..8], b"HFAR\x02\0\0\0");
+    let contents = [b"0123456789abcdef", &version_1[ENVELOPE_BYTES..]].concat();
+    assert_eq!(version_2[ENVELOPE_BYTES..], contents);
+    assert_eq!(codec::decode_records(&version_2), Ok(file));
+}
+
 #[tokio::test]
 async fn a_gap_is_named_after_the_records_before_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_meta::FormatLevel;
 use holdfast_types::{Code, Coded};
 
 use super::{Entry, History, decode};

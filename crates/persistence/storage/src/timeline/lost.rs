@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use holdfast_meta::{
-    MetaError, MetaStore, Topology, catalog::recording::Definition, keys, topology::term_of,
+    MetaError, MetaStore,
+    catalog::recording::Definition,
+    keys,
+    topology::{Topology, term_of},
 };
 use holdfast_proto::persisted::mirror::LostRecords;
 use holdfast_types::{ChannelId, Epoch, ShardId};

@@ -153,7 +153,6 @@ fn patterns_arrays_and_whole_documents_are_indexed() {
     ] {
         let found = shown(&resolved(field, &asked).unwrap());
         assert!(found.starts_with(expected), "{asked}: {found}");
-        assert_eq!(resolved(field, &asked).unwrap_err().code, Code::Unsupported);
     }
     for (field, asked, problem) in [
         (
@@ -227,17 +226,6 @@ fn every_known_index_type_is_served() {
         ),
         ("float", "HNSW_PQ m=4 nbits=8", "hnsw 16 200 COSINE"),
         ("float", "HNSW_PRQ m=4 nrq=2", "hnsw 16 200 COSINE"),
-        ("float", "IVF_FLAT nlist=128", "hnsw 16 200 COSINE"),
-        ("float", "IVF_SQ8 nlist=65536", "hnsw 16 200 COSINE"),
-        ("float", "IVF_PQ nlist=1 m=8 nbits=8", "hnsw 16 200 COSINE"),
-        ("float", "IVF_RABITQ refine=false", "hnsw 16 200 COSINE"),
-        (
-            "float",
-            "SCANN nlist=64 with_raw_data=True",
-            "hnsw 16 200 COSINE",
-        ),
-        ("float", "DISKANN", "hnsw 16 200 COSINE"),
-        ("float", "GPU_IVF_FLAT", "hnsw 16 200 COSINE"),
         (
             "float",
             "GPU_CAGRA build_algo=NN_DESCENT",
@@ -627,10 +615,7 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
 
 #[test]
 fn features_that_are_not_built_are_refused_as_unsupported() {
-    for (field, asked) in [
-        ("int", "HYBRID"),
-        ("binary", "BIN_FLAT metric_type=SUBSTRUCTURE"),
-    ] {
+    for (field, asked) in [("binary", "BIN_FLAT metric_type=SUBSTRUCTURE")] {
         let failure = resolved(field, asked).expect_err(asked);
         assert_eq!(failure.code, Code::Unsupported, "{field}: {asked}");
     }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use holdfast_index::IvfParams;
-use holdfast_meta::{FormatLevel, IndexKind};
+use holdfast_meta::IndexKind;
 use holdfast_types::{
     Bm25Params, Code, CollectionSchema, Failure, FieldSchema, Metric, MinHashFunction,
     MinHashParams, VectorType,

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use holdfast_meta::{
-    CollectionMeta, FormatLevel,
+    CollectionMeta,
     partition_key::{narrowest, quarters},
 };
 use holdfast_node_api::worker::CompactionJob;

@@ -1,7 +1,7 @@
 //! Aliases: create, describe, list, move, drop.
 
 use holdfast_meta::{NameOf, check_name};
-use holdfast_node_api::coordinator::{Change, CollectionName, PartOfCollection};
+use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,

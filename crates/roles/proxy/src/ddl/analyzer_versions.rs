@@ -1,6 +1,5 @@
 //! Gives the analyzers of new fields the newest version, and their files.
 
-use holdfast_meta::FormatLevel;
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_text::{Version, files, version};
 use holdfast_types::{

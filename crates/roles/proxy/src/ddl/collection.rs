@@ -9,9 +9,7 @@ use holdfast_meta::{
     property::WINDOW,
     property::{DYNAMIC, TIMEZONE},
 };
-use holdfast_node_api::coordinator::{
-    AlterCollectionRequest, Change, CollectionName, CreateCollection, Done, LoadState,
-};
+use holdfast_node_api::coordinator::{CollectionName, CreateCollection, LoadState};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{

@@ -5,7 +5,7 @@ use holdfast_meta::{
     keyring::{CIPHER_ENABLED, CIPHER_KEY},
     property::is_on,
 };
-use holdfast_node_api::coordinator::{AlterDatabaseRequest, Change, Pair};
+use holdfast_node_api::coordinator::Pair;
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{common::Status, milvus},

@@ -1,7 +1,7 @@
 //! Fields of an existing collection: add, alter, drop.
 
-use holdfast_meta::{FormatLevel, check_field_name};
-use holdfast_node_api::coordinator::{AddStruct, AlterPartRequest, Change, CollectionName};
+use holdfast_meta::check_field_name;
+use holdfast_node_api::coordinator::{AddStruct, CollectionName};
 use holdfast_proto::{
     milvus::{
         common::Status,
@@ -16,7 +16,7 @@ use holdfast_proto::{
     schema, status,
 };
 use holdfast_types::{
-    Code, CollectionSchema, Failure, FieldId, FieldSchema,
+    Code, CollectionSchema, Failure, FieldId,
     schema::{DYNAMIC_FIELD, FIRST_USER_FIELD},
 };
 use prost::Message;

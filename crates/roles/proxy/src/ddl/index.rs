@@ -2,9 +2,7 @@
 
 use holdfast_expr::name_of_path;
 use holdfast_meta::{CollectionMeta, IndexMeta, NameOf, check_name};
-use holdfast_node_api::coordinator::{
-    AlterPartRequest, Change, CreateIndexRequest, IndexProgress, Pair,
-};
+use holdfast_node_api::coordinator::{CreateIndexRequest, IndexProgress, Pair};
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{

@@ -4,9 +4,7 @@ use std::collections::HashMap;
 
 use holdfast_meta::{NameOf, check_sought_name, collection_not_loaded};
 use holdfast_node_api::{
-    coordinator::{
-        Change, CollectionName, LoadRequest, LoadState, PartitionsOfCollection, RelocateRequest,
-    },
+    coordinator::{CollectionName, LoadRequest, LoadState, RelocateRequest},
     query_node::node_names,
 };
 use holdfast_proto::{

@@ -1,7 +1,7 @@
 //! Partitions: create, list, drop.
 
 use holdfast_meta::{NameOf, PartitionMeta, check_name};
-use holdfast_node_api::coordinator::{Change, CollectionName, LoadState, PartOfCollection};
+use holdfast_node_api::coordinator::{CollectionName, LoadState};
 use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,

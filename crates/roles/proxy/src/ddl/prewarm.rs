@@ -8,7 +8,7 @@ use std::fmt;
 use holdfast_access::Privilege;
 use holdfast_admission::Target;
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::{coordinator::Change, query_node::LoadProgress};
+use holdfast_node_api::query_node::LoadProgress;
 use holdfast_proto::{
     milvus::milvus::{self, PrewarmTaskState},
     status,

@@ -1,7 +1,7 @@
 //! The calls that start imports and report their progress.
 
 use holdfast_access::{Place, Privilege};
-use holdfast_meta::{FormatLevel, Import, ImportFile, Job, JobState, KEY_BLOCK_ROWS, Work};
+use holdfast_meta::{Import, ImportFile, Job, JobState, KEY_BLOCK_ROWS, Work};
 use holdfast_proto::{
     kv::pair,
     milvus::{common, milvus},

@@ -9,7 +9,7 @@ use std::{collections::VecDeque, ops::Range, pin::pin, sync::Arc, time::Duration
 use futures::{FutureExt, future::RemoteHandle};
 use holdfast_admission::limits::DiskReservation;
 use holdfast_jobs::Claim;
-use holdfast_meta::{FormatLevel, Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
+use holdfast_meta::{Import, ImportFile, Job, KEY_BLOCK_ROWS, Work};
 use holdfast_node_api::{
     Importer,
     worker::{CheckedRows, ImportTask, ImportTaskId},

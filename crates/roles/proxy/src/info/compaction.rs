@@ -1,6 +1,6 @@
 //! Compaction on request, and its progress.
 
-use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::{CompactionProgress, MergePlan, MergeState, NOTHING_TO_MERGE};
 use holdfast_proto::{
     milvus::{

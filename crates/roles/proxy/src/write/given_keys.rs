@@ -4,8 +4,7 @@
 use std::borrow::Cow;
 
 use holdfast_meta::{
-    CollectionMeta, FormatLevel, collection_not_found, floor_above_keys, high_keys_among,
-    property::KEY_FLOOR,
+    CollectionMeta, collection_not_found, floor_above_keys, high_keys_among, property::KEY_FLOOR,
 };
 use holdfast_node_api::{
     changes,

@@ -22,7 +22,7 @@ use super::{
     fingerprint::{Fingerprint, words},
     request::{first_new_key, generated_keys},
     row_router::channels,
-    send::{by_channel, outcome, send},
+    send::{by_channel, outcome},
 };
 use crate::{Proxy, session::Caller};
 

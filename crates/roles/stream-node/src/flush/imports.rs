@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::{WriteAck, WriteRequest};
 use holdfast_runtime::MemoryKind;
 use holdfast_scan::Cancel;
