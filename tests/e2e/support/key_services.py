@@ -132,9 +132,6 @@ class Vault(Companion):
         self.set_down(False)
         self.call("sys/mounts/transit", type="transit")
         self.call("transit/keys/shop")
-        # With `create`, Vault makes any key that is asked to encrypt.
-        paths = {f"transit/{it}/*": {"capabilities": ["create", "update"]} for it in ("encrypt", "decrypt")}
-        self.call("sys/policies/acl/holdfast", policy=json.dumps({"path": paths}))
         self.set_revoked(False)
 
     def call(self, path: str, method: str = "POST", **body):
@@ -145,10 +142,13 @@ class Vault(Companion):
             return json.loads(answer.read() or "{}")
 
     def set_revoked(self, is_revoked: bool) -> None:
-        """Revokes the token of the server, or gives it a new one."""
+        """Deletes the policy of the server, or restores it and gives the server a new token."""
         if is_revoked:
-            self.call("auth/token/revoke", token=self.secret.decode())
+            self.call("sys/policies/acl/holdfast", "DELETE")
         else:
+            # With `create`, Vault makes any key that is asked to encrypt.
+            paths = {f"transit/{it}/*": {"capabilities": ["create", "update"]} for it in ("encrypt", "decrypt")}
+            self.call("sys/policies/acl/holdfast", policy=json.dumps({"path": paths}))
             self.secret = self.call("auth/token/create", policies=["holdfast"])["auth"]["client_token"].encode()
             self.token_file.write_bytes(self.secret + b"\n")
 

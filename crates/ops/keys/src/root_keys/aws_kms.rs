@@ -102,16 +102,28 @@ impl Kms {
             return Ok(answer);
         }
         *self.credentials.lock() = None;
-        let kind = answer["__type"]
-            .as_str()
-            .and_then(|it| it.rsplit('#').next());
-        let kind = kind
-            .filter(|it| it.ends_with("Exception") && it.chars().all(|c| c.is_ascii_alphabetic()));
-        Err(match kind {
-            Some(kind) if DENIALS.contains(&kind) => Denied(format!("KMS answers {kind}")),
-            Some(kind) => Outage(format!("KMS answers {kind}")),
-            None => Outage(format!("KMS answers {status}")),
-        })
+        Err(refusal(status, &answer))
+    }
+}
+
+/// Tells a denial from an outage. The message of KMS is not repeated, because it may echo the request.
+fn refusal(status: StatusCode, answer: &Value) -> RootKeyError {
+    let kind = answer["__type"]
+        .as_str()
+        .and_then(|it| it.rsplit('#').next());
+    let kind =
+        kind.filter(|it| it.ends_with("Exception") && it.chars().all(|c| c.is_ascii_alphabetic()));
+    let message = answer["message"].as_str().or(answer["Message"].as_str());
+    // External and CloudHSM key stores report their own failures as an invalid state too.
+    let names_key_state =
+        message.is_some_and(|it| it.contains(" is pending ") || it.contains(" is disabled"));
+    match kind {
+        Some("KMSInvalidStateException") if !names_key_state => {
+            Outage("KMS answers KMSInvalidStateException: check the key store".to_owned())
+        }
+        Some(kind) if DENIALS.contains(&kind) => Denied(format!("KMS answers {kind}")),
+        Some(kind) => Outage(format!("KMS answers {kind}")),
+        None => Outage(format!("KMS answers {status}")),
     }
 }
 
@@ -168,6 +180,22 @@ impl Provider for Kms {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_state_denies_only_if_it_is_the_state_of_the_key() {
+        for (message, is_denial) in [
+            ("key/a is pending deletion.", true),
+            ("key/a is pending import.", true),
+            (
+                "The external key store proxy did not respond in time.",
+                false,
+            ),
+        ] {
+            let answer = json!({"__type": "KMSInvalidStateException", "message": message});
+            let error = refusal(StatusCode::BAD_REQUEST, &answer);
+            assert_eq!(matches!(error, Denied(_)), is_denial, "{message}");
+        }
+    }
 
     #[test]
     fn an_arn_chooses_only_the_region() {

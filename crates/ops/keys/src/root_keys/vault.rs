@@ -74,7 +74,11 @@ fn refusal(status: StatusCode, answer: &Value) -> RootKeyError {
             "Vault has retired this version of the key"
         }
         (400, Some(_)) => "Vault can't use it: it is the wrong key, or of an unsuitable type",
-        (403, Some(_)) => "Vault denies access: the token has expired, or its policy lacks the key",
+        // A token expires during an outage of Vault, which says nothing about the key.
+        (403, Some(said)) if said.contains("invalid token") => {
+            return Outage("Vault does not accept the token: renew it".to_owned());
+        }
+        (403, Some(_)) => "Vault denies access: the token's policy lacks the key",
         (404, Some(_)) => "Vault has no transit engine at this mount",
         _ => return Outage(format!("Vault answers {status}")),
     };
@@ -123,6 +127,13 @@ impl Provider for Vault {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expired_token_is_an_outage() {
+        let answer =
+            json!({"errors": ["2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"]});
+        assert!(matches!(refusal(StatusCode::FORBIDDEN, &answer), Outage(_)));
+    }
 
     #[test]
     fn only_a_refusal_by_vault_itself_is_a_denial() {
