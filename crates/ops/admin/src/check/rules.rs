@@ -216,6 +216,9 @@ fn backups(facts: &Facts) -> Vec<Gap> {
         let problem = match step.good_ms {
             0 => format!("no scheduled {what} has succeeded yet"),
             _ if days >= days_max => format!("the newest scheduled {what} is {days} days old"),
+            _ if step.problem.is_some() => {
+                format!("only an earlier scheduled {what} has succeeded")
+            }
             _ => continue,
         };
         gaps.push(match &step.problem {

@@ -155,6 +155,21 @@ fn backups_must_be_recent_tried_and_protected() {
 }
 
 #[test]
+fn an_earlier_success_does_not_hide_a_failure() {
+    let problem = || Some("an object is damaged".to_owned());
+    check(
+        |it| it.schedules[0].trial.problem = problem(),
+        Tier::Single,
+        "is damaged",
+    );
+    check(
+        |it| it.schedules[0].backup.problem = problem(),
+        Tier::Single,
+        "is damaged",
+    );
+}
+
+#[test]
 fn a_remedy_leaves_existing_schedules_alone() {
     let mut facts = flawless();
     facts.schedules[0].trial.good_ms = 0;
