@@ -248,7 +248,8 @@ def test_a_recovery_window_that_was_lost_with_the_store_is_reported(start_server
         fill(client, "books")
     wait_for_copy(server, second)
     server.stop()
-    shutil.rmtree(server.data_dir / "objects/history")
+    for folder in ("history", "copies"):
+        shutil.rmtree(server.data_dir / "objects" / folder)
     server.start()
     wait_until("it has a new base", lambda: list(server.data_dir.glob("objects/history/*/*[0-9].base")), timeout=120)
     code, findings = scrub(server, "--repair")
@@ -263,8 +264,34 @@ def test_an_archive_file_of_another_server_is_reported(start_server):
         wait_until("it has archived", lambda: list(server.data_dir.glob("objects/archive/*/*/*-*")), timeout=120)
         return min(server.data_dir.glob("objects/archive/*/*/*-*"))
 
-    other, server = start_server(env=ON_COMMAND), start_server(env=ON_COMMAND)
+    other, server = start_server(name="other", env=ON_COMMAND), start_server(env=ON_COMMAND)
     shutil.copy(first_file(other), first_file(server))
     code, findings = scrub(server)
     assert code == 1
     assert "it was written by another server" in json.dumps(findings)
+
+
+def test_the_command_repairs_the_second_bucket_when_no_passes_run(start_server, tmp_path):
+    second = tmp_path / "second"
+    no_passes = {"HOLDFAST_SCRUB__INTERVAL": "0s", "HOLDFAST_SCRUB__QUICK_INTERVAL": "0s"}
+    server = start_server(env=no_passes | {"HOLDFAST_SECOND_BUCKET__LOCATION": str(second)})
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+    wait_for_copy(server, second)
+    file = newest(second, "data/*/0/*/keys")
+    original = file.read_bytes()
+    flip(file)
+    assert scrub(server, "--repair")[0] == 0
+    assert file.read_bytes() == original
+
+
+def test_a_damaged_marker_does_not_disable_a_backup_location(start_server, tmp_path):
+    server = start_server()
+    operator = Operator(server, tmp_path / "backups")
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+        operator.create("before")
+        flip(operator.folder / "holdfast-backups")
+        operator.create("after")
+        operator.restore("collection books", "before", "--as", "restored")
+        assert keys(client, "restored") == ROWS

@@ -365,6 +365,14 @@ impl Location {
             Err(archived) if archived.code == Code::Unsupported => return Ok(true),
             Err(failure) => return Err(failure),
         };
+        // A damaged marker counts as missing. An intact one of another version is refused below.
+        let version = bytes
+            .get(MARKER_MAGIC.len()..)
+            .and_then(<[u8]>::first_chunk);
+        let version = version.map_or(FORMAT_VERSION, |it| u32::from_le_bytes(*it));
+        if envelope::open(MARKER_MAGIC, version, &bytes).is_err() {
+            return Ok(false);
+        }
         envelope::open(MARKER_MAGIC, FORMAT_VERSION, &bytes)
             .map(|_| true)
             .map_err(|problem| Failure::from(StorageError::damaged(&path, problem)))

@@ -41,6 +41,8 @@ impl RestoreService {
         drop(term.spawn(async move {
             stop.run_until_cancelled(Box::pin(service.keep_scrubbing(&options)))
                 .await;
+            // With both intervals at zero there are no passes, but `store scrub` still needs the components.
+            stop.cancelled().await;
             reset();
             *service.scrubber.parts.lock() = None;
         }));
