@@ -48,7 +48,7 @@ fn check_refused(root: &Path, words: &str) {
     let said = String::from_utf8_lossy(&done.stderr);
     let last = said.lines().last().unwrap_or_default();
     assert_eq!(done.status.code(), Some(1), "{said}");
-    assert!(last.contains("the data are at format level 4"), "{said}");
+    assert!(last.contains("the data are at format level 99"), "{said}");
     let after = contents(root);
     let is_changed = |path: &&PathBuf| before.get(*path) != after.get(*path);
     let changed: Vec<_> = before
@@ -76,8 +76,8 @@ async fn an_unknown_level_is_refused_in_a_data_directory_and_in_its_objects() {
     let meta = MirroredStore::new(Arc::new(meta));
     let objects = Arc::new(Store::open_local(&data.join("objects")).unwrap());
     meta.attach(Mirror::new(objects)).await.unwrap();
-    let four = envelope::seal(FORMAT_LEVEL, &4_u32.to_le_bytes());
-    let raised = meta.txn(Txn::new().put(FORMAT_LEVEL, four)).await;
+    let unknown = envelope::seal(FORMAT_LEVEL, &99_u32.to_le_bytes());
+    let raised = meta.txn(Txn::new().put(FORMAT_LEVEL, unknown)).await;
     raised.map(drop).unwrap();
     drop(meta);
 

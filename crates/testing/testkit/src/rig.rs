@@ -228,7 +228,10 @@ impl Rig {
         let meta = FaultyMetaStore::new(Arc::new(MemoryStore::new()));
         let id = FormatLevel::NEWEST.cluster_id_value([7; 16]);
         let identity = FormatLevel::for_new_store().put(keys::CLUSTER_ID, id);
-        meta.txn(identity).await.expect("the store is new");
+        meta.txn(identity)
+            .await
+            .map(drop)
+            .expect("the store is new");
         let mut rig = Self {
             dir,
             meta,

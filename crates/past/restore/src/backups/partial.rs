@@ -171,6 +171,14 @@ pub(super) fn expired(retention: &Retention, backups: &BTreeMap<u64, Coverage>) 
     expired
 }
 
+/// Refuses a backup that would leave out everything.
+fn check_partial(state: &BackedUpState, left_out: &[LeftOut]) -> Result<(), Failure> {
+    if state.collections.is_empty() && !left_out.is_empty() {
+        return Err(all_damaged(left_out));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -203,12 +211,4 @@ mod tests {
         backups.pop_last();
         assert_eq!(expired(&last, &backups), [1, 3, 5]);
     }
-}
-
-/// Refuses a backup that would leave out everything.
-fn check_partial(state: &BackedUpState, left_out: &[LeftOut]) -> Result<(), Failure> {
-    if state.collections.is_empty() && !left_out.is_empty() {
-        return Err(all_damaged(left_out));
-    }
-    Ok(())
 }

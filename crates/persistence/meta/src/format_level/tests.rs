@@ -2,17 +2,11 @@
 
 use std::sync::Arc;
 
-use holdfast_proto::persisted::member as pb;
-use holdfast_types::{ChannelId, Timestamp};
+use holdfast_types::Timestamp;
 use prost::Message;
 
 use super::*;
-use crate::{
-    Catalog, DEFAULT_DATABASE, MemoryStore, RedbStore, Versioned,
-    contract::put,
-    store::MAX_TXN_OPERATIONS,
-    testing::{new_collection, store_of_level_1},
-};
+use crate::{Catalog, MemoryStore, RedbStore, Versioned, contract::put, testing::store_of_level_1};
 
 const ID: [u8; CLUSTER_ID_BYTES] = [7; CLUSTER_ID_BYTES];
 const GOLDEN: [u8; 9] = [1, 94, 106, 159, 222, 2, 0, 0, 0];

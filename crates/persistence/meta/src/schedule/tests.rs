@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use holdfast_types::{Code, backup::BackupTask};
+use holdfast_types::backup::BackupTask;
 use proptest::{
     prelude::*,
     test_runner::{Config, RngSeed},
 };
 
 use super::*;
-use crate::{Catalog, Job, MemoryStore, MetaStore, Txn, Work, codec, envelope, keys};
+use crate::{Catalog, Job, MemoryStore, Work, codec, envelope, keys};
 
 const HOUR: u64 = 3_600_000;
 

@@ -615,7 +615,10 @@ fn the_output_of_a_bm25_function_is_indexed_by_bm25() {
 
 #[test]
 fn features_that_are_not_built_are_refused_as_unsupported() {
-    for (field, asked) in [("binary", "BIN_FLAT metric_type=SUBSTRUCTURE")] {
+    for (field, asked) in [
+        ("int", "HYBRID"),
+        ("binary", "BIN_FLAT metric_type=SUBSTRUCTURE"),
+    ] {
         let failure = resolved(field, asked).expect_err(asked);
         assert_eq!(failure.code, Code::Unsupported, "{field}: {asked}");
     }

@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use holdfast_node_api::{
     Topology, Worker, fake,
     query_node::{LoadProgress, LoadedSegment},
-    stream_node::{Flushed, FreshSegment, Shards},
+    stream_node::{ChannelPoint, Flushed, FreshSegment, Shards},
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
 };
 use holdfast_storage::{CommitError, Manifests};
-use holdfast_types::{Code, CollectionId, Failure, PartitionId, SegmentId, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, SegmentId, Timestamp};
 use parking_lot::Mutex;
 
 use super::fixtures::{index_entry, segment};
@@ -55,6 +55,10 @@ impl Topology for FakeStreamNode {}
 
 #[async_trait]
 impl fake::StreamNode for FakeStreamNode {
+    async fn point_of_channel(&self, _: ChannelId, _: Timestamp) -> Result<ChannelPoint, Failure> {
+        Ok(ChannelPoint::default())
+    }
+
     async fn flush(&self, shards: Shards) -> Result<Flushed, Failure> {
         self.calls.call("flush", shards.collection)?;
         Ok(Flushed {
