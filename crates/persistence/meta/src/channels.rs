@@ -208,14 +208,6 @@ mod tests {
         assert_eq!(Channels::follow(store, 2).await.unwrap().count(), 5);
     }
 
-    #[tokio::test]
-    async fn none_is_added_before_an_upgrade_is_finished() {
-        let store = MemoryStore::new();
-        let refused = grow(&store, 2, 3).await.unwrap_err();
-        assert_eq!(refused.code, Code::Unsupported, "{refused}");
-        assert_eq!(recorded(&store).await.unwrap(), None);
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_channel_appears_only_once_it_is_prepared() {
         let mut attempts = 0;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use holdfast_types::Timestamp;
-use prost::Message;
 
 use super::*;
 use crate::{Catalog, MemoryStore, RedbStore, Versioned, contract::put, testing::store_of_level_1};
