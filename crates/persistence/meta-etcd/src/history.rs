@@ -458,6 +458,12 @@ impl EtcdStore {
         if let Some(marked) = now.items.iter().find(|item| item.key == OUTDATED) {
             return Ok(text(&marked.value));
         }
+        // The watch does not show a timeline that has begun since this process connected.
+        let stored = self.get(TIMELINE).await?;
+        let timeline = timeline_of(stored.as_ref().map(|it| &*it.value));
+        if timeline.is_ok_and(|timeline| timeline > self.timeline()) {
+            return Ok(BOOTSTRAPPED.to_owned());
+        }
         let mut changes = self.watch("", now.revision).await?;
         while let Some(change) = changes.next().await {
             let events = change?.events;

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use holdfast_meta::{
     MetaError, MetaStore,
     contract::{put, with_timeout},
+    keys::TIMELINE,
 };
 use holdfast_meta_etcd::{
     EtcdStore, Options,
@@ -119,4 +120,12 @@ pub(crate) async fn an_outdated_etcd_is_reported_to_all_processes(mut cluster: E
     cluster.exchange_data(&new).await;
     assert_eq!(value(&informed, "k").await.unwrap(), "new");
     assert_eq!(value(&*store(&cluster).await, "k").await.unwrap(), "new");
+}
+
+pub(crate) async fn a_bootstrap_between_connecting_and_watching_is_noticed(cluster: Etcd) {
+    let starting = store(&cluster).await;
+    assert_eq!(value(&starting, TIMELINE).await, None);
+    put(&*store(&cluster).await, TIMELINE, "1").await.unwrap();
+    let reason = with_timeout(starting.wait_until_outdated()).await;
+    assert!(reason.contains("holdfast bootstrap"), "{reason}");
 }

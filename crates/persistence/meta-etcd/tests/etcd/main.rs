@@ -73,6 +73,7 @@ fn main() -> ExitCode {
         faults::history_is_compacted,
         faults::a_session_without_a_cluster_ends,
         history::an_outdated_etcd_is_refused,
+        history::a_bootstrap_between_connecting_and_watching_is_noticed,
         history::lost_heartbeats_do_no_harm,
         history::an_outdated_etcd_is_reported_to_all_processes,
         compaction::old_history_is_compacted_and_young_history_stays,
