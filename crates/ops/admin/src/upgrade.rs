@@ -57,7 +57,7 @@ pub async fn finish(store: &dyn MetaStore, catalog: &Catalog) -> Result<UpgradeS
 /// this has to wait, if it does.
 ///
 /// # Errors
-/// Those of [`status`].
+/// The metadata store is unreachable, or an entry of a process is damaged.
 pub async fn migrate(store: &dyn MetaStore, catalog: &Catalog) -> Result<Option<String>, Failure> {
     while catalog.snapshot().format_level() < FormatLevel::PREVIOUS {
         let level = catalog.snapshot().format_level();

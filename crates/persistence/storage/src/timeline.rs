@@ -34,7 +34,7 @@ pub type ServerId = [u8; CLUSTER_ID_BYTES];
 /// Whose history a file of the archive or of the recovery window belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeline {
-    /// Its number, which is higher than that of its parent.
+    /// The number of the timeline, which is higher than the number of its parent.
     pub number: u64,
     /// The server that new files name, and that files must name if they name one. `None` at format level 3.
     pub server: Option<ServerId>,

@@ -55,7 +55,7 @@ impl Catalog {
     /// this attempt ran the change to its end.
     ///
     /// # Errors
-    /// Those of `change`, and any error of the store.
+    /// `change` fails, the metadata store fails, or the change of an earlier attempt is not confirmed.
     pub async fn once(&self, change: BoxFuture<'_, Result<(), Failure>>) -> Result<bool, Failure> {
         let Some(Attempt { request, is_repeat }) = Attempt::current() else {
             return change.await.map(|()| true);
