@@ -12,7 +12,7 @@ def test_the_stored_descriptors_match_the_installed_client():
             sys.executable,
             str(PROJECT / "tests" / "wire" / "dump_descriptors.py"),
             "--check",
-            str(PROJECT / "crates" / "base" / "proto" / "testdata" / "pymilvus-3.0.2.descriptors.txt"),
+            str(PROJECT / "crates" / "base" / "proto" / "testdata" / "pymilvus-3.0.5.descriptors.txt"),
         ],
         capture_output=True,
         text=True,

@@ -28,7 +28,7 @@ pub(crate) struct Index {
     index_name: String,
     #[serde(default)]
     metric_type: String,
-    #[serde(default)]
+    #[serde(default, alias = "index_type")]
     index_type: String,
     /// Parameters of the index type, like `{"M": 16, "efConstruction": 200}`.
     #[serde(default)]

@@ -27,6 +27,7 @@ const OF_MILVUS: &[&str] = &[
     "rangeFilter",
     "ranker",
     "replicaNumber",
+    "rlsPrincipal",
     "roundDecimal",
     "targetSize",
     "topK",

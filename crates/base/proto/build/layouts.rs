@@ -87,11 +87,31 @@ pub(crate) fn of_services(set: &FileDescriptorSet) -> String {
     let mut text = format!(
         "const _: () = assert!({most} <= FIELDS_MAX);\npub(super) static MESSAGES: &[&[Field]] = &[\n{rows}];\n"
     );
+    let declared: Vec<(&str, Vec<i32>)> = tables
+        .waiting
+        .iter()
+        .map(|name| {
+            let message = tables.messages[name].declared;
+            (
+                message.name(),
+                message
+                    .field
+                    .iter()
+                    .map(FieldDescriptorProto::number)
+                    .collect(),
+            )
+        })
+        .collect();
+    text.push_str("pub(super) static DECLARED: &[(&str, &[u32])] = &[\n");
+    for (name, numbers) in declared {
+        let _ = writeln!(text, "    ({name:?}, &{numbers:?}),");
+    }
+    text.push_str("];\n");
     for (number, name) in tables.waiting[..sent].iter().enumerate() {
         let path = &tables.messages[name].path;
         let _ = writeln!(
             text,
-            "impl Measured for {path} {{\n    const TYPE: MessageType = MessageType {{ messages: MESSAGES, number: {number} }};\n}}"
+            "impl Measured for {path} {{\n    const TYPE: MessageType = MessageType {{ messages: MESSAGES, declared: DECLARED, number: {number} }};\n}}"
         );
     }
     let requests: Vec<_> = requests.into_iter().collect();

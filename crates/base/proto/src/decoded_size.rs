@@ -88,7 +88,20 @@ pub trait Measured {
 pub struct MessageType {
     /// The fields of this and other messages.
     messages: &'static [&'static [Field]],
+    declared: Declared,
     number: usize,
+}
+
+/// The name of each message, and the numbers of all its fields.
+type Declared = &'static [(&'static str, &'static [u32])];
+
+/// A field that a client has sent and this release does not know. Decoding drops it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct UnknownField {
+    /// The name of the message that has it.
+    pub message: &'static str,
+    /// Its number.
+    pub number: u32,
 }
 
 impl MessageType {
@@ -99,6 +112,7 @@ impl MessageType {
         let found = requests.binary_search_by_key(&call, |(known, _)| known);
         found.ok().map(|at| Self {
             messages: public::MESSAGES,
+            declared: public::DECLARED,
             number: requests[at].1,
         })
     }
@@ -114,17 +128,17 @@ impl MessageType {
         pieces: impl Iterator<Item = &'a [u8]> + Clone,
         bytes_max: u64,
     ) -> u64 {
-        self.measure(pieces, bytes_max, 1)
+        self.measure(pieces, bytes_max, 1).0
     }
 
     /// Like [`Self::decoded_bytes`], with what a call derives from the names and settings in its
-    /// request.
+    /// request. Also returns the first unknown field.
     #[must_use]
     pub fn served_bytes<'a>(
         self,
         pieces: impl Iterator<Item = &'a [u8]> + Clone,
         bytes_max: u64,
-    ) -> u64 {
+    ) -> (u64, Option<UnknownField>) {
         self.measure(pieces, bytes_max, SETTING_COPIES)
     }
 
@@ -133,21 +147,24 @@ impl MessageType {
         pieces: impl Iterator<Item = &'a [u8]> + Clone,
         bytes_max: u64,
         setting_copies: u64,
-    ) -> u64 {
+    ) -> (u64, Option<UnknownField>) {
         let mut walk = Walk {
             setting_copies,
             messages: self.messages,
             bytes: 0,
             bytes_max,
             has_merged: false,
+            declared: self.declared,
+            unknown: None,
         };
         // Whatever ends it early also ends the decoding.
         drop(walk.message(self.number, &mut Wire::new(pieces), 0, DEPTH_MAX));
         // The lists of messages that are merged can be as large as if each had doubled once more.
-        match walk.has_merged {
+        let bytes = match walk.has_merged {
             true => walk.bytes.saturating_mul(2),
             false => walk.bytes,
-        }
+        };
+        (bytes, walk.unknown)
     }
 }
 
@@ -169,6 +186,8 @@ struct Walk {
     bytes_max: u64,
     /// Whether a message was sent in parts.
     has_merged: bool,
+    declared: Declared,
+    unknown: Option<UnknownField>,
 }
 
 impl Walk {
@@ -186,6 +205,10 @@ impl Walk {
         while wire.left() > end {
             let (number, wire_type) = decode_key(wire)?;
             let Some(at) = fields.iter().position(|f| f.number == number) else {
+                let (message, numbers) = self.declared[message];
+                if !numbers.contains(&number) {
+                    self.unknown.get_or_insert(UnknownField { message, number });
+                }
                 skip_field(wire_type, number, wire, DecodeContext::default())?;
                 continue;
             };

@@ -41,18 +41,12 @@ mod tests {
     use super::*;
 
     /// The output of `tests/wire/dump_descriptors.py` for this version of pymilvus.
-    const PYMILVUS: &str = include_str!("../testdata/pymilvus-3.0.2.descriptors.txt");
-
-    /// Fields that newer clients may send and Holdfast supports.
-    const NEWER: [&str; 2] = [
-        "milvus.proto.schema.ScalarField.valid_data = 17 repeated bool",
-        "milvus.proto.schema.VectorField.valid_data = 9 repeated bool",
-    ];
+    const PYMILVUS: &str = include_str!("../testdata/pymilvus-3.0.5.descriptors.txt");
 
     #[test]
     fn the_public_wire_is_that_of_pymilvus() {
         let ours = listing();
-        let theirs: Vec<&str> = PYMILVUS.lines().chain(NEWER).collect();
+        let theirs: Vec<&str> = PYMILVUS.lines().collect();
         let missing: Vec<&&str> = theirs
             .iter()
             .filter(|line| !ours.contains(**line))
@@ -72,10 +66,10 @@ mod tests {
     fn every_call_of_the_three_services_is_named_once() {
         let names = rpc_names();
         let of = |service: &str| names.iter().filter(|n| n.starts_with(service)).count();
-        assert_eq!(of("milvus.proto.milvus.MilvusService/"), 144);
+        assert_eq!(of("milvus.proto.milvus.MilvusService/"), 149);
         assert_eq!(of("milvus.proto.milvus.ClientTelemetryService/"), 4);
         assert_eq!(of("milvus.proto.milvus.ProxyService/"), 1);
-        assert_eq!(names.len(), 149);
+        assert_eq!(names.len(), 154);
         assert!(names.contains(&"milvus.proto.milvus.MilvusService/Search".to_owned()));
     }
 

@@ -29,6 +29,7 @@ use holdfast_types::{
     limits::MAX_MESSAGE_BYTES,
 };
 
+use crate::milvus::schema::{ScalarField, VectorField, scalar_field, vector_field};
 use crate::milvus::{
     common::MsgBase,
     schema::{FieldData, field_data::Field},
@@ -146,6 +147,7 @@ fn convert(
     zone: &Zone,
 ) -> Result<ArrayRef, Failure> {
     check_type(&data, field)?;
+    check_no_null_elements(&data, field)?;
     if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
         return structs::vector_arrays(kind, data, field, rows);
     }
@@ -169,6 +171,30 @@ fn convert(
         }
         (_, Some(_)) => Err(wrong_payload(field)),
     }
+}
+
+/// An array leaves its null elements out of its values, so they would vanish.
+fn check_no_null_elements(data: &FieldData, field: &FieldSchema) -> Result<(), Failure> {
+    let row = match &data.field {
+        Some(Field::Scalars(ScalarField {
+            data: Some(scalar_field::Data::ArrayData(arrays)),
+            ..
+        })) => arrays
+            .data
+            .iter()
+            .position(|it| it.valid_data.contains(&false)),
+        Some(Field::Vectors(VectorField {
+            data: Some(vector_field::Data::VectorArray(arrays)),
+            ..
+        })) => arrays
+            .data
+            .iter()
+            .position(|it| it.valid_data.contains(&false)),
+        _ => None,
+    };
+    row.map_or(Ok(()), |row| {
+        Err(bad_row(field, row, "an element of an array can't be null"))
+    })
 }
 
 /// Clients send the list of present rows in one of two places, or in both.

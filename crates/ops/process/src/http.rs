@@ -230,6 +230,8 @@ impl Endpoints {
             )
             .route("/healthz", get(|| async { "ok\n" }))
             .route("/readyz", get(ready))
+// Where scripts that were written for Milvus wait.
+.route("/api/v1/health", get(ready))
             .route("/metrics", get(metrics))
             .route("/status", get(status))
             .route("/activity", get(activity::list))

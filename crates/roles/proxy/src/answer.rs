@@ -134,6 +134,8 @@ failed! {
     milvus::ListResourceGroupsResponse,
     milvus::ListRestoreSnapshotJobsResponse,
     milvus::ListRowPoliciesResponse,
+    milvus::ListRlsPrincipalsResponse,
+    milvus::GetRlsPrincipalTagsResponse,
     milvus::ListSnapshotsResponse,
     milvus::ListUsersWithTagResponse,
     milvus::ManualCompactionResponse,

@@ -324,6 +324,11 @@ service! {
         CreateRowPolicy create_row_policy(milvus::CreateRowPolicyRequest) -> common::Status;
         DropRowPolicy drop_row_policy(milvus::DropRowPolicyRequest) -> common::Status;
         ListRowPolicies list_row_policies(milvus::ListRowPoliciesRequest) -> milvus::ListRowPoliciesResponse;
+        UpdateRowPolicy update_row_policy(milvus::UpdateRowPolicyRequest) -> common::Status;
+        SetRLSPrincipalTags set_rls_principal_tags(milvus::SetRlsPrincipalTagsRequest) -> common::Status;
+        GetRLSPrincipalTags get_rls_principal_tags(milvus::GetRlsPrincipalTagsRequest) -> milvus::GetRlsPrincipalTagsResponse;
+        ListRLSPrincipals list_rls_principals(milvus::ListRlsPrincipalsRequest) -> milvus::ListRlsPrincipalsResponse;
+        DeleteRLSPrincipalTags delete_rls_principal_tags(milvus::DeleteRlsPrincipalTagsRequest) -> common::Status;
         RestoreExternalSnapshot restore_external_snapshot(milvus::RestoreExternalSnapshotRequest)
             -> milvus::RestoreExternalSnapshotResponse;
         ExportSnapshot export_snapshot(milvus::ExportSnapshotRequest) -> milvus::ExportSnapshotResponse;

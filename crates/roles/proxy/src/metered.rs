@@ -13,6 +13,7 @@
 
 mod packing;
 mod request;
+mod unknown_fields;
 
 use std::{
     convert::Infallible,
@@ -32,6 +33,7 @@ use holdfast_types::Failure;
 use http::header::AUTHORIZATION;
 use tonic::{Status, body::Body, codegen::Service, server::NamedService};
 
+pub(crate) use self::unknown_fields::UnknownFields;
 use crate::{Proxy, grpc, refusal, route::Route};
 
 use request::{BufferedBody, ReadError, RequestReader};
@@ -73,6 +75,7 @@ struct Shared {
 impl PublicServer {
     pub(crate) fn new(proxy: Proxy) -> Self {
         let reader = RequestReader {
+            unknown_fields: UnknownFields::new(proxy.options.refuse_unknown_fields),
             budget: Arc::clone(&proxy.budget),
             memory_wait_max: proxy.options.memory_wait_max,
             // gRPC writes the length of a message in four bytes.
@@ -147,7 +150,7 @@ impl Shared {
             _ => match self.reader.read(kind, &parts, body).await {
                 Ok((body, memory)) => (body, Some(memory)),
                 Err(ReadError::Malformed(status)) => return Err(status),
-                Err(ReadError::NoMemory(failure)) => {
+                Err(ReadError::Refused(failure)) => {
                     parts.extensions.insert(Refused(failure));
                     (BufferedBody::empty(), None)
                 }

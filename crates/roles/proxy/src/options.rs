@@ -22,6 +22,9 @@ pub struct Options {
     pub read_wait_max: Duration,
     /// How many times a partial upsert is retried when other writes change its rows in between.
     pub write_retries_max: u32,
+    /// Whether a gRPC request with a field that this release does not know is refused. Otherwise the field is
+    /// counted and logged, and has no effect.
+    pub refuse_unknown_fields: bool,
     /// Whether a standby site sends changes on to its primary. Otherwise it refuses them.
     pub forward_writes: bool,
     /// How long a change waits for a primary: during a switchover, or while none can be reached.
@@ -46,6 +49,7 @@ impl Default for Options {
             memory_wait_max: Duration::from_secs(2),
             read_wait_max: Duration::from_secs(30),
             write_retries_max: 20,
+            refuse_unknown_fields: false,
             forward_writes: true,
             forward_wait_max: Duration::from_secs(30),
             connection_age_max: Duration::ZERO,

@@ -170,7 +170,16 @@ pub(crate) async fn list(
     };
     Ok(milvus::ListSnapshotsResponse {
         status: Some(status::ok()),
-        snapshots: found.into_iter().map(|found| found.name).collect(),
+        snapshots: found.iter().map(|found| found.name.clone()).collect(),
+        snapshot_summaries: found
+            .into_iter()
+            .map(|found| milvus::SnapshotSummary {
+                name: found.name,
+                description: found.description,
+                create_ts: found.ts.0.cast_signed(),
+                create_utc_ts: found.ts.unix_ms().cast_signed(),
+            })
+            .collect(),
     })
 }
 

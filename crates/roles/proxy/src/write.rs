@@ -22,6 +22,7 @@
 //! | `json`       | merges the keys of two JSON objects                               |
 
 mod arrays;
+mod condition;
 pub(crate) mod delete;
 pub(crate) mod embedding;
 mod fingerprint;

@@ -207,7 +207,8 @@ fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnaly
             return Err(name.invalid(problem));
         }
     };
-    params.only(&["type", "stop_words"])?;
+    // As in Milvus, a built-in analyzer takes precedence over a tokenizer and filters beside it.
+    params.only(&["type", "stop_words", "tokenizer", "filter"])?;
     match params.get("stop_words") {
         Some(words) => Ok(chain.then(filters::read_stop_words(&words)?)),
         None => Ok(chain),

@@ -84,6 +84,7 @@ impl Struct {
             fields.push(field);
         }
         Ok(StructArrayFieldSchema {
+            external_field: String::new(),
             field_id: 0,
             name: self.field_name.clone(),
             description: self.description.clone(),

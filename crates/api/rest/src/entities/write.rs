@@ -47,12 +47,51 @@ pub(crate) struct Rows {
     /// Upserts only: how the elements of lists are changed.
     #[serde(default)]
     field_ops: Vec<FieldOp>,
+    /// Upserts only: a partial update of only those rows whose versions are newer than the stored ones.
+    #[serde(default)]
+    write_condition: Option<WriteCondition>,
     /// An insert reads no rows, so this changes nothing. Upserts refuse it.
     #[serde(default)]
     filter: String,
     /// A write is durable when it is acknowledged, whatever the level.
     #[serde(default, rename = "consistencyLevel")]
     _consistency_level: String,
+}
+
+/// Compares the version of a given row with that of the stored row.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct WriteCondition {
+    /// The integer field with the version.
+    field: String,
+    /// `gt` or `gte`.
+    op: String,
+    /// What happens to a key without a row: `insert`, which is the default, `skip` or `error`.
+    #[serde(default)]
+    on_missing: String,
+}
+
+impl WriteCondition {
+    fn to_wire(&self) -> Result<milvus::WriteCondition, Refusal> {
+        use milvus::write_condition::{MissingRowPolicy, Op};
+        let on_missing = match &*self.on_missing {
+            "" | "insert" => MissingRowPolicy::InsertIfMissing,
+            "skip" => MissingRowPolicy::SkipIfMissing,
+            "error" => MissingRowPolicy::ErrorIfMissing,
+            _ => {
+                return Err(Refusal::invalid(
+                    "writeCondition: onMissing must be insert, skip or error",
+                ));
+            }
+        };
+        // The proxy refuses an unspecified operator.
+        let op = Op::from_str_name(&self.op.to_uppercase()).unwrap_or(Op::Unspecified);
+        Ok(milvus::WriteCondition {
+            field: self.field.clone(),
+            op: op.into(),
+            on_missing: on_missing.into(),
+        })
+    }
 }
 
 /// How a partial update changes a list.
@@ -70,6 +109,9 @@ pub(crate) async fn insert(call: Call, rows: Rows) -> Result<Written, Refusal> {
         return Err(Refusal::invalid(
             "partialUpdate and fieldOps are for upserts",
         ));
+    }
+    if rows.write_condition.is_some() {
+        return Err(Refusal::invalid("writeCondition is for upserts"));
     }
     if rows.update_only {
         return Err(Refusal::invalid("updateOnly is for upserts"));
@@ -103,7 +145,12 @@ pub(crate) async fn upsert(call: Call, rows: Rows) -> Result<Written, Refusal> {
         .iter()
         .map(field_op)
         .collect::<Result<_, _>>()?;
-    let partial = rows.partial_update || rows.update_only;
+    let write_condition = rows
+        .write_condition
+        .as_ref()
+        .map(WriteCondition::to_wire)
+        .transpose()?;
+    let partial = rows.partial_update || rows.update_only || write_condition.is_some();
     let form = match partial {
         true => RowForm::Partial,
         false => RowForm::Whole,
@@ -121,6 +168,7 @@ pub(crate) async fn upsert(call: Call, rows: Rows) -> Result<Written, Refusal> {
             num_rows: columns.count,
             partial_update: partial,
             field_ops: ops,
+            write_condition,
             ..Default::default()
         }
     })
@@ -143,6 +191,7 @@ fn field_op(op: &FieldOp) -> Result<FieldPartialUpdateOp, Refusal> {
     })?;
     Ok(FieldPartialUpdateOp {
         field_name: op.field_name.clone(),
+        path: String::new(),
         op: kind.into(),
     })
 }

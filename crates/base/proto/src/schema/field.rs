@@ -53,12 +53,23 @@ pub(super) fn read_field(field: &wire::FieldSchema, id: FieldId) -> Result<Field
         nullable,
         is_function_output: _, // the functions of the schema say so
         external_field,
+        type_schema,
+        element_nullable,
     } = field;
     check_field_name(name)?;
     if *is_dynamic {
         return Err(Failure::invalid(format!(
             "field {name}: cannot explicitly set a field as a dynamic field"
         )));
+    }
+    if type_schema.is_some() {
+        return Err(unsupported(name, "nested arrays"));
+    }
+    if *element_nullable {
+        return Err(unsupported(
+            name,
+            "null elements of arrays (element_nullable)",
+        ));
     }
     if !external_field.is_empty() {
         return Err(unsupported(name, "a field of an external source"));
@@ -319,7 +330,7 @@ pub(super) fn check_distinct_keys(name: &str, params: &[KeyValuePair]) -> Result
     Ok(())
 }
 
-fn unsupported(name: &str, what: &str) -> Failure {
+pub(super) fn unsupported(name: &str, what: &str) -> Failure {
     Failure::new(
         Code::Unsupported,
         format!("field {name}: {what} is not built"),

@@ -30,7 +30,14 @@ pub fn struct_to_domain(
         fields,
         type_params,
         nullable,
+        external_field,
     } = given;
+    if !external_field.is_empty() {
+        return Err(super::field::unsupported(
+            name,
+            "a field of an external source",
+        ));
+    }
     check_field_name(name)?;
     check_distinct_keys(name, type_params)?;
     if fields.is_empty() {
@@ -86,6 +93,7 @@ pub fn struct_to_wire(
         fields: fields.collect(),
         type_params: kv::to_wire(params.map(|(k, v)| (k.as_str(), v.as_str()))),
         nullable: parent.nullable,
+        external_field: String::new(),
     }
 }
 

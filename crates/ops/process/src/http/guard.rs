@@ -105,7 +105,7 @@ impl Guard {
 pub(super) async fn admit(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     let path = request.uri().path().to_owned();
     let is_open = match &*path {
-        "/" | "/healthz" | "/readyz" => true,
+        "/" | "/healthz" | "/readyz" | "/api/v1/health" => true,
         "/metrics" => guard.has_open_metrics,
         _ => false,
     };

@@ -24,7 +24,7 @@ const QUANTIZERS: [&str; 7] = ["sq4u", "sq6", "sq8", "fp16", "bf16", "fp32", "fl
 pub(super) const INT_MAX: i64 = i32::MAX as i64;
 
 /// Index types of dense vectors of numbers.
-const DENSE: [&str; 19] = [
+const DENSE: [&str; 22] = [
     AUTOINDEX,
     FAISS,
     "FLAT",
@@ -44,6 +44,9 @@ const DENSE: [&str; 19] = [
     "GPU_IVF_PQ",
     "GPU_CAGRA",
     "GPU_BRUTE_FORCE",
+    "SVS_VAMANA",
+    "SVS_VAMANA_LVQ",
+    "SVS_VAMANA_LEANVEC",
 ];
 const MINHASH_LSH: &str = "MINHASH_LSH";
 const FAISS: &str = "FAISS";
@@ -385,8 +388,10 @@ fn check_quantizer(
     let dim = i64::from(field.dim.unwrap_or(0));
     // Clients look for the text of the index type.
     let article = if index_type == "HNSW_PQ" { "the" } else { "a" };
-    match integer(params, "m", 1, 65_536)? {
-        Some(m) if dim % m != 0 => Err(Failure::invalid(format!(
+    // With 0, its default, `GPU_IVF_PQ` chooses the number itself.
+    let least = i64::from(index_type != "GPU_IVF_PQ");
+    match integer(params, "m", least, 65_536)? {
+        Some(m @ 1..) if dim % m != 0 => Err(Failure::invalid(format!(
             "The dimension of {article} vector (dim) should be a multiple of the number of subquantizers (m). Dimension: {dim}, m: {m}"
         ))),
         _ => Ok(()),

@@ -11,6 +11,7 @@ use http::request::Parts;
 use http_body::{Body as _, Frame};
 use tonic::{Status, body::Body};
 
+use super::UnknownFields;
 use super::packing::Packing;
 use crate::refusal;
 
@@ -27,8 +28,8 @@ const UNPACKED_AT_ONCE: usize = 256 << 10;
 /// Why a request was not read.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// There was no memory for it in time.
-    NoMemory(Failure),
+    /// There was no memory for it in time, or it has an unknown field.
+    Refused(Failure),
     /// No call can answer it.
     Malformed(Status),
 }
@@ -40,6 +41,7 @@ pub(crate) struct RequestReader {
     /// How long a request waits for memory before it is refused.
     pub(crate) memory_wait_max: Duration,
     pub(crate) message_bytes_max: usize,
+    pub(crate) unknown_fields: UnknownFields,
 }
 
 impl RequestReader {
@@ -154,10 +156,15 @@ impl RequestReader {
             return Ok(());
         };
         let limit = self.budget.limit(kind);
-        let decoded = request.served_bytes(body.message(), limit);
+        let (decoded, unknown) = request.served_bytes(body.message(), limit);
+        if let Some(field) = unknown {
+            self.unknown_fields
+                .admit(field)
+                .map_err(ReadError::Refused)?;
+        }
         let more = decoded.saturating_sub(memory.bytes() / COPIES);
         if memory.bytes().saturating_add(more) > limit {
-            return Err(ReadError::NoMemory(Failure::new(
+            return Err(ReadError::Refused(Failure::new(
                 Code::QuotaExceeded,
                 format!(
                     "quota exceeded[reason=memory]: decoded, the request takes more memory than the {limit} bytes that it can have at most: send fewer or smaller lists at a time, or shorter parameters, or raise memory_budget, which is {} bytes",
@@ -174,7 +181,7 @@ impl RequestReader {
     async fn reserve(&self, kind: MemoryKind, bytes: u64) -> Result<Reservation, ReadError> {
         let reserved = self.budget.reserve(kind, bytes, self.memory_wait_max).await;
         reserved.map_err(|over| {
-            ReadError::NoMemory(over.to_failure().within(
+            ReadError::Refused(over.to_failure().within(
                 "quota exceeded[reason=memory]: nothing of the request was done; send it again later, send less at a time, or raise memory_budget",
             ))
         })

@@ -36,7 +36,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::request::check_namespace,
+    write::request::check_row_scope,
 };
 
 const NO_ORDER: &str = "order_by is not supported for hybrid search: its ranker orders the hits";
@@ -65,7 +65,7 @@ async fn hybrid_search_once(
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
-    check_namespace(request.namespace.as_deref())?;
+    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
     if !request.function_chains.is_empty() {
         return Err(Failure::new(
             holdfast_types::Code::Unsupported,

@@ -36,7 +36,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::request::check_namespace,
+    write::request::check_row_scope,
 };
 
 /// At this size and above, rows are encoded before more are read.
@@ -101,7 +101,7 @@ async fn query_once(
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
     proxy.admission.limiter.admit_read(&meta, Limit::Query, 1)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
-    check_namespace(request.namespace.as_deref())?;
+    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
     let params = Params::first_wins("query_params", &request.query_params)?;
     check_collection(&meta, &params)?;
     if params.text("group_by_field").is_some_and(|t| !t.is_empty()) {

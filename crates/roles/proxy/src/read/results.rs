@@ -154,6 +154,7 @@ pub(crate) async fn answer(
             plan.metric.score(h.distance)
         });
         data.search_iterator_v2_results = Some(schema::SearchIteratorV2Results {
+            cursor: String::new(),
             token: iterator.token.clone(),
             last_bound,
         });

@@ -51,7 +51,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::{self, embedding, request::check_namespace},
+    write::{self, embedding, request::check_row_scope},
 };
 
 /// A parsed search request.
@@ -181,7 +181,7 @@ pub(crate) fn parse(
     mut request: milvus::SearchRequest,
     memory: &mut ReadMemory,
 ) -> Result<Search, Failure> {
-    check_namespace(request.namespace.as_deref())?;
+    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
     if !request.sub_reqs.is_empty() {
         return Err(Failure::invalid(
             "sub_reqs: several searches are sent as a HybridSearch",

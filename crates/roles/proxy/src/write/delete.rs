@@ -31,7 +31,7 @@ use crate::{
     session::Caller,
     write::{
         idempotency::{Writer, Written},
-        request::{check_all_loaded, check_namespace},
+        request::{check_all_loaded, check_row_scope},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
         send::{is_refusal, send},
@@ -48,7 +48,7 @@ pub(crate) async fn delete(
     request: milvus::DeleteRequest,
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
-    check_namespace(request.namespace.as_deref())?;
+    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
     let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(

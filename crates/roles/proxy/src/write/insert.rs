@@ -21,7 +21,7 @@ use crate::{
         embedding::{self, Extent, Paid},
         functions, given_keys,
         idempotency::Writer,
-        request::{check_namespace, check_schema},
+        request::{check_row_scope, check_schema},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
         visibility::check_stays_visible,
@@ -39,7 +39,7 @@ pub(crate) async fn insert(
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
-    check_namespace(request.namespace.as_deref())?;
+    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
     let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(

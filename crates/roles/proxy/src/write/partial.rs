@@ -25,6 +25,7 @@ use holdfast_types::{
     ChannelId, Code, Coded, Failure, FieldId, PartitionId, Pk, PkList, Timestamp,
 };
 
+use super::condition::Condition;
 use crate::{
     Proxy,
     read::{
@@ -64,6 +65,9 @@ pub(crate) struct PartialUpsert {
     pub(crate) names_partition: bool,
     /// Whether a key without a row is refused.
     pub(crate) only_updates: bool,
+    pub(crate) condition: Option<Condition>,
+    /// The position of each row in the request.
+    pub(crate) request_rows: Vec<u32>,
 }
 
 impl PartialUpsert {
@@ -75,19 +79,39 @@ impl PartialUpsert {
             let channel = meta.shards[meta.shard_of(&key) as usize];
             rows_of.entry(channel).or_default().push(row);
         }
-        let of_rows = |rows: Vec<u32>| {
-            let given = self.given.take(&rows.into())?;
-            Ok(Arc::new(Self {
-                keys: given.keys(&meta.schema)?,
-                given,
-                new_keys: None,
-                array_ops: self.array_ops.clone(),
-                router: self.router.clone(),
-                names_partition: self.names_partition,
-                only_updates: self.only_updates,
-            }))
-        };
-        rows_of.into_values().map(of_rows).collect()
+        rows_of
+            .into_values()
+            .map(|rows| self.take(meta, rows).map(Arc::new))
+            .collect()
+    }
+
+    /// The upsert of only the rows at these positions.
+    fn take(&self, meta: &CollectionMeta, rows: Vec<u32>) -> Result<Self, Failure> {
+        let new_keys = self.new_keys.as_ref().map(|keys| keys_at(keys, &rows));
+        let request_rows = rows
+            .iter()
+            .map(|row| self.request_rows[*row as usize])
+            .collect();
+        let given = self.given.take(&rows.into())?;
+        Ok(Self {
+            keys: given.keys(&meta.schema)?,
+            given,
+            new_keys,
+            request_rows,
+            array_ops: self.array_ops.clone(),
+            router: self.router.clone(),
+            ..*self
+        })
+    }
+}
+
+/// The keys at these positions. The list keeps its type even if it is empty.
+fn keys_at(keys: &PkList, rows: &[u32]) -> PkList {
+    match keys {
+        PkList::Int(all) => PkList::Int(rows.iter().map(|row| all[*row as usize]).collect()),
+        PkList::Str(all) => {
+            PkList::Str(rows.iter().map(|row| all[*row as usize].clone()).collect())
+        }
     }
 }
 
@@ -124,8 +148,7 @@ pub(super) async fn upsert(
         })?;
 
     let keys = partial.new_keys.as_ref().unwrap_or(&partial.keys).clone();
-    let rows = u32::try_from(partial.given.rows)
-        .map_err(|_| Failure::internal("more rows than a request has"))?;
+
     let owned_meta = Arc::clone(meta);
     let by_channel = match channels(meta) {
         1 => vec![Arc::new(partial)],
@@ -146,14 +169,31 @@ pub(super) async fn upsert(
         .zip(attempts)
         .map(|(partial, first)| write(proxy, meta, writer, partial, first));
     let written = join_all(writes).await;
-    let found: u64 = written.iter().flatten().map(|(_, found)| found).sum();
-    let ts = outcome(written.into_iter().map(|result| result.map(|(ts, _)| ts)))?;
-    let delete_cnt = i64::try_from(found).unwrap_or(i64::MAX);
+    let found: u64 = written.iter().flatten().map(|((_, found), _)| found).sum();
+    let mut succ_index: Vec<u32> = written
+        .iter()
+        .flatten()
+        .flat_map(|(_, rows)| rows)
+        .copied()
+        .collect();
+    succ_index.sort_unstable();
+    let ts = outcome(
+        written
+            .into_iter()
+            .map(|result| result.map(|((ts, _), _)| ts)),
+    )?;
+    if succ_index.is_empty() {
+        writer.check_name_after_read()?;
+    }
+    let rows = u32::try_from(succ_index.len())
+        .map_err(|_| Failure::internal("more rows than a request has"))?;
+    let keys = keys_at(&writer.stored_keys(keys), &succ_index);
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
         upsert_cnt: i64::from(rows),
-        delete_cnt,
-        ..mutation_result(writer.stored_keys(keys), rows, ts)
+        delete_cnt: i64::try_from(found).unwrap_or(i64::MAX),
+        succ_index,
+        ..mutation_result(keys, rows, ts)
     })
 }
 
@@ -169,6 +209,8 @@ struct Attempt {
     read_at: Timestamp,
     /// How many of the rows exist.
     found: usize,
+    /// The positions of the rows in the request. Empty if none has passed the condition.
+    request_rows: Vec<u32>,
 }
 
 /// What remains to do on a channel.
@@ -202,39 +244,37 @@ async fn prepare(
     let before = with_view!(proxy, meta, ALL_PARTITIONS, Guarantee::Strong, |view| read(
         proxy, view, partial, fields
     ))?;
-    let read_at = before.at;
+
     let (meta, partial) = (Arc::clone(meta), Arc::clone(partial));
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
-    let (parts, found) = proxy
+    proxy
         .pool
         .run(move || changes(&meta, &partial, before, &cancel))
-        .await??;
-    Ok(Attempt {
-        parts,
-        read_at,
-        found,
-    })
+        .await?
 }
 
-/// Writes the rows of one channel. Returns the timestamp, and how many of them existed.
+/// Writes the rows of one channel. Also returns the positions in the request of those that were written.
 async fn write(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
     writer: &Writer<'_>,
     partial: &Arc<PartialUpsert>,
     mut step: Step,
-) -> Result<Written, Failure> {
+) -> Result<(Written, Vec<u32>), Failure> {
     let mut tries = 0;
     loop {
         let attempt = match step {
+            Step::Send(attempt) if attempt.request_rows.is_empty() => {
+                return Ok(((attempt.read_at, 0), Vec::new()));
+            }
             Step::Send(attempt) => attempt,
-            Step::Done(written) => return Ok(written),
+            Step::Done(written) => return Ok((written, partial.request_rows.clone())),
         };
         let sent = writer.send(attempt.parts, Some(attempt.read_at), attempt.found as u64);
         let failure = match sent.await {
             Err(failure) if failure.code == Code::Conflict => failure,
-            sent => return sent,
+            sent => return Ok((sent?, attempt.request_rows)),
         };
         if tries == proxy.options.write_retries_max {
             return Err(failure.within(format_args!("nothing was written after {tries} retries")));
@@ -328,13 +368,13 @@ async fn partitions_of(
     })
 }
 
-/// The write that changes the rows, and how many of them exist.
+/// The write that changes the rows.
 fn changes(
     meta: &CollectionMeta,
     partial: &PartialUpsert,
     before: StoredRows,
     cancel: &Cancel,
-) -> Result<(Vec<WritePart>, usize), Failure> {
+) -> Result<Attempt, Failure> {
     let stored_keys = keys_in(&before.rows, &meta.schema)?;
     if partial.only_updates {
         let stored: HashSet<Pk> = stored_keys.iter().collect();
@@ -343,6 +383,23 @@ fn changes(
                 "no row has the key {key}, so it can't be updated"
             )));
         }
+    }
+    let passed = match partial.condition {
+        Some(condition) => Some(partial.take(
+            meta,
+            condition.passing(&partial.given, &partial.keys, &before.rows, &stored_keys)?,
+        )?),
+        None => None,
+    };
+    let partial = passed.as_ref().unwrap_or(partial);
+    let mut attempt = Attempt {
+        parts: Vec::new(),
+        read_at: before.at,
+        found: 0,
+        request_rows: partial.request_rows.clone(),
+    };
+    if attempt.request_rows.is_empty() {
+        return Ok(attempt);
     }
     let what = Changes {
         given: &partial.given,
@@ -361,11 +418,12 @@ fn changes(
         }
         (router, _) => router.parts(meta, rows),
     };
-    let mut parts = parts?;
+    attempt.parts = parts?;
+    attempt.found = old.iter().flatten().count();
     if partial.new_keys.is_some() {
         // All given keys are deleted, even those without a row. So a row that another client stores
         // in between is noticed as well.
-        parts.extend(delete_parts(meta, &partial.keys)?);
+        attempt.parts.extend(delete_parts(meta, &partial.keys)?);
     }
-    Ok((parts, stored_keys.len()))
+    Ok(attempt)
 }

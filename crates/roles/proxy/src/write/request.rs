@@ -19,8 +19,12 @@ pub(crate) fn check_schema(meta: &CollectionMeta, timestamp: u64) -> Result<(), 
     ))
 }
 
-/// Refuses a namespace, because rows cannot be kept in one.
-pub(crate) fn check_namespace(namespace: Option<&str>) -> Result<(), Failure> {
+/// Refuses a namespace and a principal of row-level security. Neither is built, and either would confine
+/// the request to some rows.
+pub(crate) fn check_row_scope(namespace: Option<&str>, rls_principal: &str) -> Result<(), Failure> {
+    if !rls_principal.is_empty() {
+        return Err(unsupported("rls_principal: row-level security"));
+    }
     match namespace {
         None | Some("") => Ok(()),
         Some(_) => Err(unsupported("namespace")),

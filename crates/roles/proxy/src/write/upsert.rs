@@ -17,6 +17,7 @@ use holdfast_proto::milvus::{
 use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, FieldId, PkList};
 
+use super::condition::Condition;
 use crate::{
     Proxy,
     read::plan::unsupported,
@@ -29,7 +30,7 @@ use crate::{
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        request::{check_namespace, check_schema},
+        request::{check_row_scope, check_schema},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
         visibility::check_stays_visible,
@@ -46,7 +47,13 @@ pub(crate) async fn upsert(
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
-    check_namespace(request.namespace.as_deref())?;
+    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    // A receipt can't say which rows have passed.
+    if request.write_condition.is_some() && caller.idempotency_key()?.is_some() {
+        return Err(unsupported(
+            "an idempotency key beside write_condition, which is safe to repeat without one",
+        ));
+    }
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
     let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(
@@ -62,7 +69,10 @@ pub(crate) async fn upsert(
         .base
         .as_ref()
         .is_some_and(|it| it.properties.contains_key(UPDATE_ONLY));
-    let is_partial = request.partial_update || only_updates || !array_ops.is_empty();
+    let is_partial = request.partial_update
+        || only_updates
+        || request.write_condition.is_some()
+        || !array_ops.is_empty();
     let auto_id = meta.schema.primary().auto_id && !only_updates;
     if auto_id && channels(&meta) > 1 {
         return Err(unsupported(
@@ -75,6 +85,10 @@ pub(crate) async fn upsert(
     let _memory = functions::reserve(proxy, &meta.schema, &given)?;
     let keys = given.keys(&meta.schema)?;
     check_unique(&keys)?;
+    let condition = request
+        .write_condition
+        .map(|it| Condition::of(&it, &meta.schema, &given, !array_ops.is_empty()))
+        .transpose()?;
     let extent = match is_partial {
         true => Extent::Fields,
         false => Extent::Rows,
@@ -96,6 +110,8 @@ pub(crate) async fn upsert(
             router,
             names_partition,
             only_updates,
+            condition,
+            request_rows: (0..rows).collect(),
         };
         return partial::upsert(proxy, &meta, &writer, partial).await;
     }
@@ -192,6 +208,8 @@ fn array_ops(
             )));
         }
         let (op, op_name) = match OpType::try_from(op.op) {
+            Ok(OpType::PathReplace) => return Err(unsupported("field_ops: PATH_REPLACE")),
+            _ if !op.path.is_empty() => return Err(bad("only PATH_REPLACE takes a path")),
             Ok(OpType::Replace) if field.top_name() == name => continue,
             Ok(OpType::Replace) => return Err(Failure::invalid(part_of_struct(field))),
             Ok(op) if field.parent.is_some() => {

@@ -239,8 +239,8 @@ fn refusals_name_the_parameter() {
          arabic and thai, or a `tokenizer` with filters instead of `type`",
     );
     refused(
-        r#"{"type": "english", "filter": []}"#,
-        "analyzer_params.filter: is unknown; possible are type, stop_words",
+        r#"{"type": "english", "filters": []}"#,
+        "analyzer_params.filters: is unknown; possible are type, stop_words, tokenizer, filter",
     );
     refused(
         r#"{"tokenizer": {"type": "language_identifier", "analyzers": {"default": {"tokenizer": 1}}}}"#,

@@ -1,9 +1,9 @@
-//! Writes that are sent again with the same idempotency key, through any proxy.
+//! Writes that are sent again with the same idempotency key or the same version, through any proxy.
 
 use std::time::Duration;
 
 use anyhow::ensure;
-use holdfast_proto::milvus::milvus::MutationResult;
+use holdfast_proto::milvus::milvus::{MutationResult, WriteCondition, write_condition::Op};
 
 use super::RECOVERY_TIME;
 use crate::{
@@ -11,7 +11,10 @@ use crate::{
     rows::{self, Row},
 };
 
-pub(super) const OPERATIONS: &[Operation] = &[operation!(Admin, 8, repeat_write)];
+pub(super) const OPERATIONS: &[Operation] = &[
+    operation!(Admin, 8, repeat_write),
+    operation!(Admin, 8, race_conditional_upserts),
+];
 
 /// Well within the time for which a key is kept.
 const REPEAT_MAX: Duration = Duration::from_secs(300);
@@ -69,6 +72,48 @@ async fn repeat_write(cx: Context) -> Done {
         cx.violation(
             Invariant::Once,
             format_args!("{table} has {keys:?} after {first:?} and {again:?}"),
+        );
+    }
+    cx.drop_copy(&table.database, &table.name()).await
+}
+
+/// Clients send versions of the same rows at once. Each version of a row is written at most once, and none
+/// replaces a newer one.
+async fn race_conditional_upserts(cx: Context) -> Done {
+    ensure!(
+        cx.disasters.incident.try_lock().is_ok(),
+        "a site may be rebuilt"
+    );
+    let began = now();
+    let table = cx.private_table(&cx.client()?).await?;
+    table.is_retired.set(true);
+    let send = async |version: i64| {
+        cx.sleep(0..20).await;
+        let written: Vec<Row> = (0..4).map(|key| Row::new(key, version, &[])).collect();
+        let write_condition = Some(WriteCondition {
+            field: "serial".to_owned(),
+            op: Op::Gt.into(),
+            ..WriteCondition::default()
+        });
+        let request = request!(UpsertRequest for table { fields_data: rows::to_columns(&written, table.spec), num_rows: 4, write_condition });
+        let answer: MutationResult = cx.client()?.call("Upsert", request).await?;
+        anyhow::Ok((version, answer.succ_index))
+    };
+    let answers =
+        futures::future::join_all([1, 2, 3, 1, 2, 3].map(|version| Box::pin(send(version)))).await;
+    let answers: Vec<_> = answers.into_iter().flatten().collect();
+    let found = cx
+        .read_restored(&table.database, &table.name(), began)
+        .await?;
+    let mut wins = std::collections::BTreeSet::new();
+    let is_right = answers.iter().all(|(version, rows)| {
+        rows.iter().all(|row| wins.insert((*version, *row)))
+            && found.iter().filter(|row| row.serial >= *version).count() == 4
+    });
+    if !is_right && !cx.model.has_loss(began, now()) {
+        cx.violation(
+            Invariant::Once,
+            format_args!("{table} has {found:?} after {answers:?}"),
         );
     }
     cx.drop_copy(&table.database, &table.name()).await

@@ -15,6 +15,7 @@ fn reader(total: u64) -> RequestReader {
         budget: MemoryBudget::new(total),
         memory_wait_max: Duration::from_secs(60),
         message_bytes_max: 1 << 20,
+        unknown_fields: UnknownFields::default(),
     }
 }
 
@@ -77,7 +78,7 @@ async fn a_write_waits_for_memory_and_is_refused_in_the_end_while_reads_go_on() 
     let reader = reader(100_000);
     let held = reader.budget.try_reserve(MemoryKind::Incoming, 24_000);
     let request = framed(0, &insert(800));
-    let Err(ReadError::NoMemory(refused)) = read(&reader, &request).await else {
+    let Err(ReadError::Refused(refused)) = read(&reader, &request).await else {
         panic!("there was memory")
     };
     assert_eq!(refused.code, Code::QuotaExceeded);
@@ -149,7 +150,7 @@ async fn a_request_of_many_empty_elements_is_refused_before_it_is_decoded() {
     let request = framed(0, &message);
     let head = head("HybridSearch", "identity");
     let read = reader.read(MemoryKind::Query, &head, body(request.chunks(16 << 10)));
-    let Err(ReadError::NoMemory(refused)) = read.await else {
+    let Err(ReadError::Refused(refused)) = read.await else {
         panic!("it was read")
     };
     assert_eq!(refused.code, Code::QuotaExceeded);

@@ -253,6 +253,7 @@ pub(super) fn valid(data: FieldData, valid: &[bool]) -> FieldData {
 
 pub(super) fn op(field: &str, op: i32) -> FieldPartialUpdateOp {
     FieldPartialUpdateOp {
+        path: String::new(),
         field_name: field.to_owned(),
         op,
     }
