@@ -75,3 +75,11 @@ def test_wrong_values_are_refused(tiers, values, problem):
     rendered = helm("template", "holdfast", tiers=tiers, values=values)
     assert rendered.returncode != 0
     assert problem in rendered.stderr
+
+
+@pytest.mark.parametrize("vault", ["vault", "vaults.west"])
+def test_only_a_kubernetes_login_to_vault_mounts_the_service_account(vault):
+    for method in ("kubernetes", "approle"):
+        rendered = helm("template", "holdfast", tiers=(), values=f"settings.encryption.{vault}.auth_method={method}")
+        assert rendered.returncode == 0, rendered.stderr
+        assert ("name: service-account, projected" in rendered.stdout) == (method == "kubernetes")

@@ -1,5 +1,6 @@
 """Places for root keys. Each has the key `root_key`, which a test can revoke or make unreachable."""
 
+import base64
 import json
 import os
 import shutil
@@ -7,6 +8,7 @@ import ssl
 import threading
 import urllib.request
 from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import boto3
@@ -158,3 +160,44 @@ class Vault(Companion):
             self.call("sys/seal")
         else:
             self.call("sys/unseal", key=self.unseal_key)
+
+    def allow_login(self, method: str, **token: int) -> dict[str, str]:
+        """Enables an auth method, and returns the settings with which a server uses it."""
+        self.token_file.unlink()
+        self.call(f"sys/auth/{method}", type=method)
+        role, secret = f"auth/{method}/role/holdfast", self.token_file.with_name("secret")
+        if method == "approle":
+            self.call(role, token_policies=["holdfast"], **token)
+            secret.write_text(self.call(f"{role}/secret-id")["data"]["secret_id"])
+            settings = {"ROLE": self.call(f"{role}/role-id", "GET")["data"]["role_id"], "SECRET_ID_FILE": secret}
+        else:
+            api = HTTPServer(("127.0.0.1", 0), TokenReview)
+            threading.Thread(target=api.serve_forever, daemon=True).start()
+            host = f"http://127.0.0.1:{api.server_port}"
+            self.call("auth/kubernetes/config", kubernetes_host=host, disable_local_ca_jwt=True)
+            bound = {"bound_service_account_names": "holdfast", "bound_service_account_namespaces": "default"}
+            self.call(role, token_policies=["holdfast"], **bound, **token)
+            secret.write_text(TokenReview.token())
+            settings = {"ROLE": "holdfast", "JWT_FILE": secret}
+        settings["AUTH_METHOD"] = method
+        return {f"HOLDFAST_ENCRYPTION__VAULT__{name}": str(value) for name, value in settings.items()}
+
+
+class TokenReview(BaseHTTPRequestHandler):
+    """Stands in for the Kubernetes API, which Vault asks about the token of a service account."""
+
+    @staticmethod
+    def token() -> str:
+        """The only token that is accepted."""
+        account = {"namespace": "default", "serviceaccount": {"name": "holdfast", "uid": "1"}}
+        parts = [{"alg": "RS256"}, {"kubernetes.io": account, "iat": 1, "exp": 2**32}, "signature"]
+        return ".".join(base64.urlsafe_b64encode(json.dumps(it).encode()).decode().rstrip("=") for it in parts)
+
+    def do_POST(self) -> None:
+        """Reviews a token."""
+        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        user = {"username": "system:serviceaccount:default:holdfast", "uid": "1"}
+        review["status"] = {"authenticated": review["spec"]["token"] == self.token(), "user": user}
+        self.send_response(201)
+        self.end_headers()
+        self.wfile.write(json.dumps(review).encode())

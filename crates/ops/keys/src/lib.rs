@@ -23,6 +23,6 @@ mod tests;
 mod tracker;
 mod wrapping;
 
-pub use options::{KmsOptions, Options, VaultOptions};
+pub use options::{KmsOptions, Options, VaultAuthMethod, VaultOptions};
 pub use service::KeyService;
 pub use start::{encrypt_new_server, locked_databases};

@@ -42,14 +42,37 @@ pub struct Options {
 pub struct VaultOptions {
     /// URL of the Vault or OpenBao server. Empty: it is not used.
     pub address: String,
-    /// A file with the token. It is read for each request, so Vault Agent can renew it.
+    /// How a process gets its token: `token_file`, or by a login with `kubernetes` or `approle`. After a login, the
+    /// process renews the token itself.
+    pub auth_method: VaultAuthMethod,
+    /// For `token_file`: a file with the token. It is read for each request, so Vault Agent can renew it.
     pub token_file: PathBuf,
+    /// For `kubernetes`: the name of the role. For `approle`: the role ID.
+    pub role: String,
+    /// For `kubernetes`: a file with the token of the service account.
+    pub jwt_file: PathBuf,
+    /// For `approle`: a file with the secret ID.
+    pub secret_id_file: PathBuf,
+    /// The path at which the auth method is mounted. Empty: its name.
+    pub auth_mount: String,
     /// The path at which the transit engine is mounted.
     pub mount: String,
     /// The namespace. Empty: none.
     pub namespace: String,
     /// The CA certificates (PEM) of the server. Empty: those of the system.
     pub ca_file: PathBuf,
+}
+
+/// How a process gets its token for Vault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VaultAuthMethod {
+    /// Another program keeps a token in a file.
+    TokenFile,
+    /// The process logs in with the token of its service account.
+    Kubernetes,
+    /// The process logs in with a role ID and a secret ID.
+    Approle,
 }
 
 /// AWS KMS.
@@ -63,6 +86,8 @@ pub struct KmsOptions {
     /// An AWS credentials file with the profile `default`. Empty: the environment, or the identity of
     /// the machine.
     pub credentials_file: PathBuf,
+    /// The URL of an HTTP proxy through which KMS is reached. Empty: none, whatever the environment says.
+    pub proxy: String,
 }
 
 impl Default for Options {
@@ -84,7 +109,12 @@ impl Default for VaultOptions {
     fn default() -> Self {
         Self {
             address: String::new(),
+            auth_method: VaultAuthMethod::TokenFile,
             token_file: PathBuf::new(),
+            role: String::new(),
+            jwt_file: "/var/run/secrets/kubernetes.io/serviceaccount/token".into(),
+            secret_id_file: PathBuf::new(),
+            auth_mount: String::new(),
             mount: "transit".to_owned(),
             namespace: String::new(),
             ca_file: PathBuf::new(),
@@ -136,6 +166,9 @@ impl Options {
                 .validate()
                 .map_err(|it| format!("vaults.{name}.{it}"))?;
         }
+        if !self.aws_kms.proxy.is_empty() {
+            check_url("aws_kms.proxy", &self.aws_kms.proxy)?;
+        }
         match self.aws_kms.endpoint.as_str() {
             "" => Ok(()),
             url => check_url("aws_kms.endpoint", url),
@@ -149,9 +182,25 @@ impl Options {
 }
 
 impl VaultOptions {
+    /// The file with the secret of the auth method, and the name of its setting.
+    pub(crate) fn credential_file(&self) -> (&'static str, &Path) {
+        match self.auth_method {
+            VaultAuthMethod::TokenFile => ("token_file", &self.token_file),
+            VaultAuthMethod::Kubernetes => ("jwt_file", &self.jwt_file),
+            VaultAuthMethod::Approle => ("secret_id_file", &self.secret_id_file),
+        }
+    }
+
     fn validate(&self) -> Result<(), String> {
         check_url("address", &self.address)?;
-        if_set(&self.token_file).ok_or("token_file: it is not set")?;
+        let (setting, file) = self.credential_file();
+        if_set(file).ok_or_else(|| format!("{setting}: it is not set"))?;
+        if self.auth_method != VaultAuthMethod::TokenFile && self.role.is_empty() {
+            return Err("role: it is not set".to_owned());
+        }
+        if !self.auth_mount.split_terminator('/').all(is_simple_name) {
+            return Err("auth_mount: it is not a path such as kubernetes".to_owned());
+        }
         match self.mount.split('/').all(is_simple_name) {
             true => Ok(()),
             false => Err("mount: it is not a path such as transit".to_owned()),

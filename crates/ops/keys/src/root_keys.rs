@@ -4,6 +4,7 @@ mod aws_kms;
 mod file;
 mod json_client;
 mod vault;
+mod vault_session;
 
 use std::{collections::BTreeMap, time::Duration};
 

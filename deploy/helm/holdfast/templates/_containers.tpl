@@ -14,6 +14,9 @@
 - {name: peer-tls, mountPath: /etc/holdfast/peer-tls, readOnly: true}
 {{- end }}
 {{- end }}
+{{- if include "holdfast.logsInToVault" $ }}
+- {name: service-account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+{{- end }}
 {{- if ($.Values.encryption).secret }}
 - {name: keys, mountPath: /etc/holdfast/keys, readOnly: true}
 {{- end }}
@@ -39,6 +42,9 @@
 {{- if ne $.Values.mode "standalone" }}
 - {name: peer-tls, secret: {secretName: {{ $name }}-peer-tls, defaultMode: 288}}
 {{- end }}
+{{- end }}
+{{- if include "holdfast.logsInToVault" $ }}
+- {name: service-account, projected: {sources: [{serviceAccountToken: {path: token}}]}}
 {{- end }}
 {{- with ($.Values.encryption).secret }}
 - {name: keys, secret: {secretName: {{ . | quote }}, defaultMode: 288}}
@@ -74,3 +80,11 @@ resources: {{ toJson $own.resources }}
 {{ include "holdfast.container" $ }}
 volumeMounts: {{- include "holdfast.mounts" (list $ (index . 4)) | nindent 2 }}
 {{- end -}}
+
+{{/* Not empty if the processes need the token of their service account for a Vault server. */}}
+{{- define "holdfast.logsInToVault" -}}
+{{- $encryption := (.Values.settings).encryption | default dict -}}
+{{- range append (values ($encryption.vaults | default dict)) ($encryption.vault | default dict) -}}
+{{- if eq (.auth_method | default "") "kubernetes" }}true{{ end -}}
+{{- end -}}
+{{- end }}

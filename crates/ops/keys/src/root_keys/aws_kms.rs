@@ -41,7 +41,7 @@ impl Kms {
     pub(super) fn new(options: &KmsOptions) -> Result<Self, String> {
         Ok(Self {
             options: options.clone(),
-            client: JsonClient::new(None)?,
+            client: JsonClient::new(None, Some(&*options.proxy).filter(|url| !url.is_empty()))?,
             credentials: Mutex::default(),
         })
     }

@@ -21,11 +21,14 @@ pub(super) struct JsonClient {
 }
 
 impl JsonClient {
-    pub(super) fn new(ca_file: Option<&Path>) -> Result<Self, String> {
+    pub(super) fn new(ca_file: Option<&Path>, proxy: Option<&str>) -> Result<Self, String> {
         // Fails if a provider is installed already, which then stays.
         drop(rustls::crypto::ring::default_provider().install_default());
-        // A redirect or a proxy would get keys at an address that the settings do not name.
+        // A redirect or the environment's proxy would get keys at an address that the settings do not name.
         let mut builder = Client::builder().redirect(Policy::none()).no_proxy();
+        if let Some(url) = proxy {
+            builder = builder.proxy(reqwest::Proxy::all(url).map_err(|error| root_cause(&error))?);
+        }
         if let Some(path) = ca_file {
             let pem = std::fs::read(path).map_err(|error| format!("ca_file: {error}"))?;
             let found = Certificate::from_pem_bundle(&pem)

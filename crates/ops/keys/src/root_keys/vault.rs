@@ -3,66 +3,39 @@
 use async_trait::async_trait;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use holdfast_crypto::{KeyringId, SecretKey};
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::vault_session::Session;
 use super::{
     Provider,
     RootKeyError::{self, Denied, Outage},
-    json_client::{JsonClient, bytes_at, not_understood},
+    json_client::{bytes_at, not_understood},
 };
-use crate::{VaultOptions, options::if_set};
+use crate::VaultOptions;
 
 const NO_SUCH_KEY: &str = "Vault has no such key";
 
 pub(super) struct Vault {
-    options: VaultOptions,
-    client: JsonClient,
+    mount: String,
+    session: Session,
 }
 
 impl Vault {
     pub(super) fn new(options: &VaultOptions) -> Result<Self, String> {
         Ok(Self {
-            options: options.clone(),
-            client: JsonClient::new(if_set(&options.ca_file))?,
+            mount: options.mount.clone(),
+            session: Session::new(options)?,
         })
     }
 
     async fn call(&self, operation: &str, name: &str, body: Value) -> Result<Value, RootKeyError> {
-        let VaultOptions {
-            address,
-            mount,
-            namespace,
-            ..
-        } = &self.options;
-        let url = format!(
-            "{}/v1/{mount}/{operation}/{name}",
-            address.trim_end_matches('/')
-        );
-        let token = self.token().await?;
-        let mut request = self.client.post(&url).header("x-vault-token", token);
-        if !namespace.is_empty() {
-            request = request.header("x-vault-namespace", namespace);
-        }
-        let request = request.header("content-type", "application/json");
-        match self.client.send(request.body(body.to_string())).await? {
+        let path = format!("{}/{operation}/{name}", self.mount);
+        match self.session.post(&path, &body).await? {
             (StatusCode::OK, answer) => Ok(answer),
             (status, answer) => Err(refusal(status, &answer)),
         }
-    }
-
-    async fn token(&self) -> Result<HeaderValue, RootKeyError> {
-        let text = tokio::fs::read(&self.options.token_file)
-            .await
-            .map(Zeroizing::new);
-        let text = text.map_err(|error| Outage(format!("token_file can't be read: {error}")))?;
-        let token = HeaderValue::from_bytes(text.trim_ascii())
-            .ok()
-            .filter(|it| !it.is_empty());
-        let mut token = token.ok_or_else(|| Outage("token_file has no token".to_owned()))?;
-        token.set_sensitive(true);
-        Ok(token)
     }
 }
 
