@@ -35,12 +35,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         ));
     }
     let config = sources.load(Some(Kind::Standalone))?;
-    if flags.if_empty
-        && config
-            .data_dir
-            .read_dir()
-            .is_ok_and(|mut it| it.next().is_some())
-    {
+    if flags.if_empty && bootstrap::has_server_data(&config.data_dir) {
         let shown = config.data_dir.display();
         return Ok((
             format!("{shown} is not empty: nothing is bootstrapped\n"),

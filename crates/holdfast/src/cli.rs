@@ -13,10 +13,10 @@ use clap::{
     Args, CommandFactory, Parser, Subcommand,
     builder::{PossibleValue, PossibleValuesParser, UnknownArgumentValueParser},
 };
-use holdfast_admin::check::Tier;
 use holdfast_settings::Sources;
 
 use crate::VERSION;
+use crate::ctl::Expected;
 
 pub(crate) use backups::{
     BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, HistoryFlags, LocalFlags, RemoteFlags,
@@ -459,12 +459,12 @@ pub(crate) enum CtlCommand {
     /// Show the nodes, who owns and follows each channel, the rows of each collection and who
     /// serves them, and which logs lack copies.
     Status,
-    /// Show which tier of resilience a server or cluster has, and what the next one lacks.
+    /// Show whether the data would survive the loss of this site, and its tier of resilience.
     Check {
-        /// Fail unless it has this tier or a higher one: single, backups, bucket, zones,
-        /// second-bucket, standby or synchronous.
-        #[arg(long, value_name = "TIER")]
-        expect: Option<Tier>,
+        /// Fail unless the verdict is `safe`, or unless it has this tier or a higher one: single, backups,
+        /// bucket, zones, second-bucket, standby or synchronous.
+        #[arg(long, value_name = "safe|TIER")]
+        expect: Option<Expected>,
     },
     /// Move all work from a node to others, and give it no new work until this is cancelled.
     Drain {

@@ -8,12 +8,14 @@ mod wal;
 use std::io::Write;
 
 use anyhow::{Context, anyhow, ensure};
+use holdfast_admin::verdict::Verdict;
 use holdfast_admin::{ClusterClient, status::Status};
 use holdfast_client::Client;
 use holdfast_proto::admin::{self as pb, method, method::Method};
 use prost::Message;
 use serde_json::{Value, json};
 
+pub(crate) use self::check::Expected;
 use crate::cli::{ClusterFlags, CtlCommand};
 
 /// Runs a command. Returns its output, and an error if the output is incomplete.
@@ -32,7 +34,7 @@ pub(crate) async fn run(
     let mut complete = Ok(());
     let answer = match command {
         CtlCommand::Status => {
-            let status = match flags.connect().await? {
+            let status: Status = match flags.connect().await? {
                 Some(server) => {
                     let asking = server.call(method::CLUSTER_GET_STATUS, pb::GetStatusRequest {});
                     serde_json::from_str(&asking.await?.json)?
@@ -44,9 +46,20 @@ pub(crate) async fn run(
             if let Some(problem) = &status.etcd_problem {
                 complete = Err(anyhow!("{problem}"));
             }
+            let verdict = Box::pin(verdict_beside(&status, flags))
+                .await
+                .unwrap_or_else(|error| {
+                    Verdict::unknown(format_args!("{error:#}"), "holdfast ctl check")
+                });
+            let mut json = json!(status);
+            json["verdict"] = json!(verdict);
             Answer {
-                text: status::text(&status),
-                json: json!(status),
+                text: format!(
+                    "{}\n{}",
+                    status::text(&status),
+                    check::verdict_text(&verdict)
+                ),
+                json,
             }
         }
         CtlCommand::Check { expect } => {
@@ -105,6 +118,33 @@ pub(crate) async fn run(
         }
     };
     Ok((answer.shown(flags.json), complete))
+}
+
+/// The verdict that `status` shows. An operator needs the status most during an outage, so this gives up soon.
+async fn verdict_beside(status: &Status, flags: &ClusterFlags) -> anyhow::Result<Verdict> {
+    const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(6);
+    ensure!(status.etcd_problem.is_none(), "etcd can't be read");
+    ensure!(
+        status.logs.is_none() || status.coordinator.is_some(),
+        "no coordinator is active"
+    );
+    let asking = async {
+        match flags.server {
+            Some(_) => Ok(serde_json::from_value(
+                flags
+                    .call(method::CLUSTER_GET_VERDICT, pb::Empty {})
+                    .await?,
+            )?),
+            None => {
+                status
+                    .ask_for_verdict(&flags.sources().load_client(None)?, flags.authorization()?)
+                    .await
+            }
+        }
+    };
+    tokio::time::timeout(WAIT_MAX, asking)
+        .await
+        .map_err(|_| anyhow!("the verdict takes longer than {WAIT_MAX:?}"))?
 }
 
 impl ClusterFlags {

@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeysCommand {
-    /// Show which databases are encrypted or locked, and what is plain or needs an old key.
+    /// Show which databases are encrypted or locked, what is plain, and who needs each root key.
     Status,
     /// Encrypt a database while it serves, and wait until its files are rewritten.
     Encrypt(RootKeyFlags),
@@ -56,8 +56,14 @@ pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Re
                 .call(method::KEYS_STATUS, pb::KeyStatusRequest { usage: true })
                 .await?;
             let databases = Vec::from_iter(status.databases.iter().map(as_json));
+            let root_keys = Vec::from_iter(
+                status
+                    .root_keys
+                    .iter()
+                    .map(|it| json!({"root_key": it.root_key, "needed_by": it.needed_by})),
+            );
             return output(
-                json!({"databases": databases, "notes": status.notes}),
+                json!({"databases": databases, "notes": status.notes, "root_keys": root_keys, "other_root_keys_are_unused": status.other_root_keys_are_unused}),
                 as_text(&status),
             );
         }
@@ -67,7 +73,7 @@ pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Re
                 .await?
                 .root_keys;
             let text = format!(
-                "wrapped with {}; earlier backups need the earlier root keys\n",
+                "wrapped with {}; earlier backups need the earlier root keys: see `holdfast keys status`\n",
                 keys.join(", ")
             );
             return output(json!({ "root_keys": keys }), text);
@@ -134,6 +140,24 @@ fn as_text(status: &pb::KeyStatus) -> String {
     keys.print(&mut text, "no databases");
     text.push('\n');
     files.print(&mut text, "no files");
+    if !status.root_keys.is_empty() {
+        let mut root_keys = Table::new(&["ROOT KEY", "SAFE TO DESTROY", "NEEDED BY"]);
+        for it in &status.root_keys {
+            root_keys.row([
+                it.root_key.clone(),
+                "no".to_owned(),
+                it.needed_by.join("; "),
+            ]);
+        }
+        let others = if status.other_root_keys_are_unused {
+            ["any other", "yes", "nothing that this server knows"]
+        } else {
+            ["any other", "unknown", "see the notes"]
+        };
+        root_keys.row(others.map(str::to_owned));
+        text.push('\n');
+        root_keys.print(&mut text, "");
+    }
     for note in &status.notes {
         text += &format!("note: {}\n", one_line(note));
     }

@@ -28,6 +28,9 @@ pub(crate) enum RegionCommand {
         /// Confirm that clients no longer reach the old primary.
         #[arg(long)]
         assume_dead: bool,
+        /// In synchronous mode: fail over although the primary did not wait for this site.
+        #[arg(long)]
+        force: bool,
     },
     /// List, write again or discard what a replaced primary had acknowledged and not sent.
     Salvage {
@@ -69,6 +72,9 @@ pub(crate) enum SalvageCommand {
         /// Also write the keys that were changed since.
         #[arg(long)]
         overwrite: bool,
+        /// Where no log reaches back to the failover: also write rows that may have been deleted since.
+        #[arg(long)]
+        allow_deleted: bool,
     },
     /// Delete a salvage.
     Discard {
@@ -83,15 +89,23 @@ impl RegionCommand {
         match self {
             Self::Status => ("status", json!({})),
             Self::Switchover { group } => ("switchover", json!({ "group": group })),
-            Self::Failover { group, assume_dead } => (
+            Self::Failover {
+                group,
+                assume_dead,
+                force,
+            } => (
                 "failover",
-                json!({ "group": group, "assume_dead": assume_dead }),
+                json!({ "group": group, "assume_dead": assume_dead, "force": force }),
             ),
             Self::Salvage { command } => match command.unwrap_or_default() {
                 SalvageCommand::List => ("salvage/list", json!({})),
-                SalvageCommand::Apply { id, overwrite } => (
+                SalvageCommand::Apply {
+                    id,
+                    overwrite,
+                    allow_deleted,
+                } => (
                     "salvage/apply",
-                    json!({ "id": id.unwrap_or_default(), "overwrite": overwrite }),
+                    json!({ "id": id.unwrap_or_default(), "overwrite": overwrite, "allow_deleted": allow_deleted }),
                 ),
                 SalvageCommand::Discard { id } => ("salvage/discard", json!({ "id": id })),
             },
@@ -109,7 +123,11 @@ pub(crate) async fn run(
     flags: &RemoteFlags,
     command: RegionCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let (name, options) = command.into_parts();
+    let (name, mut options) = command.into_parts();
+    // A server of an earlier release refuses a flag that it does not know, even if it is off.
+    if let Some(options) = options.as_object_mut() {
+        options.retain(|_, value| *value != false);
+    }
     let request = Request {
         name: name.to_owned(),
         json: options.to_string(),
@@ -138,13 +156,26 @@ pub(crate) async fn run(
                     change.incomplete.join(", ")
                 ));
             }
+            if !change.locked.is_empty() {
+                outcome = outcome.and(Err(anyhow!(
+                    "{} is the primary, but it lacks the root key of {}",
+                    change.primary,
+                    change.locked.join("; ")
+                )));
+            }
             role_change(&change)
         }
         "move" => {
             let RoleChange { group, primary, .. } = serde_json::from_str(json).context(unknown)?;
             format!("{primary} is the home of database {group}\n")
         }
-        "salvage/list" => salvages(&serde_json::from_str(json).context(unknown)?),
+        "salvage/list" => {
+            let list: SalvageList = serde_json::from_str(json).context(unknown)?;
+            if let Some(stuck) = list.unsaved.iter().find(|it| !it.key_problems.is_empty()) {
+                outcome = Err(anyhow!("the list lacks the writes of {}", stuck.site));
+            }
+            salvages(&list)
+        }
         "salvage/apply" => {
             let all: Vec<Applied> = serde_json::from_str(json).context(unknown)?;
             if all.iter().any(|it| !it.problem.is_empty()) {
@@ -222,6 +253,9 @@ fn status(status: &SiteStatus) -> String {
         text += &format!("{site}: {problem}\n");
     }
     for site in std::iter::once(status).chain(&status.others) {
+        for problem in &site.key_problems {
+            text += &format!("{}: it can't unwrap the keyring of {problem}\n", site.site);
+        }
         for group in &site.groups {
             for name in &group.arriving {
                 text += &format!(
@@ -262,8 +296,16 @@ fn cells(site: &str, group: &GroupStatus) -> [String; 5] {
     };
     let partner = &group.protection.partner;
     let is_paired = group.role == Role::Primary || partner.is_empty() || partner == site;
+    let was_partner = group
+        .protection
+        .last_partner
+        .as_ref()
+        .is_some_and(|it| it.site.as_deref() == Some(site));
     let mode = match is_paired && group.protection.is_synchronous {
         true => "synchronous",
+        false if was_partner && group.protection.state == "unknown" => {
+            "synchronous when last heard"
+        }
         false => "asynchronous",
     };
     let protection = match is_paired && group.protection.automatic_failover {
@@ -306,6 +348,12 @@ fn salvages(list: &SalvageList) -> String {
         "TRUNCATES",
     ]);
     let mut notes = list.unreachable.clone();
+    notes.extend(list.unsaved.iter().map(ToString::to_string));
+    let if_none = if notes.is_empty() {
+        "nothing was salvaged"
+    } else {
+        "no salvage is known so far"
+    };
     for salvage in &list.salvages {
         let id = &salvage.id;
         let start = [id.clone(), salvage.site.clone(), salvage.forked.clone()];
@@ -328,6 +376,9 @@ fn salvages(list: &SalvageList) -> String {
                 .iter()
                 .map(|change| format!("{id}: {change}")),
         );
+        if salvage.is_applied {
+            notes.push(format!("{id}: it is applied, and can be discarded"));
+        }
         if salvage.missing_records > 0 {
             notes.push(format!(
                 "{id}: {} records are missing from it, so {} stays fenced: read its rows there with the consistency level Eventually, then discard the salvage",
@@ -336,7 +387,7 @@ fn salvages(list: &SalvageList) -> String {
         }
     }
     let mut text = String::new();
-    table.print(&mut text, "nothing was salvaged");
+    table.print(&mut text, if_none);
     notes.iter().fold(text, |text, note| text + note + "\n")
 }
 

@@ -7,6 +7,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use holdfast_access::Gate;
+use holdfast_admin::verdict;
 use holdfast_admin::{AdminService, report::Reporter};
 use holdfast_admission::audit::AuditLog;
 use holdfast_coordinator::CoordinatorService;
@@ -168,6 +169,7 @@ impl Process<'_> {
         if cluster.is_none() {
             store.space().set_reserve(config.wal.reserve_bytes);
         }
+        store.space().set_memory_for_copies(budget.total() / 4);
         let gc_interval = config.coordinator.gc_interval;
         let evicting = holdfast_storage::evict_obsolete_copies(Arc::clone(&manifests), gc_interval);
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(evicting)));
@@ -392,10 +394,15 @@ impl Process<'_> {
             ),
         );
         services.importer = config.has(ConfiguredRole::Worker).then(|| proxy.importer());
-        let imports = proxy.import_executor(cluster.map(Cluster::import_workers));
+        let imports = proxy.import_executor(
+            cluster.map(Cluster::import_workers),
+            Some(space_in(Arc::clone(&region.store))),
+        );
+        let shared_config = Arc::new(config.clone());
         if let Some(service) = only_coordinator {
             second_bucket.start(shutdown);
             region.start(shutdown);
+            verdict::start_reporting(region.clone(), Arc::clone(&shared_config), shutdown);
             service.start_budget(shutdown);
             service.restore.start_scrub(scrub.clone(), shutdown);
             drop(shutdown.spawn(service.run_with(vec![imports.clone()], shutdown.clone())));
@@ -403,6 +410,7 @@ impl Process<'_> {
         match cluster {
             Some(cluster) if coordinates => {
                 let metadata = cluster.metadata.clone();
+                let config = Arc::clone(&shared_config);
                 let region = region.clone();
                 cluster.campaign(
                     &services,
@@ -412,6 +420,7 @@ impl Process<'_> {
                         metadata.maintain(&components.store, components.clock.clone(), &term);
                         second_bucket.start(&term);
                         region.start(&term);
+                        verdict::start_reporting(region.clone(), Arc::clone(&config), &term);
                         let scrub = scrub.clone();
                         let opening = CoordinatorService::open(options.clone(), components.clone());
                         Box::pin(async move {
@@ -438,7 +447,7 @@ impl Process<'_> {
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(fencing)));
         let admin = AdminService {
             proxy: proxy.with_sites(Arc::new(region.clone())),
-            config: Arc::new(config.clone()),
+            config: shared_config,
             meta: Arc::clone(meta),
             gate: Arc::clone(&self.gate),
             reporter,
@@ -462,6 +471,20 @@ impl Nodes {
             worker: services.worker.clone()?,
         })
     }
+}
+
+/// Lets imports reserve space in a store.
+fn space_in(store: Arc<Store>) -> holdfast_proxy::ReserveSpace {
+    Arc::new(move |bytes| {
+        let store = Arc::clone(&store);
+        Box::pin(async move {
+            let reservation = store
+                .reserve_space(bytes)
+                .await
+                .map_err(|failure| failure.within("the import does not fit"))?;
+            Ok(Box::new(reservation) as Box<dyn Send + Sync>)
+        })
+    })
 }
 
 /// The members of a standalone server: itself, without any address.

@@ -213,4 +213,9 @@ def test_a_bucket_that_keeps_deleted_objects_is_named(bucket, start_server):
     }
     s3.put_bucket_lifecycle_configuration(Bucket="versions", LifecycleConfiguration={"Rules": [rule]})
     checked = run_holdfast("store", "check", env=env, timeout=120)
-    assert (checked.returncode, "versioning" in checked.stdout) == (0, False)
+    assert (checked.returncode, "versioning keeps" in checked.stdout) == (0, False)
+    assert "delete markers pile up" in checked.stdout
+    rule["Expiration"] = {"ExpiredObjectDeleteMarker": True}
+    s3.put_bucket_lifecycle_configuration(Bucket="versions", LifecycleConfiguration={"Rules": [rule]})
+    checked = run_holdfast("store", "check", env=env, timeout=120)
+    assert (checked.returncode, "versioning" in checked.stdout, "markers" in checked.stdout) == (0, False, False)

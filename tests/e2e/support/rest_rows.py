@@ -60,7 +60,7 @@ def rows(site, name: str = "books") -> dict[int, str]:
     def read():
         found[:] = call(site, "entities/query", collectionName=name, **request)
 
-    wait_until(f"{site.name} answers a query", lambda: succeeds(read), TIMEOUT, interval=0.1)
+    wait_until(f"{site.uri} answers a query", lambda: succeeds(read), TIMEOUT, interval=0.1)
     return {row["id"]: row["by"] for row in found}
 
 

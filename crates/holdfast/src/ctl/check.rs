@@ -1,6 +1,7 @@
-//! `holdfast ctl check`: asks a server for its tier, and shows what a higher one lacks.
+//! `holdfast ctl check`: asks a server for its verdict and its tier, and shows what a higher one lacks.
 
 use anyhow::{Context, anyhow, ensure};
+use holdfast_admin::verdict::{Safety, Verdict};
 use holdfast_admin::{
     check::{Check, Tier},
     http::HttpClient,
@@ -8,41 +9,108 @@ use holdfast_admin::{
 use holdfast_proto::admin::{Empty, method::CLUSTER_CHECK_TIER};
 use holdfast_runtime::escape::one_line;
 use serde_json::json;
+use std::str::FromStr;
 
 use super::Answer;
 use crate::cli::ClusterFlags;
 
-/// Returns the answer, and an error if the tier is below the expected one.
+/// What `--expect` demands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Expected {
+    Safe,
+    Tier(Tier),
+}
+
+impl FromStr for Expected {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "safe" => Ok(Self::Safe),
+            tier => tier
+                .parse()
+                .map(Self::Tier)
+                .map_err(|tiers| format!("it takes safe or a tier; {tiers}")),
+        }
+    }
+}
+
+/// Returns the answer, and an error if it is not the expected one.
 pub(super) async fn run(
     flags: &ClusterFlags,
-    expected: Option<Tier>,
+    expected: Option<Expected>,
 ) -> anyhow::Result<(Answer, anyhow::Result<()>)> {
     ensure!(
         flags.etcd.is_none(),
         "`check` asks a process, not etcd: use --server, --http-address or --config"
     );
-    let check: Check = match flags.server {
-        Some(_) => serde_json::from_value(flags.call(CLUSTER_CHECK_TIER, Empty {}).await?)?,
-        None => {
-            let config = flags.sources().load_client(None)?;
-            let client = HttpClient::new(&config.tls)?.authorized_by(flags.authorization()?);
-            Check::ask(client, config.http_address.to_string()).await.context(
-                "no answer to `check` (it needs --server or --http-address of a running server, and with logins --token-file of an admin)",
-            )?
+    let check = match ask(flags).await {
+        Ok(check) => check,
+        Err(error) => {
+            let verdict = Verdict::unknown(format_args!("{error:#}"), "holdfast status");
+            return Ok((
+                Answer {
+                    text: verdict_text(&verdict),
+                    json: json!({ "verdict": verdict }),
+                },
+                Err(error),
+            ));
         }
     };
-    let verdict = match expected {
-        Some(expected) if check.tier < expected => Err(anyhow!(
-            "the tier is {}, which is below {expected}",
-            check.tier
-        )),
-        _ => Ok(()),
+    let verdict = check.verdict.clone().unwrap_or_else(|| {
+        Verdict::unknown(
+            "the server has an earlier release, which gives no verdict",
+            "upgrade the server",
+        )
+    });
+    let (outcome, expected_tier) = match expected {
+        Some(Expected::Safe) if verdict.state != Safety::Safe => (
+            Err(anyhow!("the verdict is {}", verdict.state.name())),
+            None,
+        ),
+        Some(Expected::Tier(tier)) if check.tier < tier => (
+            Err(anyhow!("the tier is {}, which is below {tier}", check.tier)),
+            Some(tier),
+        ),
+        Some(_) | None => (Ok(()), None),
     };
     let answer = Answer {
-        text: text(&check, expected),
+        text: format!(
+            "{}\n{}",
+            verdict_text(&verdict),
+            text(&check, expected_tier)
+        ),
         json: json!(check),
     };
-    Ok((answer, verdict))
+    Ok((answer, outcome))
+}
+
+/// The verdict, each concern with its remedy, and how to recover.
+pub(super) fn verdict_text(verdict: &Verdict) -> String {
+    let state = match verdict.state {
+        Safety::Safe => "SAFE",
+        Safety::Unknown => "UNKNOWN",
+        Safety::Unsafe => "NOT SAFE",
+    };
+    let mut text = format!(
+        "{state}: if this site vanished now, {} would be lost\n",
+        verdict.loss
+    );
+    for concern in &verdict.concerns {
+        text += &format!(
+            "  {}\n    -> {}\n",
+            one_line(&concern.problem),
+            one_line(&concern.remedy)
+        );
+    }
+    if let Some(recovery) = &verdict.recovery {
+        text += &format!(
+            "  to recover, provided that {}:\n    {}\n",
+            one_line(&recovery.assumes),
+            one_line(&recovery.command)
+        );
+    }
+    text
 }
 
 /// The tier, and the findings of the next one and of all up to the expected one.
@@ -69,4 +137,17 @@ fn text(check: &Check, expected: Option<Tier>) -> String {
         text += &format!("  {}\n", one_line(what));
     }
     text
+}
+
+async fn ask(flags: &ClusterFlags) -> anyhow::Result<Check> {
+    Ok(match flags.server {
+        Some(_) => serde_json::from_value(flags.call(CLUSTER_CHECK_TIER, Empty {}).await?)?,
+        None => {
+            let config = flags.sources().load_client(None)?;
+            let client = HttpClient::new(&config.tls)?.authorized_by(flags.authorization()?);
+            Check::ask(client, config.http_address.to_string()).await.context(
+                "no answer to `check` (it needs --server or --http-address of a running server, and with logins --token-file of an admin)",
+            )?
+        }
+    })
 }

@@ -14,8 +14,17 @@ use super::{table::Table, wal::print_damaged};
 pub(super) fn text(status: &Status) -> String {
     let mut text = String::new();
     if let Some(node) = &status.reported_by {
+        let is_outdated = status
+            .etcd_problem
+            .as_ref()
+            .is_some_and(|it| it.contains("etcd is older than"));
+        let cause = if is_outdated {
+            "etcd is older than the cluster, which refuses it"
+        } else {
+            "etcd does not answer"
+        };
         text += &format!(
-            "etcd does not answer. These are the processes that {node} knows, and what they report. Log-nodes and logs are \
+            "{cause}. These are the processes that {node} knows, and what they report. Log-nodes and logs are \
              missing: only etcd knows them.\n\n"
         );
     }

@@ -3,9 +3,9 @@
 //! The JSON of these types is what `holdfast ctl check --json` prints, so keys are never renamed.
 
 mod facts;
-mod rules;
+pub(crate) mod rules;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::http::HttpClient;
+use crate::verdict::Verdict;
 
 /// Time that a server gets to answer. It asks all its processes and the other sites.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,6 +103,9 @@ impl FromStr for Tier {
 /// The result of a check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Check {
+    /// What the loss of this site would mean now. An earlier release does not say.
+    #[serde(default)]
+    pub verdict: Option<Verdict>,
     /// The highest tier that lacks nothing, like those before it.
     pub tier: Tier,
     /// What the higher tiers lack, from the lowest.

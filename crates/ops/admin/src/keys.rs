@@ -8,7 +8,7 @@ use holdfast_meta::{
 };
 use holdfast_node_api::{
     changes,
-    coordinator::{AlterDatabaseRequest, AlterParams, Change, Pair},
+    coordinator::{AlterDatabaseRequest, AlterParams, Change, KeyUsageReport, Pair},
 };
 use holdfast_proto::admin as pb;
 use holdfast_types::{DatabaseId, Failure};
@@ -27,7 +27,16 @@ impl AdminService {
             true => Some(self.region.coordinator.key_usage().await?),
             false => None,
         };
-        let (rows, mut notes) = usage.map(|it| (it.rows, it.unchecked)).unwrap_or_default();
+        let KeyUsageReport {
+            rows,
+            unchecked: mut notes,
+            root_keys: of_the_past,
+        } = usage.unwrap_or_default();
+        let root_keys = match with_usage {
+            true => Box::pin(self.root_key_users(of_the_past, &mut notes)).await?,
+            false => Vec::new(),
+        };
+        let other_root_keys_are_unused = with_usage && notes.is_empty();
         notes.extend(NOTES.map(str::to_owned));
         let snapshot = catalog.snapshot();
         let mut all: BTreeMap<DatabaseId, Vec<_>> =
@@ -56,7 +65,12 @@ impl AdminService {
                 ..self.keys_of(&snapshot, id).await
             });
         }
-        Ok(pb::KeyStatus { databases, notes })
+        Ok(pb::KeyStatus {
+            databases,
+            notes,
+            root_keys,
+            other_root_keys_are_unused,
+        })
     }
 
     async fn keys_of(&self, snapshot: &CatalogSnapshot, id: DatabaseId) -> pb::DatabaseKeys {
@@ -129,15 +143,17 @@ impl AdminService {
     }
 
     pub(crate) async fn rewrap_key(&self, request: pb::RootKeys) -> Result<pb::RootKeys, Failure> {
-        let (database, root_keys) = self.database_for_keys(&request.database).await?;
+        let (database, mut root_keys) = self.database_for_keys(&request.database).await?;
         if database.is_encrypted()
             && !request.root_keys.is_empty()
             && request.root_keys != root_keys
         {
             self.set_root_keys(&database, &request.root_keys).await?;
-            return Ok(request);
+            root_keys.clone_from(&request.root_keys);
+        } else {
+            self.region.catalog.rewrap_keyring(&database.name).await?;
         }
-        self.region.catalog.rewrap_keyring(&database.name).await?;
+        Box::pin(self.wait_for_copies_of_keyring(&database)).await?;
         Ok(pb::RootKeys {
             root_keys,
             ..request

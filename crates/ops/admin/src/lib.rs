@@ -11,6 +11,8 @@
 //! | `service`        | [`AdminService`]: the parts of a process that calls need       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`channels`]     | adds channels                                                  |
+//! | [`verdict`] | whether the data would survive the loss of this site |
+//! | `root_keys` | who still needs each root key |
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`export`]       | writes a collection to a file                                  |
 //! | `upload`         | imports the files in a request                                 |
@@ -36,6 +38,7 @@ pub mod nodes;
 mod process_status;
 pub mod report;
 pub mod requirements;
+mod root_keys;
 mod row_counts;
 pub mod rows;
 mod schedules;
@@ -47,6 +50,7 @@ mod tasks;
 pub mod testing;
 pub mod upgrade;
 mod upload;
+pub mod verdict;
 pub mod wal;
 
 pub use api::Api;

@@ -20,6 +20,8 @@ pub(super) struct ProcessStatus {
     pub(super) not_ready: Option<String>,
     /// Whether its last request to the object store failed.
     pub(super) store_is_failing: bool,
+    /// Whether it refuses etcd, because that has lost changes.
+    pub(super) etcd_is_outdated: bool,
 }
 
 /// The status of each process by name, or why it could not be read.
@@ -52,6 +54,9 @@ pub(super) async fn fetch(client: &HttpClient, member: &Member) -> Result<Proces
                     .to_owned()
             }),
             store_is_failing: is_store_failing(&metrics),
+            etcd_is_outdated: metrics
+                .lines()
+                .any(|line| line == "holdfast_meta_etcd_outdated 1"),
         })
     });
     status.await.map_err(|problem: anyhow::Error| {

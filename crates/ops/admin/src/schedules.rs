@@ -68,6 +68,7 @@ fn info(
         _ => None,
     };
     let (backup_ms, trial_ms) = (known(status.backup.good_ms), known(status.trial.good_ms));
+    let shrinkage = crate::verdict::shrinkage(&status);
     let steps = [
         ("backup", status.backup),
         ("trial", status.trial),
@@ -90,6 +91,6 @@ fn info(
         next_ms,
         backup_ms,
         trial_ms,
-        problems: problems.collect(),
+        problems: problems.chain(shrinkage).collect(),
     }
 }

@@ -174,6 +174,7 @@ fn example() -> Cluster {
         })
     };
     let query = Ok(ProcessStatus {
+        etcd_is_outdated: false,
         report: Report {
             collections: vec![books],
             problems: vec![lost.clone()],

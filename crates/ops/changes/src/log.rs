@@ -119,7 +119,11 @@ impl Log {
         }
         if log.next.is_none() && last < end {
             if log.entries.is_none() {
-                let entries = region.records_of(Some(collection), channel, last.next());
+                let entries = region.records_of(
+                    Some(std::slice::from_ref(&collection)),
+                    channel,
+                    last.next(),
+                );
                 log.entries = Some(entries.await.map_err(explain)?);
             }
             log.advance(region).await?;
@@ -134,7 +138,7 @@ impl Log {
             return Ok(None);
         }
         let entries = region.records_of(
-            Some(self.collection),
+            Some(std::slice::from_ref(&self.collection)),
             ChannelId(self.position.channel),
             last,
         );

@@ -82,21 +82,27 @@ impl KeyService {
         all.filter(|keyring| keyring.id == id).cloned().collect()
     }
 
-    /// The tracked keyrings that have a key: that of the catalog, or else all copies.
+    /// The tracked keyrings that have a key: that of the catalog and, unless its database exists, all copies.
     fn entries_with(&self, id: KeyId) -> Vec<Arc<Entry>> {
         let Some(snapshot) = self.tracker.snapshot() else {
             return Vec::new();
         };
         let has_it = |keyring: &&Arc<Keyring>| keyring.position(id).is_some();
+        let mut entries = Vec::new();
         if let Some(keyring) = snapshot.keyrings().get(id.keyring).filter(has_it) {
-            return vec![self.tracker.track(keyring, false)];
+            entries.push(self.tracker.track(keyring, false));
+            if self.tracker.has_database(id.keyring) {
+                return entries;
+            }
         }
         let copies = self.copies(&snapshot, id.keyring);
-        copies
-            .iter()
-            .filter(has_it)
-            .map(|it| self.tracker.track(it, true))
-            .collect()
+        entries.extend(
+            copies
+                .iter()
+                .filter(has_it)
+                .map(|it| self.tracker.track(it, true)),
+        );
+        entries
     }
 
     async fn wait_until(&self, entry: &Entry, is_done: impl Fn(&KeyringState) -> bool + Send) {
@@ -333,6 +339,14 @@ impl KeyManager for KeyService {
             .problem()
             .or_else(|| is_locked.then(|| UNTRIED.to_owned()));
         KeyringHealth { is_locked, problem }
+    }
+
+    async fn try_unwrap(&self, keyring: &Keyring) -> Result<(), Failure> {
+        match self.tracker.root_keys.open(keyring, None).await {
+            Ok(_) => Ok(()),
+            Err(RootKeyError::Denied(problem)) => Err(Locked(problem).into()),
+            Err(outage @ RootKeyError::Outage(_)) => Err(outage.into()),
+        }
     }
 
     fn check_unlocked(&self, database: DatabaseId) -> Result<(), Locked> {

@@ -57,13 +57,23 @@ impl Tracker {
         self.catalog.upgrade().map(|catalog| catalog.snapshot())
     }
 
+    /// Whether a keyring is that of a database which has not been dropped.
+    pub(crate) fn has_database(&self, id: KeyringId) -> bool {
+        self.snapshot().is_some_and(|snapshot| {
+            snapshot
+                .keyrings()
+                .get(id)
+                .is_some_and(|keyring| snapshot.database_by_id(keyring.database).is_some())
+        })
+    }
+
     pub(crate) fn cached_key(&self, id: KeyId) -> Option<DataKey> {
         let entries = self.entries.read();
         let from = entries.range((id.keyring, None)..);
         for ((_, copy), entry) in from.take_while(|(it, _)| it.0 == id.keyring) {
             let state = entry.state.borrow();
             // A backup with an older root key does not undo a revocation.
-            if copy.is_none() && state.is_locked() {
+            if copy.is_none() && state.is_locked() && self.has_database(id.keyring) {
                 return None;
             }
             if let Some(key) = state.key(id) {
@@ -196,7 +206,7 @@ impl Tracker {
                 locked.remove(id);
                 failing += u32::from(state.error.is_some() && owned.contains(id));
             }
-            if copy.is_none() || !state.is_locked() {
+            if (copy.is_none() && owned.contains(id)) || !state.is_locked() {
                 decided.insert(*id);
             }
         }

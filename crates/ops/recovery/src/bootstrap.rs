@@ -11,6 +11,7 @@
 //! | `report`    | what the disk of a log-node has, on its way through etcd             |
 //! | `uploads`   | what the uploaded segments of a log have                             |
 //! | `archived`  | a lost log, made from the archive                                    |
+//! | `target` | the data directory while it is being filled |
 //! | `ties`      | the sites and backup locations that it shares with its source        |
 //! | `summary`   | what each collection has afterwards                                  |
 
@@ -22,6 +23,7 @@ pub(crate) mod disks;
 mod logs;
 mod report;
 mod summary;
+mod target;
 mod ties;
 mod uploads;
 mod waiting;
@@ -38,6 +40,7 @@ pub use cluster::{InEtcd, in_etcd};
 pub use directory::from_store;
 use report::DiskReport;
 pub use summary::Summary;
+pub use target::has_server_data;
 pub use ties::{Intent, Ties};
 pub(crate) use waiting::wait_for_metadata;
 
@@ -67,9 +70,10 @@ pub async fn find_store(from: &str, config: &StoreConfig) -> anyhow::Result<Opti
     Ok(first.map(|_| store))
 }
 
-/// The settings of an object store at `from`, which is a folder or a URL.
+/// The settings of an object store at `from`, which is a folder, a URL or a named location.
 fn store_at(from: &str, config: &StoreConfig) -> anyhow::Result<StoreConfig> {
-    let store = match config.options_at(from) {
+    let named = || config.backup_locations.get(from).cloned();
+    let store = match config.options_at(from).or_else(named) {
         Some(bucket) => config.with_bucket(bucket),
         None => StoreConfig {
             kind: StoreKind::Local,

@@ -16,6 +16,8 @@ use rustix::{fs::Mode, process::umask};
 
 /// The permissions of users who are neither the owner nor in the group.
 const OTHERS: u32 = 0o007;
+/// The file that a data directory has until its bootstrap is complete.
+pub const UNFINISHED_BOOTSTRAP: &str = "UNFINISHED-BOOTSTRAP";
 
 /// A data directory that this process holds until it ends.
 #[derive(Debug)]
@@ -46,8 +48,13 @@ impl DataDir {
     /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
-    /// It can't be created, or another process holds it.
+    /// It can't be created, another process holds it, or its bootstrap is unfinished.
     pub fn lock(root: &Path) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            !root.join(UNFINISHED_BOOTSTRAP).exists(),
+            "the bootstrap of {} is unfinished: unless it is still running, empty the directory and run `holdfast bootstrap` again",
+            root.display()
+        );
         std::fs::create_dir_all(root)
             .with_context(|| format!("cannot create the data directory {}", root.display()))?;
         // A volume may belong to somebody else. Its files are still made private.

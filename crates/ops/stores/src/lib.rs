@@ -14,7 +14,7 @@ mod second_bucket;
 mod size;
 mod store;
 
-pub use data_dir::DataDir;
+pub use data_dir::{DataDir, UNFINISHED_BOOTSTRAP};
 pub use locations::Locations;
 pub use second_bucket::SecondBucketConfig;
 pub use size::Size;

@@ -94,6 +94,9 @@ impl Location {
             }
             self.remove(&document(folder)).await?;
             self.remove(&begun(folder)).await?;
+            for hold in self.holds(folder).await? {
+                self.remove(&hold.location).await?;
+            }
         }
         let done = self.delete_unused(progress).await?;
         if done.left.is_none() {
@@ -160,8 +163,13 @@ impl Location {
             return Ok(Round::GaveWay(other.name.clone()));
         }
         for found in &found {
-            let backup = self.read_found(found).await?;
-            self.mark_needed(&backup, needed).await?;
+            let marking = async {
+                self.mark_needed(&self.read_found(found).await?, needed)
+                    .await
+            };
+            marking.await.map_err(|failure| match failure.code {
+Code::Corrupt => failure.within(format_args!("the backup is deleted, but its space is not freed until the damaged backup {} is deleted too", found.name)),
+_ => failure })?;
             if Instant::now() > until {
                 return Ok(Round::Over);
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_crypto::{DataKey, Keys};
+use holdfast_meta::{Catalog, keyring::Keyring};
 use holdfast_storage::{Manifest, ObjectInfo, SegmentEntry, Store, Uncommitted, paths::ObjectName};
 use holdfast_types::{Code, Coded, Failure, ShardId};
 
@@ -82,6 +83,42 @@ impl Location {
 }
 
 impl Backup {
+    /// The keyrings, as they were wrapped when the backup was made.
+    ///
+    /// # Errors
+    /// `Corrupt` if one is damaged.
+    pub fn decoded_keyrings(&self) -> Result<Vec<Keyring>, Failure> {
+        let damaged = |problem| {
+            Failure::new(
+                Code::Corrupt,
+                format!("a keyring of backup {} is damaged: {problem}", self.name),
+            )
+        };
+        self.keyrings
+            .iter()
+            .map(|wrapped| Keyring::from_bytes(&wrapped.0).map_err(damaged))
+            .collect()
+    }
+
+    /// Checks that a new server with the root keys of this process could open the backup. The data keys
+    /// that this process has already don't count.
+    ///
+    /// # Errors
+    /// `Locked` if a root key is gone; `Unavailable` if a key service does not answer.
+    pub async fn check_root_keys(&self, catalog: &Catalog) -> Result<(), Failure> {
+        for keyring in self.decoded_keyrings()? {
+            let database = self
+                .database(keyring.database)
+                .map_or("(dropped)", |it| &it.name);
+            catalog.try_unwrap(&keyring).await.map_err(|failure| {
+                failure.within(format_args!(
+                    "on a new server, database {database} of this backup is locked"
+                ))
+            })?;
+        }
+        Ok(())
+    }
+
     /// Gets the keys of the objects that these manifests name.
     pub(crate) async fn unwrap_keys(
         &self,

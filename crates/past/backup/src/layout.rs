@@ -6,6 +6,7 @@
 //! <backup>/backup                     its document; without it, the backup does not exist
 //! <backup>/copy                       in the server's own store: the document and the manifests again
 //! <backup>/deleted                    it was deleted; objects that only it needed may be left
+//! <backup>/hold-<holder>              a server is restoring it
 //! objects/<2 digits>/<hash>           the objects of all backups, named by the BLAKE3 of their bytes
 //! objects/<2 digits>/<hash>.damaged   the object was found damaged
 //! objects/renewed/<hash>.<number>     a further copy, where the object could not be replaced
@@ -31,6 +32,8 @@ pub(crate) const DELETIONS: &str = "deleting";
 const ATTEMPT: char = '@';
 /// Suffix of a note about a damaged object.
 const DAMAGED: &str = ".damaged";
+/// How the file name of a hold begins.
+pub(crate) const HOLD: &str = "hold-";
 /// Maximum length of a backup's name.
 const NAME_LENGTH_MAX: usize = 128;
 
@@ -111,6 +114,7 @@ pub(crate) fn is_of_backups(file: &Path, has_attempts: bool) -> bool {
     match file.as_ref().split('/').collect::<Vec<_>>()[..] {
         [OBJECTS, _, name] => ObjectFile::parse(name).is_some(),
         [DELETIONS, _] => true,
+        [_, file] if file.starts_with(HOLD) => true,
         [folder, "copy"] => has_attempts && name_of_folder(folder, true).is_some(),
         [folder, "begun" | "backup" | "deleted"] => name_of_folder(folder, has_attempts).is_some(),
         _ => false,

@@ -19,6 +19,7 @@
 //! | `repair`       | backups as a source of repairs, and what own backups need           |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
+//! | `holds`        | tell the schedules of other servers that a backup is being restored |
 //! | `transition`   | moves what only old backups need to a cheaper storage class         |
 //! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
@@ -38,6 +39,7 @@ pub mod create;
 pub mod delete;
 pub mod document;
 mod encryption;
+mod holds;
 mod layout;
 pub mod location;
 pub mod own;
@@ -56,6 +58,7 @@ pub mod verify;
 pub use create::{BackedUpState, Begun, ExportedCollection};
 pub use document::{BackedUpCollection, BackedUpUsers, Backup, LeftOut};
 pub use encryption::Reencryption;
+pub use holds::Hold;
 pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;

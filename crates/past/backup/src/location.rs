@@ -366,10 +366,7 @@ impl Location {
             Err(failure) => return Err(failure),
         };
         // A damaged marker counts as missing. An intact one of another version is refused below.
-        let version = bytes
-            .get(MARKER_MAGIC.len()..)
-            .and_then(<[u8]>::first_chunk);
-        let version = version.map_or(FORMAT_VERSION, |it| u32::from_le_bytes(*it));
+        let version = envelope::claimed_version(&bytes).unwrap_or(FORMAT_VERSION);
         if envelope::open(MARKER_MAGIC, version, &bytes).is_err() {
             return Ok(false);
         }

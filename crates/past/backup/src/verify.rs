@@ -89,6 +89,33 @@ impl Location {
         Ok(Findings { damage, notes })
     }
 
+    /// Checks that every object of a copied backup is there, and that no verification has found one damaged.
+    /// It reads only the manifests.
+    ///
+    /// # Errors
+    /// `Corrupt` with the first object that fails; or the location is unreachable.
+    pub async fn check_complete(&self, backup: &Backup) -> Result<(), Failure> {
+        let contents = self.contents().await?;
+        for collection in &backup.collections {
+            if let Some(file) = self
+                .files(collection)
+                .await?
+                .iter()
+                .find(|file| !contents.has((*file).into()))
+            {
+                return Err(Failure::new(
+                    Code::Corrupt,
+                    format!(
+                        "object {} of collection {} is missing or damaged",
+                        self.path_of(file),
+                        collection.meta.name
+                    ),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// What is wrong with an object, if anything is.
     async fn check_object(
         &self,

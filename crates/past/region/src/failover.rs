@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase, UNKNOWN_REVISION};
 use holdfast_types::{Failure, Timestamp};
 
@@ -21,8 +22,14 @@ impl Region {
     /// as it hears of that.
     ///
     /// # Errors
-    /// Without `assume_dead`; or this site has not been seeded.
-    pub async fn failover(&self, group: &str, assume_dead: bool) -> Result<RoleChange, Failure> {
+    /// Without `assume_dead`; without `force`, if a synchronous primary did not wait for this site;
+    /// or this site has not been seeded.
+    pub async fn failover(
+        &self,
+        group: &str,
+        assume_dead: bool,
+        force: bool,
+    ) -> Result<RoleChange, Failure> {
         let (topology, _) = self.fence.stored().await?;
         let before = require_group(&topology, group)?;
         if topology.is_home(before) {
@@ -36,6 +43,9 @@ impl Region {
         }
         if before.phase == Phase::Seeding {
             return Err(not_following(before));
+        }
+        if !force {
+            self.check_was_partner(&topology, before).boxed().await?;
         }
         let followed = self.followed(group).await?.unwrap_or_default();
         let mut term = before.term.max(self.fence.leases_of(group).latest().0);
@@ -61,6 +71,9 @@ impl Region {
                 fence.tell_all(&topology).await;
             }
         }));
+        let locked = self
+            .locked_among(self.own_keyrings(), &topology, before)
+            .await;
         let incomplete = self.incomplete(group);
         let complete_until = incomplete
             .iter()
@@ -70,6 +83,7 @@ impl Region {
             complete_until: (followed.term == before.term).then(|| complete_until.to_utc()),
             incomplete: incomplete.into_iter().map(|it| it.name).collect(),
             missing_past: self.missing_past(&followed),
+            locked,
             ..RoleChange::new(&topology, before, after.term)
         })
     }

@@ -45,7 +45,7 @@ impl Sites for Region {
         // A change of roles must not stop halfway because its caller has gone.
         let changing = tokio::spawn(async move {
             match is_forced {
-                true => region.failover(&group, true).await.map(drop),
+                true => region.failover(&group, true, true).await.map(drop),
                 false => region.switchover(&group).await.map(drop),
             }
         });

@@ -20,6 +20,8 @@
 //! | `forwarding` | what the proxy needs to forward calls                 |
 //! | `holding`  | a switchover waits for the calls that have begun        |
 //! | `terms`    | which site is the primary: terms, leases, pairing       |
+//! | `keys`     | which root keys the other sites need and have           |
+//! | `partner`  | which standby site the primary last waited for          |
 //! | `fence`    | what a process may change and acknowledge               |
 //! | `witness`  | the value at a third site that breaks a tie             |
 //! | `switchover` | a planned change of the primary                       |
@@ -45,6 +47,8 @@ mod holding;
 mod homes;
 mod imports;
 mod incomplete;
+mod keys;
+mod partner;
 mod past;
 mod protection;
 mod records;
@@ -66,9 +70,11 @@ pub use fence::Fence;
 pub use follow::Primaries;
 pub use followed::Followed;
 pub use homes::NewGroup;
+pub use keys::SiteKeyring;
+pub use partner::Partner;
 pub use protection::Protection;
 pub use region::Region;
-pub use salvage::{Applied, Salvage, SalvageList, SalvagedCollection};
+pub use salvage::{Applied, Salvage, SalvageList, SalvagedCollection, UnsavedSalvage};
 pub use seed::{MustSeed, Seeder, until_seeding};
 pub use status::{GroupStatus, Role, SiteStatus};
 pub use switchover::RoleChange;

@@ -6,6 +6,7 @@ use holdfast_types::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Partner;
 use crate::{
     Region,
     terms::{known_group, require_group},
@@ -24,6 +25,9 @@ pub struct Protection {
     /// The one standby site that both of these mean; empty if the primary is not paired.
     #[serde(default)]
     pub partner: String,
+    /// At a standby site: what it last heard about the partner, which it knows without the primary too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_partner: Option<Partner>,
     /// Of the primary: `alone`, `joining`, `paired` or `leaving`. `unknown` if it does not answer.
     pub state: String,
     /// Why it is less protected than the settings ask for; empty if it is not.
@@ -44,6 +48,10 @@ impl Region {
             is_synchronous: false,
             automatic_failover: false,
             partner: String::new(),
+            last_partner: match ours.primary == topology.me {
+                true => None,
+                false => self.last_partner(&ours).await?,
+            },
             state: "unknown".to_owned(),
             problem: String::new(),
         };

@@ -57,14 +57,14 @@ impl Region {
         self.records_of(None, channel, from).await
     }
 
-    /// The same for a reader that may need only one collection. Purged records of others then read
+    /// The same for a reader that may need only some collections. Purged records of others then read
     /// as empty writes, which must not be stored anywhere.
     ///
     /// # Errors
     /// As [`Reader::into_stream`].
     pub async fn records_of(
         &self,
-        only: Option<CollectionId>,
+        only: Option<&[CollectionId]>,
         channel: ChannelId,
         from: Lsn,
     ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
@@ -72,10 +72,14 @@ impl Region {
             self.fence.started()?.archive_timeline,
             Arc::clone(&self.store),
         );
+        let only = only.map(<[_]>::to_vec);
         let reader = Reader::new(&self.wal, channel, from, async move {
             let archive = Archive::new(store, timeline, channel);
             Ok(match only {
-                Some(id) => archive.for_collections([(id, Lsn(from.0.saturating_sub(1)))]),
+                Some(ids) => archive.for_collections(
+                    ids.into_iter()
+                        .map(|id| (id, Lsn(from.0.saturating_sub(1)))),
+                ),
                 None => archive,
             })
         });

@@ -15,6 +15,7 @@
 //! | `pending`     | which keys of a collection are still to be written      |
 //! | `requests`    | tells applied salvages from newer writes                |
 //! | `imports`     | rows that both sites have imported                      |
+//! | `reports`     | what the commands take and print                        |
 //! | `rows`        | reads the rows that a collection has                    |
 
 mod apply;
@@ -23,28 +24,29 @@ mod definitions;
 mod imports;
 mod outstanding;
 mod pending;
+mod reports;
 mod requests;
 mod restored;
 mod rows;
 mod save;
 mod target;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, Txn, collection_from_bytes, topology::Phase};
+use futures::FutureExt;
+use holdfast_meta::{
+    CatalogSnapshot, CollectionMeta, Txn, collection_from_bytes, keyring::Keyring, topology::Phase,
+};
 use holdfast_proto::{
     admin::{
-        AppliedCollection, ApplySalvageRequest, DiscardSalvageRequest, ListSalvagesRequest,
-        ReadSalvageRequest,
+        AppliedCollection, ApplySalvageRequest, DiscardSalvageRequest, ListSalvagesReply,
+        ListSalvagesRequest, ReadSalvageRequest,
     },
     persisted::salvage::{self as pb, Summary},
 };
-use holdfast_storage::{envelope, salvage::Salvages};
+use holdfast_storage::salvage::{Salvages, decode_summary};
 use holdfast_types::{Code, Failure, Timestamp};
-use prost::Message;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use crate::{
     Region,
@@ -52,9 +54,12 @@ use crate::{
 };
 
 pub(crate) use definitions::with_tombstones;
+pub(crate) use reports::Conflicts;
+pub use reports::{Applied, Salvage, SalvageList, SalvagedCollection, UnsavedSalvage};
 
-const MAGIC: [u8; 4] = *b"HFSV";
-const FORMAT_VERSION: u32 = 1;
+/// See [`applied_key`].
+const APPLIED: &str = "coordinator/salvaged/";
+const EVERYTHING: &str = "all";
 /// Bytes of records after which a file, or an answer to another site, ends.
 const BATCH_BYTES: usize = 4 << 20;
 /// How long another site may take to read or delete objects.
@@ -62,76 +67,11 @@ const READ_MAX: Duration = Duration::from_secs(60);
 /// How long the primary may take to write a salvage again.
 const APPLY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// The salvages of all sites.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct SalvageList {
-    /// The newest first.
-    pub salvages: Vec<Salvage>,
-    /// Why sites could not be asked. A former primary saves its salvage when it is back.
-    pub unreachable: Vec<String>,
-}
-
-/// What one site had of one term, and its successor lacks.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Salvage {
-    /// Its name in commands.
-    pub id: String,
-    /// The site that keeps it.
-    pub site: String,
-    /// The last term of that site.
-    pub term: u64,
-    /// When the next term began.
-    pub forked: String,
-    /// Records that its log and its archive had lost by then, and whose rows are not saved either.
-    /// While there are any, the site stays fenced, so that the rows can be read from it.
-    pub missing_records: u64,
-    /// The writes.
-    pub collections: Vec<SalvagedCollection>,
-    /// The changes of definitions.
-    pub definitions: Vec<String>,
-}
-
-/// The salvaged writes to one collection.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct SalvagedCollection {
-    /// Its database.
-    pub database: String,
-    /// Its name.
-    pub collection: String,
-    /// Rows that were inserted or upserted.
-    pub rows: u64,
-    /// Keys that were deleted.
-    pub deletes: u64,
-    /// How often it was truncated.
-    pub truncates: u64,
-}
-
-/// What was written again to one collection.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Applied {
-    /// The salvage.
-    pub id: String,
-    /// The database of the collection.
-    pub database: String,
-    /// Its name.
-    pub collection: String,
-    /// Keys whose rows were written.
-    pub rows: u64,
-    /// Keys that were deleted.
-    pub deletes: u64,
-    /// Keys that were left alone, because they have changed since, have expired, or have no place.
-    pub skipped: u64,
-    /// What has not come back, and why; empty if everything has.
-    pub problem: String,
-    /// What else the operator should know.
-    #[serde(default)]
-    pub notes: Vec<String>,
-}
-
 /// A salvage, and the site that has it unless that is this one.
 struct Found {
     summary: Summary,
     holder: Option<Arc<Peer>>,
+    is_applied: bool,
 }
 
 impl Region {
@@ -140,16 +80,65 @@ impl Region {
     /// # Errors
     /// There is no other site, or the store of this one fails.
     pub async fn salvage_list(&self) -> Result<SalvageList, Failure> {
+        // In this order, because a site saves its salvage before it stops being fenced.
+        let fenced = self.fenced_sites().await?;
         let (found, unreachable) = self.find_all().await?;
+        let unsaved = self.unsaved(fenced, &found).await?;
         let mut salvages = Vec::new();
-        for Found { summary, .. } in found {
+        for Found {
+            summary,
+            is_applied,
+            ..
+        } in found
+        {
             let definitions = self.lost_definitions(&summary).await?;
-            salvages.push(shown(summary, definitions)?);
+            salvages.push(shown(summary, definitions, is_applied)?);
         }
         Ok(SalvageList {
             salvages,
             unreachable,
+            unsaved,
         })
+    }
+
+    /// The ids of the salvages that are still to be applied, and why sites could not be asked for theirs.
+    ///
+    /// # Errors
+    /// As [`Self::salvage_list`].
+    pub async fn unapplied_salvages(&self) -> Result<(Vec<String>, Vec<String>), Failure> {
+        let (found, unreachable) = self.find_all().await?;
+        Ok((
+            found
+                .into_iter()
+                .filter(|it| !it.is_applied)
+                .map(|it| it.summary.id)
+                .collect(),
+            unreachable,
+        ))
+    }
+
+    /// Those of [`Self::fenced_sites`] that have no salvage of their last term.
+    async fn unsaved(
+        &self,
+        fenced: Vec<(String, String, u64)>,
+        found: &[Found],
+    ) -> Result<Vec<UnsavedSalvage>, Failure> {
+        let mut unsaved = Vec::new();
+        for (site, group, term) in fenced {
+            let is_its = |it: &Summary| it.site == site && it.group == group && it.term == term;
+            if !found.iter().any(|it| is_its(&it.summary)) {
+                let here = self.status(false).boxed().await?;
+                let key_problems = here
+                    .others
+                    .iter()
+                    .find(|it| it.site == site)
+                    .unwrap_or(&here)
+                    .key_problems
+                    .clone();
+                unsaved.push(UnsavedSalvage { site, key_problems });
+            }
+        }
+        Ok(unsaved)
     }
 
     /// Writes the rows and deletes of a salvage again, or with an empty `id` those of all. Keys that
@@ -157,7 +146,11 @@ impl Region {
     ///
     /// # Errors
     /// There is no such salvage; a site is unreachable; or no site knows any more what has changed.
-    pub async fn salvage_apply(&self, id: &str, overwrite: bool) -> Result<Vec<Applied>, Failure> {
+    pub async fn salvage_apply(
+        &self,
+        request: &ApplySalvageRequest,
+    ) -> Result<Vec<Applied>, Failure> {
+        let id = request.id.as_str();
         let mut found = match id {
             "" => {
                 let fenced = self.fenced_sites().await?;
@@ -168,22 +161,15 @@ impl Region {
                     );
                     return Err(Failure::new(Code::Unavailable, problem));
                 }
-                for (site, group, term) in fenced {
-                    let is_its =
-                        |it: &Summary| it.site == site && it.group == group && it.term == term;
-                    if !found.iter().any(|it| is_its(&it.summary)) {
-                        let problem = format!(
-                            "{site} has not saved its salvage yet: try again when it follows"
-                        );
-                        return Err(Failure::new(Code::Unavailable, problem));
-                    }
+                if let Some(unsaved) = self.unsaved(fenced, &found).await?.first() {
+                    return Err(Failure::new(Code::Unavailable, unsaved.to_string()));
                 }
                 found
             }
             _ => vec![self.find(id).await?],
         };
         // The newest write of a key must win.
-        if overwrite {
+        if request.overwrite {
             found.reverse();
         }
         let mut applied = Vec::new();
@@ -191,11 +177,11 @@ impl Region {
             let (topology, group) = known_group(&self.catalog, &summary.group)?;
             let (missing, id) = (missing_records(&summary), summary.id);
             let mut collections = if group.primary == topology.me {
-                Box::pin(self.apply_here(&id, overwrite)).await?
+                Box::pin(self.apply_here(&id, Conflicts::of(request))).await?
             } else {
                 let peer = self.fence.peer(&topology, group.primary)?;
                 let (mut client, id) = (peer.client(), id.clone());
-                let asking = client.apply_salvage(ApplySalvageRequest { id, overwrite });
+                let asking = client.apply_salvage(ApplySalvageRequest { id, ..*request });
                 peer.answer(APPLY_MAX, asking).await?.collections
             };
             if missing > 0 {
@@ -223,13 +209,20 @@ impl Region {
     /// # Errors
     /// There is no such salvage, or its site is unreachable.
     pub async fn salvage_discard(&self, id: &str) -> Result<(), Failure> {
-        if let Some(peer) = self.find(id).await?.holder {
-            let (mut client, id) = (peer.client(), id.to_owned());
-            let asking = client.discard_salvage(DiscardSalvageRequest { id });
-            peer.answer(READ_MAX, asking).await?;
-        } else {
-            self.discard_own(id).await?;
+        // No summary is read to find its site, because a damaged salvage must be discarded too.
+        let mut outcome = self.discard_own(id).await;
+        for peer in self.fence.peers(&self.fence.stored().await?.0)? {
+            if outcome.is_ok() {
+                break;
+            }
+            let mut client = peer.client();
+            let asking = client.discard_salvage(DiscardSalvageRequest { id: id.to_owned() });
+            match peer.answer(READ_MAX, asking).await {
+                Err(absent) if absent.code == Code::InvalidArgument => {}
+                answer => outcome = answer.map(drop),
+            }
         }
+        outcome?;
         for item in self.meta.range(&applied_prefix(id)).await?.items {
             self.meta.txn(Txn::new().delete(item.key)).await.map(drop)?;
         }
@@ -261,22 +254,29 @@ impl Region {
     /// The salvages of all sites that answer, the newest first, and why others do not.
     async fn find_all(&self) -> Result<(Vec<Found>, Vec<String>), Failure> {
         let (topology, _) = self.fence.stored().await?;
-        let (mut found, mut unreachable) = (Vec::new(), Vec::new());
-        for bytes in self.own_summaries().await? {
-            let (summary, holder) = (decode(&bytes)?, None);
-            found.push(Found { summary, holder });
-        }
+        let mut replies = vec![(None, self.own_salvages().await?)];
+        let mut unreachable = Vec::new();
         for peer in self.fence.peers(&topology)? {
-            let (mut client, peer) = (peer.client(), Arc::new(peer));
+            let mut client = peer.client();
             let asking = client.list_salvages(ListSalvagesRequest {});
             match peer.answer(self.fence.policy.timeout, asking).await {
                 Err(failure) => unreachable.push(failure.message),
-                Ok(reply) => {
-                    for bytes in reply.summaries {
-                        let (summary, holder) = (decode(&bytes)?, Some(Arc::clone(&peer)));
-                        found.push(Found { summary, holder });
-                    }
-                }
+                Ok(reply) => replies.push((Some(Arc::new(peer)), reply)),
+            }
+        }
+        let mut found = Vec::new();
+        for (holder, reply) in &replies {
+            for bytes in &reply.summaries {
+                let summary = decode(bytes)?;
+                // Any site may have been the primary that has applied it.
+                let key = applied_key(&summary, EVERYTHING);
+                found.push(Found {
+                    summary,
+                    holder: holder.clone(),
+                    is_applied: replies
+                        .iter()
+                        .any(|(_, reply)| reply.applied.contains(&key)),
+                });
             }
         }
         let end = |it: &Found| it.summary.logs.iter().map(|log| log.last).sum::<u64>();
@@ -309,13 +309,17 @@ impl Region {
         Ok(peer.answer(READ_MAX, asking).await?.bytes)
     }
 
-    /// The summaries in the store of this site.
-    pub(crate) async fn own_summaries(&self) -> Result<Vec<Bytes>, Failure> {
+    /// The summaries in the store of this site, and what it has applied.
+    pub(crate) async fn own_salvages(&self) -> Result<ListSalvagesReply, Failure> {
         let (salvages, mut summaries) = (Salvages(&self.store), Vec::new());
         for id in salvages.ids().await? {
             summaries.push(salvages.get(&id, None).await?);
         }
-        Ok(summaries)
+        let applied = self.meta.range(APPLIED).await?.items;
+        Ok(ListSalvagesReply {
+            summaries,
+            applied: applied.into_iter().map(|it| it.key).collect(),
+        })
     }
 
     /// The salvages of this site, if this is the id of one.
@@ -333,11 +337,16 @@ impl Region {
 
     pub(crate) async fn discard_own(&self, id: &str) -> Result<(), Failure> {
         let salvages = self.own(id).await?;
-        let summary = decode(&salvages.get(id, None).await?)?;
-        let (_, group) = known_group(&self.catalog, &summary.group)?;
-        let diverged = group.failover.diverged.as_ref();
-        if diverged.is_some_and(|it| it.term == summary.term) {
-            self.begin_seeding(&group.name, group.term).await?;
+        // Without an intact summary, a site that is still fenced saves the salvage again.
+        if let Ok(summary) = decode(&salvages.get(id, None).await?) {
+            let (_, group) = known_group(&self.catalog, &summary.group)?;
+            if group
+                .failover
+                .diverged
+                .is_some_and(|it| it.term == summary.term)
+            {
+                self.begin_seeding(&group.name, group.term).await?;
+            }
         }
         Ok(salvages.delete(id).await?)
     }
@@ -349,17 +358,15 @@ fn no_salvage(id: &str) -> Failure {
     ))
 }
 
-fn damaged(problem: impl std::fmt::Display) -> Failure {
-    Failure::new(Code::Corrupt, format!("a salvage is damaged: {problem}"))
-}
-
-fn encode(summary: &Summary) -> Bytes {
-    envelope::seal(MAGIC, FORMAT_VERSION, &summary.encode_to_vec())
+fn damaged(problem: impl fmt::Display) -> Failure {
+    Failure::new(
+        Code::Corrupt,
+        format!("a salvage is damaged: {problem}; `holdfast store scrub` names it"),
+    )
 }
 
 fn decode(bytes: &Bytes) -> Result<Summary, Failure> {
-    let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes).map_err(damaged)?;
-    Summary::decode(payload).map_err(damaged)
+    decode_summary(bytes).map_err(damaged)
 }
 
 fn definition(collection: &pb::Collection) -> Result<CollectionMeta, Failure> {
@@ -377,11 +384,17 @@ fn missing_records(summary: &Summary) -> u64 {
 
 /// Prefix of the keys that say which collections of a salvage this site has written.
 fn applied_prefix(id: &str) -> String {
-    format!("coordinator/salvaged/{id}/")
+    format!("{APPLIED}{id}/")
+}
+
+/// The key which says that a collection of a salvage, or [`EVERYTHING`] in it, has come back.
+fn applied_key(summary: &Summary, part: impl fmt::Display) -> String {
+    let ends: u64 = summary.logs.iter().map(|log| log.last).sum();
+    format!("{}{ends}/{part}", applied_prefix(&summary.id))
 }
 
 /// Reports something that has not come back.
-fn add_problem(report: &mut AppliedCollection, problem: impl std::fmt::Display) {
+fn add_problem(report: &mut AppliedCollection, problem: impl fmt::Display) {
     let separator = if report.problem.is_empty() { "" } else { "; " };
     report.problem += &format!("{separator}{problem}");
 }
@@ -396,10 +409,18 @@ fn general_problem(problem: String) -> AppliedCollection {
     }
 }
 
-fn shown(summary: Summary, definitions: Vec<String>) -> Result<Salvage, Failure> {
+fn shown(summary: Summary, definitions: Vec<String>, is_applied: bool) -> Result<Salvage, Failure> {
+    let mut root_keys = BTreeSet::new();
     let missing_records = missing_records(&summary);
     let mut collections = Vec::new();
     for collection in summary.collections {
+        if !collection.keyring.is_empty() {
+            root_keys.extend(
+                Keyring::from_bytes(&collection.keyring)
+                    .map_err(damaged)?
+                    .root_keys(),
+            );
+        }
         collections.push(SalvagedCollection {
             collection: definition(&collection)?.name,
             database: collection.database,
@@ -416,6 +437,8 @@ fn shown(summary: Summary, definitions: Vec<String>) -> Result<Salvage, Failure>
         missing_records,
         collections,
         definitions,
+        is_applied,
+        root_keys: root_keys.into_iter().collect(),
     })
 }
 
@@ -437,7 +460,7 @@ mod tests {
             files: 1,
             ..Summary::default()
         };
-        let bytes = encode(&summary);
+        let bytes = holdfast_storage::salvage::encode_summary(&summary);
         assert_eq!(bytes[..8], *b"HFSV\x01\0\0\0");
         assert_eq!(
             bytes[20..],

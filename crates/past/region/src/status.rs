@@ -138,7 +138,7 @@ impl Region {
         problems
     }
 
-    async fn status_of(&self, site: &Site) -> SiteStatus {
+    pub(crate) async fn status_of(&self, site: &Site) -> SiteStatus {
         let asking = async {
             let command = RegionCommand {
                 name: "status".to_owned(),

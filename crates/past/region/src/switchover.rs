@@ -45,6 +45,9 @@ pub struct RoleChange {
     /// After a failover: the parts of the past that had not arrived.
     #[serde(default)]
     pub missing_past: Vec<String>,
+    /// After a failover: the databases whose root keys this site lacks, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub locked: Vec<String>,
 }
 
 impl RoleChange {
@@ -59,6 +62,7 @@ impl RoleChange {
             complete_until: None,
             incomplete: Vec::new(),
             missing_past: Vec::new(),
+            locked: Vec::new(),
         }
     }
 }
@@ -79,6 +83,9 @@ impl Region {
         }
         self.check_intact(before).await?;
         let peer = self.fence.peer(&topology, before.primary)?;
+        if !self.catalog.snapshot().keyrings().is_empty() {
+            Box::pin(self.check_keys_of(&peer, &topology, before)).await?;
+        }
         self.wait_until_healthy(before).await?;
         let request = HandOverRequest {
             topology: topology.to_bytes(),

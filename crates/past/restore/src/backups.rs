@@ -16,6 +16,8 @@
 //! | `sources` | the databases that the rows of a task come from          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
+//! | `retention` | which backups of a schedule have expired                |
+//! | `inspect` | whether the newest backups could be restored             |
 //! | `transition` | moving old backups to a cheaper storage class         |
 //! | `trial`   | proving a backup by a test restore                |
 //! | `users`   | users and roles in backups                               |
@@ -26,11 +28,13 @@ mod compare;
 mod create;
 mod databases;
 mod hidden;
+mod inspect;
 mod own;
 mod partial;
 mod past;
 mod restore;
 mod resume;
+mod retention;
 mod rows;
 mod schedules;
 mod snapshots;
@@ -48,6 +52,7 @@ use holdfast_types::{
 };
 
 pub(crate) use self::hidden::Moments;
+pub(crate) use self::inspect::{Inspected, Inspections};
 use self::restore::Destination;
 pub(crate) use self::state::{PinnedState, Selection, select};
 pub use self::users::{restore_users, users_of};

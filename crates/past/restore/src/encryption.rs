@@ -25,8 +25,14 @@ impl RestoreService {
         claim: &Claim,
     ) -> Result<(), Failure> {
         let progress = Progress::new(None);
-        tokio::select! {
-            done = Box::pin(self.encrypt_database(database, &progress)) => done,
+        let encrypting = async {
+            self.encrypt_database(database, &progress).await?;
+            // A restore or a branch that is under way may have chosen the former key.
+            drop(claim.lock(&self.restore_lock).await);
+            drop(self.branch_lock.write().await);
+            self.encrypt_database(database, &progress).await
+        };
+        tokio::select! { done = Box::pin(encrypting) => done,
             lost = save_progress(claim, &progress) => Err(lost),
         }
     }

@@ -9,6 +9,7 @@ use metrics::{counter, gauge};
 /// Sets how old the newest good backup and trial of a schedule are, and how late the next ones.
 pub(crate) fn schedule(schedule: &Schedule, status: &ScheduleStatus, now_ms: u64) {
     let since = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms)).as_secs_f64();
+    set_shrunk(schedule.name(), status.shrunk_ms.is_some());
     let (backup_ms, trial_ms) = (status.backup.good_ms, status.trial.good_ms);
     for (kind, good_ms, due_ms) in [
         ("backup", backup_ms, Some(schedule.backup_after(backup_ms))),
@@ -23,9 +24,14 @@ pub(crate) fn schedule(schedule: &Schedule, status: &ScheduleStatus, now_ms: u64
 
 /// Zeroes the gauges of a schedule that is removed, or that another coordinator runs.
 pub(crate) fn no_schedule(name: &str) {
+    set_shrunk(name, false);
     for kind in ["backup", "trial"] {
         set_schedule(name, kind, 0.0, 0.0);
     }
+}
+
+fn set_shrunk(name: &str, has_shrunk: bool) {
+    gauge!("holdfast_schedule_shrunk", "schedule" => name.to_owned()).set(u8::from(has_shrunk));
 }
 
 fn set_schedule(name: &str, kind: &'static str, age: f64, overdue: f64) {

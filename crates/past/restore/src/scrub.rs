@@ -16,12 +16,14 @@
 //! | `sources`     | where a good copy of an object may be                     |
 //! | `archive`     | verifies and repairs the archive                          |
 //! | `definitions` | the same for the history, the mirror and own backups      |
+//! | `copies`      | the state of backups, second bucket and scrub, in a report |
 //! | `key_usage`   | how many files need each data key                         |
 //! | `shared`      | verifies the files that a backup or a branch will rely on |
 
 mod archive;
 mod background;
 mod checkpoint;
+mod copies;
 mod definitions;
 mod findings;
 mod key_usage;

@@ -19,6 +19,7 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp, backup::
 use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
+use crate::backups::Inspections;
 use crate::{
     backups::Moments,
     scrub::Scrubber,
@@ -133,6 +134,7 @@ pub struct RestoreService {
     pub(crate) scrubber: Scrubber,
     /// The moments that clients read.
     pub(crate) moments: Moments,
+    pub(crate) inspections: Inspections,
     /// The last answers to reads about backups, the newest first.
     pub(crate) backup_reads: Mutex<VecDeque<BackupJob>>,
     /// Held while a task about backups is started, so that the same one is not started twice.
@@ -166,6 +168,7 @@ impl RestoreService {
             pins,
             window: Window::new(Arc::clone(&parts.manifests)),
             moments: Moments::default(),
+            inspections: Inspections::default(),
             scrubber: Scrubber::default(),
             restore_lock: tokio::sync::Mutex::default(),
             branch_lock: tokio::sync::RwLock::default(),

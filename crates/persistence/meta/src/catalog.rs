@@ -31,11 +31,13 @@
 //! | `hidden`      | branches that only answer reads of the past                |
 //! | `collection_snapshots` | Milvus's snapshots of collections, and their pins |
 //! | [`jobs`]      | long work that a client has asked for, and how far it is   |
+//! | [`backup_records`] | the backups that this server has made or tested       |
 //! | [`schedules`] | schedules of backups, and what they have done              |
 //! | [`file_resources`] | files of words that analyzers can name                |
 //! | [`imports`]   | the files and rows of a job that imports                   |
 
 mod aliases;
+pub mod backup_records;
 mod buckets;
 pub(crate) mod collection_snapshots;
 mod collections;

@@ -109,6 +109,9 @@ pub trait KeyManager: Send + Sync {
     /// Waits only if this process has not tried the keyring yet.
     async fn health(&self, keyring: &Keyring) -> KeyringHealth;
 
+    /// Asks the root keys to unwrap exactly this value of a keyring, whatever keys the process has.
+    async fn try_unwrap(&self, keyring: &Keyring) -> Result<(), Failure>;
+
     /// Refuses a database that is known to be locked.
     ///
     /// # Errors

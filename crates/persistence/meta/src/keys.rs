@@ -124,6 +124,9 @@ pub const SCRUBBED: &str = "coordinator/scrubbed";
 pub const SCRUBBING: &str = "coordinator/scrubbing";
 /// Key of the locations of the last backups, from which a scrub repairs.
 pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
+
+/// Prefix of the records of the backups that this server has made or tested.
+pub const BACKUP_RECORDS: &str = "coordinator/backup/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 /// Prefix of the receipts of recent schema changes.

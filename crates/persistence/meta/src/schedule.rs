@@ -89,6 +89,22 @@ pub struct ScheduleStatus {
     pub deletion: ScheduleStep,
     /// Moving objects to a cheaper storage class.
     pub transition: ScheduleStep,
+    /// The rows of the newest backup that had not shrunk.
+    pub rows: u64,
+    /// When the first backup with less than half of [`Self::rows`] began. Such backups displace no earlier ones.
+    pub shrunk_ms: Option<u64>,
+}
+
+impl ScheduleStatus {
+    /// Takes note of the rows in the backup that has just succeeded.
+    pub fn note_rows(&mut self, rows: u64) {
+        if rows < self.rows.div_ceil(2) {
+            self.shrunk_ms.get_or_insert(self.backup.good_ms);
+        } else {
+            self.rows = rows;
+            self.shrunk_ms = None;
+        }
+    }
 }
 
 /// The jobs of one kind that a schedule starts. Times are Unix milliseconds, and 0 for none.

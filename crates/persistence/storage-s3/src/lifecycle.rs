@@ -56,6 +56,7 @@ struct Action {
     days: Option<u64>,
     date: Option<String>,
     storage_class: String,
+    expired_object_delete_marker: bool,
 }
 
 /// Asks the bucket what its rules do to objects in these folders below the prefix. If it does not show

@@ -29,7 +29,8 @@ pub fn seal(magic: [u8; 4], version: u32, payload: &[u8]) -> Bytes {
 }
 
 /// The format version that a header claims, before anything is checked.
-pub(crate) fn claimed_version(bytes: &[u8]) -> Option<u32> {
+#[must_use]
+pub fn claimed_version(bytes: &[u8]) -> Option<u32> {
     Some(u32::from_le_bytes(*bytes.get(4..)?.first_chunk()?))
 }
 

@@ -13,7 +13,7 @@
 //!   the file's name and exits, as it would have without a handler. At the next start, the file
 //!   can't be read and causes an error.
 
-mod copied;
+pub(crate) mod copied;
 mod prefetch;
 
 use std::{
@@ -56,7 +56,7 @@ pub(crate) struct MappedFile(Contents);
 #[derive(Debug)]
 enum Contents {
     Mapped(Mapping),
-    /// An empty file, or a small one when maps are scarce.
+    /// An empty file, a small one when maps are scarce, or a decrypted one on a full disk.
     Copied(Copied),
 }
 
@@ -150,6 +150,12 @@ impl MappedFile {
     /// Whether a page of the file was lost after it was mapped.
     pub(crate) fn is_damaged(&self) -> bool {
         matches!(&self.0, Contents::Mapped(m) if m.registration.entry().damaged.load(SeqCst))
+    }
+}
+
+impl From<Copied> for MappedFile {
+    fn from(copied: Copied) -> Self {
+        Self(Contents::Copied(copied))
     }
 }
 

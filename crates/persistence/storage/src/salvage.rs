@@ -3,11 +3,31 @@
 //! The summary is written last and deleted first, so a salvage that has one is complete.
 
 use bytes::Bytes;
+use holdfast_proto::persisted::salvage::Summary;
+use prost::Message;
 
 use crate::{StorageError, Store};
+use crate::{archive::codec::decode_records, envelope};
 
 const FOLDER: &str = "salvage";
 const SUMMARY: &str = "summary";
+const MAGIC: [u8; 4] = *b"HFSV";
+const FORMAT_VERSION: u32 = 1;
+
+/// The stored form of a summary.
+#[must_use]
+pub fn encode_summary(summary: &Summary) -> Bytes {
+    envelope::seal(MAGIC, FORMAT_VERSION, &summary.encode_to_vec())
+}
+
+/// Reads what [`encode_summary`] has written.
+///
+/// # Errors
+/// A message that says what is wrong.
+pub fn decode_summary(bytes: &Bytes) -> Result<Summary, String> {
+    Summary::decode(envelope::open(MAGIC, FORMAT_VERSION, bytes)?)
+        .map_err(|error| error.to_string())
+}
 
 /// The salvages in a store. An id must be usable as the name of a folder.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +64,20 @@ impl Salvages<'_> {
     /// The store is unreachable or full.
     pub async fn put(self, id: &str, file: Option<u32>, bytes: Bytes) -> Result<(), StorageError> {
         self.0.put_named(&name(id, file), bytes).await
+    }
+
+    /// Reads all objects of a salvage.
+    ///
+    /// # Errors
+    /// One of them is missing or damaged, or the store is unreachable.
+    pub async fn verify(self, id: &str) -> Result<(), StorageError> {
+        let damaged = |file, problem: String| StorageError::damaged(&name(id, file), problem);
+        let summary =
+            decode_summary(&self.get(id, None).await?).map_err(|problem| damaged(None, problem))?;
+        for file in (0..summary.files).map(Some) {
+            decode_records(&self.get(id, file).await?).map_err(|problem| damaged(file, problem))?;
+        }
+        Ok(())
     }
 
     /// Deletes a salvage.

@@ -2,12 +2,15 @@
 //!
 //! The roles of a process share this through their [`crate::Store`]. The active coordinator fills it in.
 
+use std::sync::Arc;
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
+use bytesize::ByteSize;
+use holdfast_types::Failure;
 use holdfast_types::{CollectionId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -78,6 +81,10 @@ pub struct Space {
     reserve: AtomicU64,
     /// The free bytes at the last look.
     pub(crate) free: AtomicU64,
+    /// The bytes of all [`SpaceReservation`]s.
+    promised: Arc<AtomicU64>,
+    /// See [`Self::set_memory_for_copies`].
+    pub(crate) memory_for_copies: AtomicU64,
     is_trimmed: AtomicBool,
     refusals: AtomicU64,
     wanted: Notify,
@@ -85,7 +92,65 @@ pub struct Space {
     rounds: watch::Sender<bool>,
 }
 
+/// Disk space that is set aside for unfinished work, until this is dropped.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct SpaceReservation {
+    bytes: u64,
+    promised: Arc<AtomicU64>,
+}
+
+impl Drop for SpaceReservation {
+    fn drop(&mut self) {
+        self.promised.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
 impl Space {
+    /// See [`crate::Store::reserve_space`].
+    pub(crate) fn promise(&self, bytes: u64, disk: DiskSpace) -> Result<SpaceReservation, Failure> {
+        let of_others = self.promised.fetch_add(bytes, Relaxed);
+        let reservation = SpaceReservation {
+            bytes,
+            promised: Arc::clone(&self.promised),
+        };
+        let available = disk
+            .free
+            .saturating_sub(self.reserve())
+            .saturating_sub(of_others);
+        if bytes <= available {
+            return Ok(reservation);
+        }
+        Err(Failure::invalid(format!(
+            "it needs {} of disk space, and {} are available: free {}, for example with `holdfast store trim`, or enlarge the disk",
+            ByteSize(bytes),
+            ByteSize(available),
+            ByteSize(bytes - available)
+        )))
+    }
+
+    /// The bytes that are set aside for restores, imports and seedings.
+    #[must_use]
+    pub fn promised(&self) -> u64 {
+        self.promised.load(Relaxed)
+    }
+
+    /// Sets how much memory the decrypted copies of files may take when the disk has no room for them.
+    pub fn set_memory_for_copies(&self, bytes: u64) {
+        self.memory_for_copies.store(bytes, Relaxed);
+    }
+
+    /// All bytes in the store at the last measurement; 0 without one.
+    #[must_use]
+    pub fn stored_bytes(&self) -> u64 {
+        self.usage
+            .lock()
+            .iter()
+            .flat_map(Usage::by_purpose)
+            .map(|(_, bytes)| bytes)
+            .sum()
+    }
+
     /// The last measurement, if this process has the active coordinator.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {

@@ -8,8 +8,9 @@ use std::{
 use async_trait::async_trait;
 use holdfast_meta::{CollectionMeta, LoadSpec};
 use holdfast_node_api::coordinator::{
-    CollectionName, DefinitionsReply, DefinitionsRequest, KeyUsageReport, OpenMomentRequest,
-    PurgeHistoryRequest, ScrubReport, ScrubRequest, TrimHistoryRequest, TrimmedHistory,
+    CollectionName, CopiesReport, DefinitionsReply, DefinitionsRequest, InspectCopiesRequest,
+    KeyUsageReport, OpenMomentRequest, PurgeHistoryRequest, ScrubReport, ScrubRequest,
+    TrimHistoryRequest, TrimmedHistory,
 };
 use holdfast_node_api::stream_node::count_shards;
 use holdfast_restore::{Collections, RestoreService};
@@ -58,6 +59,13 @@ pub(crate) fn service(
 impl CoordinatorService {
     pub(crate) async fn key_usage(&self) -> Result<KeyUsageReport, Failure> {
         Box::pin(self.restore.key_usage()).await
+    }
+
+    pub(crate) async fn inspect_copies(
+        &self,
+        request: &InspectCopiesRequest,
+    ) -> Result<CopiesReport, Failure> {
+        Box::pin(self.restore.inspect_copies(request)).await
     }
 
     pub(crate) async fn sources_of_task(&self, task: BackupTask) -> Result<Vec<String>, Failure> {

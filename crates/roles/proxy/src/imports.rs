@@ -29,6 +29,7 @@ mod workers;
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use holdfast_jobs::{Claim, Executor, logged};
 use holdfast_meta::{Import, Job, Work};
 use holdfast_models::Patience;
@@ -49,10 +50,15 @@ impl Proxy {
     /// What runs the jobs of imports beside the active coordinator. Without `workers`, this process
     /// does all the work.
     #[must_use]
-    pub fn import_executor(&self, workers: Option<ListWorkers>) -> Arc<dyn Executor> {
+    pub fn import_executor(
+        &self,
+        workers: Option<ListWorkers>,
+        reserve_space: Option<ReserveSpace>,
+    ) -> Arc<dyn Executor> {
         Arc::new(Imports {
             proxy: self.clone(),
             workers,
+            reserve_space,
         })
     }
 
@@ -71,9 +77,14 @@ impl Proxy {
     }
 }
 
+/// Sets so many bytes aside on the disk of the store, until the result is dropped.
+pub type ReserveSpace =
+    Arc<dyn Fn(u64) -> BoxFuture<'static, Result<Box<dyn Send + Sync>, Failure>> + Send + Sync>;
+
 struct Imports {
     proxy: Proxy,
     workers: Option<ListWorkers>,
+    reserve_space: Option<ReserveSpace>,
 }
 
 #[async_trait]
@@ -104,7 +115,7 @@ impl Executor for Imports {
                 .filter(|_| !self.needs_model(&job.work));
             let workers = Workers::new(job.id, list, Arc::clone(local));
             Importing::new(&self.proxy, claim, job, workers)?
-                .run()
+                .run(self.reserve_space.as_ref())
                 .await
         };
         claim.retry(import).await.map(|()| None)

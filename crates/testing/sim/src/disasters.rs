@@ -15,6 +15,7 @@
 //! | `gaps`                 | which records a second bucket may lack                           |
 //! | `bootstrap`            | new servers from copies, and lost metadata                       |
 //! | `timelines`            | servers and objects of another history: snapshots, successors    |
+//! | `verdicts`             | recovering as `ctl check` says, and following its advice         |
 //! | `survey`               | the role of each site                                            |
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
@@ -46,6 +47,7 @@ mod stale_reads;
 mod survey;
 mod timelines;
 mod undo;
+mod verdicts;
 
 use std::{
     cell::{Cell, RefCell},
@@ -72,6 +74,7 @@ pub(crate) use salvage_scenarios::SCENARIOS as SALVAGE_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;
 pub(crate) use timelines::SCENARIOS as TIMELINE_SCENARIOS;
+pub(crate) use verdicts::SCENARIOS as VERDICT_SCENARIOS;
 
 pub(crate) const OPERATIONS: &[&[Operation]] = &[
     backups::OPERATIONS,
@@ -87,6 +90,7 @@ pub(crate) const OPERATIONS: &[&[Operation]] = &[
     undo::OPERATIONS,
     snapshots::OPERATIONS,
     timelines::OPERATIONS,
+    verdicts::OPERATIONS,
 ];
 
 /// Calls that no operation makes, each with the reason.

@@ -46,6 +46,7 @@ impl Scenario {
             disasters::READ_SCENARIOS,
             disasters::KEY_SCENARIOS,
             disasters::TIMELINE_SCENARIOS,
+            disasters::VERDICT_SCENARIOS,
         ]
         .into_iter()
         .flatten()

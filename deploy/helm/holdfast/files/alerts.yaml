@@ -320,6 +320,21 @@ groups:
           summary: "{{ $value }} jobs of type {{ $labels.job }} are waiting. Searches are slower until they are done."
           runbook: docs/operations/runbook.md#jobs-fail-or-pile-up
 
+      - alert: HoldfastNotSafe
+        expr: max(holdfast_verdict{state!="safe"}) > 0
+        for: 30m
+        labels: {severity: page}
+        annotations:
+          summary: "The data may not survive the loss of this site."
+          runbook: docs/operations/runbook.md#the-data-is-not-safe
+
+      - alert: HoldfastBackupShrunk
+        expr: max by (schedule) (holdfast_schedule_shrunk) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "The backups of schedule {{ $labels.schedule }} have lost more than half of their rows."
+          runbook: docs/operations/runbook.md#a-backup-has-lost-most-rows
+
       - alert: HoldfastBackupOverdue
         expr: max by (schedule) (holdfast_schedule_overdue_seconds{kind="backup"}) > 2 * 3600
         labels: {severity: page}

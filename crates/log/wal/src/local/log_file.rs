@@ -218,7 +218,9 @@ pub(super) fn corrupt(path: &std::path::Path, offset: u64, problem: impl fmt::Di
     WalError::Corrupt {
         file: path.to_owned(),
         offset,
-        problem: problem.to_string(),
+        problem: format!(
+            "{problem}. To go on from the archive, stop the server and move the folder `wal` out of the data directory; that loses the writes which were neither archived nor flushed"
+        ),
     }
 }
 

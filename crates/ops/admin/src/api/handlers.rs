@@ -10,6 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use super::{Api, Context, Refusal, started};
+use crate::verdict::Verdict;
 use crate::{AdminService, ClusterClient, api_keys, channels, nodes, status::Status, upgrade, wal};
 
 type Answer = Result<Bytes, Refusal>;
@@ -56,6 +57,7 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
         CLUSTER_GET_STATUS(_) => status(admin).await?,
         CLUSTER_GET_ROW_COUNT(it) => admin.row_count(&cx.caller, it).await?,
         CLUSTER_CHECK_TIER(_) => to_json(admin.check().await?),
+        CLUSTER_GET_VERDICT(_) => to_json(Verdict::assess(region, &admin.config, false).await),
         CLUSTER_LIST_SLOW_REQUESTS(_) => to_json(admin.proxy.slow_requests()),
         CLUSTER_GROW_CHANNELS(it) => admin.add_channels(it.count).await.map(|()| it)?,
         CLUSTER_SCRUB_STORE(it) => pb::ScrubStoreReply { json: to_json(admin.scrub(it).await?).json },
@@ -63,13 +65,13 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
         UPGRADE_FINISH(_) => admin.finish_upgrade().await?,
         REGIONS_STATUS(it) => to_json(region.status(it.local).await?),
         REGIONS_SWITCHOVER(it) => to_json(region.switchover(&group(it.group)).await?),
-        REGIONS_FAILOVER(it) => to_json(region.failover(&group(it.group), it.assume_dead).await?),
+        REGIONS_FAILOVER(it) => to_json(region.failover(&group(it.group), it.assume_dead, it.force).await?),
         REGIONS_MOVE_DATABASE(it) => to_json(region.move_database(&it.database).await?),
         REGIONS_ADD_GROUP(it) => region.add_group(from_json(&it)?).await.map(|()| to_json(json!({})))?,
         REGIONS_REJOIN(_) => to_json(region.rejoin().await?),
         REGIONS_REMOVE(it) => region.remove_site(&it.site).await.map(|()| to_json(json!({"removed": it.site})))?,
         REGIONS_LIST_SALVAGE(_) => to_json(region.salvage_list().await?),
-        REGIONS_APPLY_SALVAGE(it) => to_json(region.salvage_apply(&it.id, it.overwrite).await?),
+        REGIONS_APPLY_SALVAGE(it) => to_json(region.salvage_apply(&it).await?),
         REGIONS_DISCARD_SALVAGE(it) => region.salvage_discard(&it.id).await.map(|()| to_json(json!({"discarded": it.id})))?,
         REGIONS_ACCEPT_LOSS(it) => accept_loss(region, &it.collection).await?,
         REGIONS_VERIFY(_) => to_json(region.verify().await?),

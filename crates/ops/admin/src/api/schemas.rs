@@ -5,6 +5,7 @@ use holdfast_proxy::SlowRequest;
 use holdfast_region::{Applied, NewGroup, Region, RoleChange, SalvageList, SiteStatus, Verified};
 use schemars::{Schema, SchemaGenerator, json_schema};
 
+use crate::verdict::Verdict;
 use crate::{api_keys, check::Check, nodes, scrub::Scrubbed, status::Status, wal};
 
 /// The schema in the row for the call at `$path`, if there is one.
@@ -27,6 +28,7 @@ pub(super) fn answer(path: &str, types: &mut SchemaGenerator) -> Option<Schema> 
         API_KEYS_CREATE => types.subschema_for::<api_keys::CreatedApiKey>(),
         CLUSTER_GET_STATUS => types.subschema_for::<Status>(),
         CLUSTER_CHECK_TIER => types.subschema_for::<Check>(),
+        CLUSTER_GET_VERDICT => types.subschema_for::<Verdict>(),
         CLUSTER_LIST_SLOW_REQUESTS => types.subschema_for::<Vec<SlowRequest>>(),
         CLUSTER_SCRUB_STORE => types.subschema_for::<Scrubbed>(),
         NODES_DRAIN => types.subschema_for::<nodes::Drained>(),

@@ -16,7 +16,7 @@ use holdfast_types::{Code, Failure};
 use tokio::time::timeout;
 
 use super::{Check, rules};
-use crate::{AdminService, status::Status};
+use crate::{AdminService, status::Status, verdict::Verdict};
 
 /// The password that `root` has in a new Milvus, and so in many scripts and clients.
 const MILVUS_PASSWORD: &str = "Milvus";
@@ -25,6 +25,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a deployment at one moment.
 pub(super) struct Facts {
+    pub(super) verdict: Verdict,
     pub(super) now_ms: u64,
     /// The settings of the process that answers.
     pub(super) config: Arc<Config>,
@@ -79,7 +80,11 @@ impl AdminService {
         let listed = timeout(METADATA_TIMEOUT, catalog.schedules()).await;
         let silent = |_| unknown("the metadata store does not answer".to_owned());
         let (stored, _) = listed.map_err(silent)??;
-        let site = self.region.status(false).boxed().await?;
+        let (site, verdict) = tokio::join!(
+            self.region.status(false).boxed(),
+            Verdict::assess(&self.region, &self.config, true)
+        );
+        let site = site?;
         let has_default_password = has_default_password(&self.gate).await?;
 
         let mut schedules = Vec::new();
@@ -123,6 +128,7 @@ impl AdminService {
         with_one_replica.sort();
         replicated.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(rules::judge(&Facts {
+            verdict,
             now_ms: self.gate.clock().unix_ms(),
             config: Arc::clone(&self.config),
             status,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
+use holdfast_settings::Config;
 use holdfast_settings::Kind;
 
 use super::{
@@ -12,17 +13,19 @@ use super::{
 };
 use crate::status::{NodeStatus, Status};
 
-pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// A daily schedule may miss one run.
-const BACKUP_DAYS_MAX: u64 = 2;
+pub(crate) const BACKUP_DAYS_MAX: u64 = 2;
 /// A monthly trial may be some days late.
-const TRIAL_DAYS_MAX: u64 = 35;
+pub(crate) const TRIAL_DAYS_MAX: u64 = 35;
 /// An archive, a second bucket or a standby site that is further behind does not count.
-const LAG_SECONDS_MAX: u64 = 60;
+pub(crate) const LAG_SECONDS_MAX: u64 = 60;
 /// Number of names that a finding lists.
 const NAMES_MAX: usize = 5;
 /// Roles without which clients notice a failure. Builds and merges can wait for a worker.
 const SERVING_ROLES: [&str; 4] = ["proxy", "coordinator", "stream-node", "query-node"];
+
+pub(crate) const KEY_REMEDY: &str = "give it one of the root keys, or add one that it has: holdfast keys rewrap DATABASE --key KEY,KEY";
 
 /// A problem and its remedy.
 type Gap = (String, String);
@@ -49,6 +52,7 @@ pub(super) fn judge(facts: &Facts) -> Check {
         }
     }
     Check {
+        verdict: Some(facts.verdict.clone()),
         tier: reached,
         findings,
         unchecked: unchecked(facts),
@@ -70,6 +74,13 @@ fn gaps(tier: Tier, facts: &Facts) -> Vec<Gap> {
             keys(&facts.site),
             mistakes(facts),
             backups(facts),
+            facts
+                .verdict
+                .concerns
+                .iter()
+                .filter(|it| it.lowers_tier)
+                .map(|it| gap(&it.problem, &it.remedy))
+                .collect(),
         ]
         .concat(),
         Tier::Bucket => bucket(facts),
@@ -108,7 +119,6 @@ fn logins(facts: &Facts) -> Vec<Gap> {
 }
 
 fn keys(site: &SiteStatus) -> Vec<Gap> {
-    let remedy = "give it one of the root keys, or add one that it has: holdfast keys rewrap DATABASE --key KEY,KEY";
     let name = if site.groups.is_empty() {
         "this server"
     } else {
@@ -116,7 +126,12 @@ fn keys(site: &SiteStatus) -> Vec<Gap> {
     };
     let problems = site.key_problems.iter().take(NAMES_MAX);
     problems
-        .map(|it| gap(format!("{name} can't unwrap the keyring of {it}"), remedy))
+        .map(|it| {
+            gap(
+                format!("{name} can't unwrap the keyring of {it}"),
+                KEY_REMEDY,
+            )
+        })
         .collect()
 }
 
@@ -175,29 +190,33 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
     gaps
 }
 
-fn backups(facts: &Facts) -> Vec<Gap> {
-    // Another schedule, because replacing one with other rules would delete its old backups.
+/// The command that adds a daily schedule beside those with these names. Replacing one with other rules
+/// would delete its old backups.
+pub(crate) fn add_schedule<'n>(taken: impl Iterator<Item = &'n str>, location: &str) -> String {
+    let taken: BTreeSet<&str> = taken.collect();
     let mut name = "daily".to_owned();
     for number in 2.. {
-        if facts.schedules.iter().all(|it| it.name != name) {
+        if !taken.contains(&*name) {
             break;
         }
         name = format!("daily{number}");
     }
-    let add = |location: &str| {
-        format!(
-            "holdfast backup schedule add {name} --every 1d --keep daily=14 --test-restore-every 7d --to {location}"
-        )
-    };
+    format!(
+        "holdfast backup schedule add {name} --every 1d --keep daily=14 --test-restore-every 7d --to {location}"
+    )
+}
+
+fn backups(facts: &Facts) -> Vec<Gap> {
+    let add = |location: &str| add_schedule(facts.schedules.iter().map(|it| &*it.name), location);
     let all = facts.schedules.iter();
-    let outside = Vec::from_iter(all.filter(|it| !is_in_own_bucket(facts, &it.location)));
+    let outside = Vec::from_iter(all.filter(|it| !is_in_own_bucket(&facts.config, &it.location)));
     let Some(newest) = outside.iter().max_by_key(|it| it.backup.good_ms) else {
         return vec![gap(
             "no schedule backs up everything to a location outside the server's own store",
             add("LOCATION"),
         )];
     };
-    if !runs_schedules(facts) {
+    if !runs_schedules(&facts.site) {
         return Vec::new();
     }
     let trials = outside.iter().map(|it| &it.trial);
@@ -238,8 +257,8 @@ fn backups(facts: &Facts) -> Vec<Gap> {
 }
 
 /// Whether a location is another prefix of the store's bucket, and so is lost with it.
-fn is_in_own_bucket(facts: &Facts, location: &str) -> bool {
-    let store = &facts.config.store;
+pub(crate) fn is_in_own_bucket(config: &Config, location: &str) -> bool {
+    let store = &config.store;
     let named = store.backup_locations.get(location).cloned();
     let both = store
         .bucket_options()
@@ -250,8 +269,8 @@ fn is_in_own_bucket(facts: &Facts, location: &str) -> bool {
 }
 
 /// Schedules are copied to all sites, and run at the primary.
-fn runs_schedules(facts: &Facts) -> bool {
-    let mut groups = facts.site.groups.iter();
+pub(crate) fn runs_schedules(site: &SiteStatus) -> bool {
+    let mut groups = site.groups.iter();
     !groups.any(|it| it.group == DEFAULT_GROUP && it.role != Role::Primary)
 }
 
@@ -413,7 +432,7 @@ fn second_bucket(facts: &Facts) -> Vec<Gap> {
             r#"set second_bucket.location = "s3://BUCKET/PREFIX" in every coordinator"#,
         )];
     };
-    if is_in_own_bucket(facts, &facts.config.second_bucket.location) {
+    if is_in_own_bucket(&facts.config, &facts.config.second_bucket.location) {
         return vec![gap(
             "second_bucket.location is in the bucket of the store",
             "set it to a bucket in another region, in every coordinator",
@@ -466,7 +485,7 @@ fn standby(facts: &Facts) -> Vec<Gap> {
     gaps
 }
 
-fn why_not_following(group: &GroupStatus) -> Option<String> {
+pub(crate) fn why_not_following(group: &GroupStatus) -> Option<String> {
     if group.role == Role::Fenced {
         Some("it is fenced".to_owned())
     } else if !group.problem.is_empty() {
@@ -513,7 +532,7 @@ fn unchecked(facts: &Facts) -> Vec<String> {
             "that the folder of the backups is on another machine",
         ),
         (
-            !runs_schedules(facts),
+            !runs_schedules(&facts.site),
             "the age of backups and test restores: check the primary, which makes them",
         ),
         (

@@ -15,7 +15,7 @@ use crate::status::{ChannelStatus, NodeStatus, SecondBucketStatus, Standby, Stat
 
 const NOW_MS: u64 = 1_000 * DAY_MS;
 
-fn site(name: &str, role: Role) -> SiteStatus {
+pub(crate) fn site(name: &str, role: Role) -> SiteStatus {
     SiteStatus {
         site: name.to_owned(),
         groups: vec![GroupStatus {
@@ -62,6 +62,7 @@ fn flawless() -> Facts {
         ..ScheduleStep::default()
     };
     Facts {
+        verdict: crate::verdict::Verdict::unknown("not asked", ""),
         now_ms: NOW_MS,
         config: Arc::new(Config {
             kind: Kind::Node,

@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context, anyhow, ensure};
 use holdfast_members::{CoordinatorWatch, Member, Members, OperatorOverrides};
+use holdfast_meta_etcd::history::outdated_message;
 use holdfast_settings::{Config, Kind};
 use holdfast_types::ChannelId;
 use tokio::{net::TcpStream, time::timeout};
@@ -22,6 +23,7 @@ use super::{
     ChannelStatus, CollectionProblem, CollectionStatus, LogStatus, NodeStatus, ProcessDetails,
     ServedPart, Standby, Status,
 };
+use crate::verdict::Verdict;
 use crate::{
     AdminService, ClusterClient,
     http::HttpClient,
@@ -73,6 +75,33 @@ impl Status {
 }
     }
 
+    /// Asks a process of this status for the verdict, with the same settings and login as [`Self::read`].
+    ///
+    /// # Errors
+    /// No process answers.
+    pub async fn ask_for_verdict(
+        &self,
+        config: &Config,
+        authorization: Option<String>,
+    ) -> anyhow::Result<Verdict> {
+        let process = self
+            .nodes
+            .iter()
+            .filter_map(|node| node.process.as_ref())
+            .find(|it| it.answers && it.problem.is_none())
+            .context("no process is ready")?;
+        let client = match self.logs {
+            Some(_) => {
+                ClusterClient::connect(config)
+                    .await?
+                    .status_client()
+                    .await?
+            }
+            None => HttpClient::new(&config.tls)?,
+        };
+        Verdict::ask(client.authorized_by(authorization), &process.http_address).await
+    }
+
     /// Reads the status from within a running process.
     pub(crate) async fn read_in(process: &AdminService) -> anyhow::Result<Self> {
         let AdminService {
@@ -85,6 +114,7 @@ impl Status {
             let status = ProcessStatus {
                 report,
                 not_ready: None,
+                etcd_is_outdated: false,
                 store_is_failing: process_status::is_store_failing(&(process.metrics)()),
             };
             let statuses = [(Arc::clone(&reporter.me), Ok(status))].into();
@@ -282,7 +312,12 @@ impl Cluster {
             problems: self.problems(),
             without_object_store: nodes_with(|status| status.store_is_failing),
             open_to_all: nodes_with(|status| status.report.open_to_all.is_some()),
-            etcd_problem: unavailable.and_then(|etcd| etcd.problem.clone()),
+            etcd_problem: unavailable.and_then(|etcd| {
+                match nodes_with(|status| status.etcd_is_outdated).first() {
+                    Some(node) => Some(outdated_message(node, "its log has the details")),
+                    None => etcd.problem.clone(),
+                }
+            }),
             reported_by: unavailable.map(|etcd| etcd.reported_by.clone()),
             logs: known.map(|etcd| etcd.logs.clone()),
             damaged_logs: known.map(|etcd| etcd.damaged.clone()),

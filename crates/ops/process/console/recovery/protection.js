@@ -140,6 +140,21 @@ function tier({ tier, findings, unchecked, advice }) {
   ];
 }
 
+/** @param {{state: string, loss: string, recovery: Row | null, concerns: Row[]}} verdict */
+function safety({ state, loss, recovery, concerns }) {
+  const word = { safe: "Safe", unsafe: "Not safe" }[state] ?? "Unknown";
+  const tone = state === "safe" ? "good" : "warn";
+  const steps = table(concerns, [
+    ["Why", (it) => it.problem],
+    ["Next step", (it) => it.remedy],
+  ]);
+  return [
+    h("p", { class: "padded" }, badge(word, tone), ` If this site vanished now, ${loss} would be lost.`),
+    concerns.length > 0 && steps,
+    recovery && h("footer", {}, muted(`To recover, provided that ${recovery.assumes}: ${recovery.command}`)),
+  ];
+}
+
 /** @type {Page} */
 export function protectionPage() {
   const read = async () => {
@@ -169,6 +184,11 @@ export function protectionPage() {
   ];
   return [
     heading("Protection", "What would be lost if it happened now."),
+    session.is_admin &&
+      card(
+        "Verdict",
+        load(() => admin("verdict"), safety, 10e3),
+      ),
     load(
       read,
       ({ problems, all }) => [

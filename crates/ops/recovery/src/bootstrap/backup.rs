@@ -1,13 +1,7 @@
 //! Bootstraps the data directory of a standalone server from a backup.
-//!
-//! It is built under a temporary name and then renamed, so an interrupted attempt leaves no
-//! directory that looks complete.
 
-use std::{
-    fs::File,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use super::target::NewDirectory;
+use std::{fs::File, path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use holdfast_access::Access;
@@ -39,7 +33,7 @@ pub struct FromBackup {
     pub backup: Backup,
     /// Number of restored rows.
     pub rows: u64,
-    /// What the operator should know about the restored users.
+    /// What the operator should know about the restored users and rows.
     pub notes: Vec<String>,
 }
 
@@ -53,8 +47,8 @@ pub async fn from_backup(
     with_users: bool,
     is_isolated: bool,
 ) -> anyhow::Result<FromBackup> {
-    let (new, unfinished) = check_target(&config.data_dir)?;
-    let locations = Locations::new(&config.store, &unfinished);
+    let new = NewDirectory::begin(&config.data_dir)?;
+    let locations = Locations::new(&config.store, &config.data_dir);
     let location = locations.open_here(&from.location).await?;
     let mut backup = location.read(&from.name).await?;
     Box::pin(leave_out_locked(config, &location, &mut backup)).await?;
@@ -68,13 +62,18 @@ pub async fn from_backup(
         true => users_of(&backup)?,
         false => None,
     };
-    let data = DataDir::open(&unfinished)?;
-    let store = match open_unused_store(config, &data).await {
-        Ok(store) => store,
-        Err(refused) => {
-            // It is still empty. If it can't be removed, the next attempt reports it.
-            drop(std::fs::remove_dir_all(&unfinished));
-            return Err(refused.context("store"));
+    let data = &new.data;
+    let store = open_unused_store(config, data).await.context("store")?;
+    let _space = store
+        .reserve_space(backup.summary().bytes)
+        .await
+        .context("the backup does not fit")?;
+    let hold = match is_isolated {
+        true => None,
+        false => {
+            location
+                .hold(&from.name, &SystemClock::new().unix_ms().to_string())
+                .await
         }
     };
     let filling = async {
@@ -97,7 +96,7 @@ pub async fn from_backup(
         match backup.logins {
             Logins::On => access.note_logins().await?,
             Logins::Off => {}
-            Logins::Unknown => note_unknown_logins(&unfinished)?,
+            Logins::Unknown => note_unknown_logins(&config.data_dir)?,
         }
         let rows = fill(config, meta, store, &location, &mut backup).await?;
         let notes = match with_users {
@@ -106,14 +105,20 @@ pub async fn from_backup(
         };
         anyhow::Ok((rows, notes))
     };
-    let (rows, notes) = Box::pin(filling).await.with_context(|| {
-        let also = match config.store.is_separate() {
-            true => ", and all objects in the store of the configuration",
-            false => "",
-        };
-        format!("{} is unfinished: delete it{also}", unfinished.display())
-    })?;
-    publish(&unfinished, &new)?;
+    let filled = Box::pin(filling).await;
+    if let Some(hold) = hold {
+        hold.release().await;
+    }
+    let (rows, mut notes) = match config.store.is_separate() {
+        true => filled.context(
+            "before another attempt, delete all objects in the store of the configuration",
+        )?,
+        false => filled?,
+    };
+    new.publish()?;
+    for collection in backup.collections.iter().filter(|it| it.meta.has_ttl()) {
+        notes.push(format!("rows of collection {}.{} expire by its time to live, and some may have already: to keep them, use `holdfast restore collection --drop-ttl`", backup.database_of(collection), collection.meta.name));
+    }
     Ok(FromBackup {
         backup,
         rows,
@@ -212,28 +217,6 @@ pub fn warn_of_unknown_logins(config: &Config) {
     }
 }
 
-/// The full path of the new directory, and of the temporary one.
-pub(super) fn check_target(data_dir: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
-    let new = std::path::absolute(data_dir)?;
-    if let Ok(mut entries) = std::fs::read_dir(&new) {
-        ensure!(
-            entries.next().is_none(),
-            "{} is not empty: choose a new directory",
-            data_dir.display()
-        );
-    }
-    let name = new.file_name().context("--data-dir: it has no name")?;
-    let mut unfinished = name.to_owned();
-    unfinished.push(".unfinished");
-    let unfinished = new.with_file_name(unfinished);
-    ensure!(
-        !unfinished.exists(),
-        "{} exists: an earlier bootstrap was interrupted, or is still running; delete the folder if not",
-        unfinished.display()
-    );
-    Ok((new, unfinished))
-}
-
 /// Restores all databases and collections into new stores. Returns the number of rows.
 async fn fill(
     config: &Config,
@@ -316,14 +299,4 @@ async fn fill(
         anyhow::bail!("no collection can be restored: {damaged}");
     }
     Ok(rows)
-}
-
-/// Renames the finished directory.
-pub(super) fn publish(unfinished: &Path, new: &Path) -> anyhow::Result<()> {
-    let naming = || format!("naming {}", new.display());
-    std::fs::rename(unfinished, new).with_context(naming)?;
-    let parent = new.parent().context("--data-dir: it has no parent")?;
-    File::open(parent)
-        .and_then(|parent| parent.sync_all())
-        .with_context(naming)
 }

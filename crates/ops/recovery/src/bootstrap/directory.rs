@@ -12,9 +12,7 @@ use holdfast_stores::{DataDir, StoreConfig, StoreKind};
 use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem};
 
 use super::{
-    Intent, Summary, Ties,
-    backup::{check_target, publish},
-    cache_folder, check_configured,
+    Intent, Summary, Ties, cache_folder, check_configured, target::NewDirectory,
     ties::check_is_copy,
 };
 use crate::standalone;
@@ -28,7 +26,7 @@ pub async fn from_store(
     config: &Config,
     intent: Intent,
 ) -> anyhow::Result<(Summary, Ties)> {
-    let (new, unfinished) = check_target(&config.data_dir)?;
+    let new = NewDirectory::begin(&config.data_dir)?;
     let has_own_objects = !config.store.is_separate();
     if !has_own_objects {
         check_configured(from, &config.store)?;
@@ -41,11 +39,9 @@ pub async fn from_store(
             check_is_copy(from, config).await?;
         }
     }
-    refuse_unknown_level(from, new.parent().unwrap_or(&new)).await?;
-    let filled = fill(from, config, &unfinished, has_own_objects, intent).await;
-    let summary =
-        filled.with_context(|| format!("{} is unfinished: delete it", unfinished.display()))?;
-    publish(&unfinished, &new)?;
+    refuse_unknown_level(from, &config.data_dir).await?;
+    let summary = fill(from, config, &new.data, has_own_objects, intent).await?;
+    new.publish()?;
     Ok(summary)
 }
 
@@ -64,12 +60,24 @@ async fn refuse_unknown_level(from: &StoreConfig, volume: &Path) -> anyhow::Resu
 async fn fill(
     from: &StoreConfig,
     config: &Config,
-    root: &Path,
+    data: &DataDir,
     has_own_objects: bool,
     intent: Intent,
 ) -> anyhow::Result<(Summary, Ties)> {
-    let data = DataDir::lock(root)?;
     if has_own_objects {
+        let bytes = objects_of(from)?
+            .list(None)
+            .try_fold(0, |sum, object| std::future::ready(Ok(sum + object.size)))
+            .await?;
+        let empty = config
+            .store
+            .connect(&data.objects(), data.cache())
+            .await
+            .context("store")?;
+        let _space = empty
+            .reserve_space(bytes)
+            .await
+            .context("the object store does not fit")?;
         copy(from, &data.objects()).await?;
     }
     let store = config.store.connect(&data.objects(), data.cache()).await;
@@ -82,7 +90,7 @@ async fn fill(
         recovered.context("the object store has no complete copy of the catalog")?;
     let ties = Ties::settle(&mut recovered, intent).await?;
     let locked = holdfast_keys::locked_databases(&config.encryption, &recovered.catalog()).await?;
-    let summary = standalone::write(config, &data, &recovered, true).await?;
+    let summary = standalone::write(config, data, &recovered, true).await?;
     Ok((Summary { locked, ..summary }, ties))
 }
 

@@ -124,7 +124,7 @@ impl Region {
                 // They were flushed, and are not archived yet.
                 None => {
                     let (first, last) = (Lsn(reply.first), Lsn(request.last));
-                    match self.own_records(channel, first, last).await {
+                    match self.own_records(None, channel, first, last).await {
                         Err(failure) if failure.code == Code::SnapshotTooOld => {}
                         payloads => reply.payloads = payloads?,
                     }

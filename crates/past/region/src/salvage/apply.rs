@@ -15,17 +15,16 @@ use holdfast_crypto::WrappedKeyring;
 use holdfast_history::{Change, Decoder};
 use holdfast_meta::{CollectionMeta, Txn, topology::Topology};
 use holdfast_node_api::write::WriteRequest;
-use holdfast_proto::{
-    admin::{AppliedCollection, ReadRecordsRequest},
-    persisted::salvage::Summary,
-};
+use holdfast_proto::admin::{AppliedCollection, ReadRecordsRequest};
 use holdfast_runtime::Backoff;
 use holdfast_storage::archive::codec::decode_records;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 use holdfast_wal::record::Record;
 
+use super::requests::receipt_of;
+use super::{Conflicts, EVERYTHING, applied_key, missing_records};
 use super::{
-    Found, READ_MAX, add_problem, applied_prefix, damaged, definition, general_problem,
+    Found, READ_MAX, add_problem, damaged, definition, general_problem,
     imports::Imports,
     pending::{Pending, Step},
     target::fields_only_here,
@@ -46,7 +45,7 @@ struct Replay<'r> {
     region: &'r Region,
     topology: Arc<Topology>,
     found: &'r Found,
-    overwrites: bool,
+    conflicts: Conflicts,
     /// By their ids in the salvage.
     collections: BTreeMap<CollectionId, Pending>,
     /// The collections of which the salvage has all rows, and the primary those from before the fork.
@@ -63,7 +62,7 @@ impl Region {
     pub(crate) async fn apply_here(
         &self,
         id: &str,
-        overwrites: bool,
+        conflicts: Conflicts,
     ) -> Result<Vec<AppliedCollection>, Failure> {
         let (found, others) = self.find_with_others(id).await?;
         let summary = &found.summary;
@@ -81,7 +80,7 @@ impl Region {
             region: self,
             topology,
             found: &found,
-            overwrites,
+            conflicts,
             collections: BTreeMap::new(),
             copies: Vec::new(),
             completes: Vec::new(),
@@ -92,9 +91,7 @@ impl Region {
         Box::pin(replay.reduce_copies()).await;
         let replaced = replay.prefer_restored();
         Box::pin(replay.remove_earlier_rows()).await;
-        if !overwrites {
-            Box::pin(replay.leave_newer_changes()).await?;
-        }
+        Box::pin(replay.leave_newer_changes()).await?;
         Box::pin(replay.write_all()).await?;
         for (collection, pending) in replay.collections {
             if pending.report.problem.is_empty() {
@@ -109,19 +106,15 @@ impl Region {
         for change in Box::pin(self.outstanding(summary, &replaced)).await? {
             reports.push(general_problem(format!("repeat by hand: {change}")));
         }
+        if missing_records(summary) == 0 && reports.iter().all(|it| it.problem.is_empty()) {
+            self.meta
+                .txn(Txn::new().put(applied_key(summary, EVERYTHING), Bytes::new()))
+                .await
+                .map(drop)?;
+        }
         tracing::info!(id, ?reports, "a salvage was written again");
         Ok(reports)
     }
-}
-
-fn applied_key(summary: &Summary, collection: CollectionId) -> String {
-    let ends: u64 = summary.logs.iter().map(|log| log.last).sum();
-    format!("{}{ends}/{collection}", applied_prefix(&summary.id))
-}
-
-/// The client that has written a record; 0 if it has none.
-fn client_of(record: &Record) -> u64 {
-    record.request().map_or(0, |(client, _)| client)
 }
 
 impl Replay<'_> {
@@ -148,7 +141,12 @@ impl Replay<'_> {
                     keys.check(old.id)?;
                 }
                 let imports = Imports::of(old.id, &summary.imports, &jobs)?;
-                let target = region.target_of(summary, salvaged, self.overwrites, &mut report);
+                let target = region.target_of(
+                    summary,
+                    salvaged,
+                    self.conflicts == Conflicts::Overwrite,
+                    &mut report,
+                );
                 Ok::<_, Failure>((Box::pin(target).await?, imports))
             };
             match placing.await {
@@ -229,7 +227,7 @@ impl Replay<'_> {
                 number += 1;
                 let change = Change::of(record);
                 if let Some(pending) = self.collections.get_mut(&change.collection) {
-                    pending.add(channel, number, client_of(record), &change)?;
+                    pending.add(channel, number, record)?;
                 }
             }
         }
@@ -281,7 +279,10 @@ impl Replay<'_> {
     async fn remove_earlier_rows(&mut self) {
         let summary = &self.found.summary;
         for pending in self.collections.values_mut() {
-            let removed = match (summary.is_fork_dated, self.overwrites) {
+            let removed = match (
+                summary.is_fork_dated,
+                self.conflicts == Conflicts::Overwrite,
+            ) {
                 _ if pending.emptied.is_empty() => continue,
                 (true, _) => {
                     pending
@@ -307,10 +308,15 @@ impl Replay<'_> {
         }
     }
 
-    /// Forgets the keys that the primary has changed since the fork.
+    /// Forgets the keys that the primary has changed since the fork, unless they are to be overwritten,
+    /// and those of requests that their clients have sent again.
     async fn leave_newer_changes(&mut self) -> Result<(), Failure> {
         let (region, summary) = (self.region, &self.found.summary);
-        let wanted = self.collections.values().filter(|it| !it.is_empty());
+        let overwrites = self.conflicts == Conflicts::Overwrite;
+        let wanted = self
+            .collections
+            .values()
+            .filter(|it| !it.is_empty() && (!overwrites || it.has_generated_keys()));
         let channels: BTreeSet<ChannelId> = wanted
             .flat_map(|it| it.target.meta.shards.clone())
             .collect();
@@ -332,14 +338,19 @@ impl Replay<'_> {
                 .shards
                 .iter()
                 .find_map(|it| gone.get(it));
-            let Some(why) = why.filter(|_| !pending.is_empty()) else {
+            let Some(why) = why.filter(|_| !pending.is_empty() && !overwrites) else {
                 continue;
             };
             let was_applied = region.meta.get(&applied_key(summary, *id)).await?.is_some();
             let noted = match summary.is_fork_dated || was_applied {
                 true => {
                     pending
-                        .note_newer_rows(region, Timestamp(summary.forked), was_applied)
+                        .note_newer_rows(
+                            region,
+                            Timestamp(summary.forked),
+                            was_applied,
+                            self.conflicts,
+                        )
                         .await
                 }
                 false => Err(why.clone()),
@@ -365,7 +376,12 @@ impl Replay<'_> {
                 let change = Change::of(&record);
                 for pending in self.collections.values_mut() {
                     if pending.target.meta.id == change.collection {
-                        pending.note_changed(record.request(), &change)?;
+                        if let Some((request, receipt)) = receipt_of(&record) {
+                            pending.note_resent(request, receipt.first_key);
+                        }
+                        if self.conflicts != Conflicts::Overwrite {
+                            pending.note_changed(record.request(), &change)?;
+                        }
                     }
                 }
                 next = next.next();
@@ -382,7 +398,13 @@ impl Replay<'_> {
         first: Lsn,
         last: Lsn,
     ) -> Result<Vec<Bytes>, Failure> {
-        let mut gone = match self.region.own_records(channel, first, last).await {
+        // A purge of another collection must not hide what has happened to these.
+        let wanted = Vec::from_iter(self.collections.values().map(|it| it.target.meta.id));
+        let mut gone = match self
+            .region
+            .own_records(Some(&wanted), channel, first, last)
+            .await
+        {
             Err(failure) if failure.code == Code::SnapshotTooOld => failure,
             read => return read,
         };
@@ -425,6 +447,12 @@ impl Replay<'_> {
             for record in self.read_file(file).await?.1 {
                 number += 1;
                 if let Record::Write(write) = record {
+                    if let Some(pending) = self.collections.get_mut(&write.collection)
+                        && let Err(failure) =
+                            Box::pin(pending.log_receipt(self.region, &write)).await
+                    {
+                        pending.fail(&failure);
+                    }
                     self.write(write.collection, Step::Rows(number, &write))
                         .await;
                 }
@@ -465,7 +493,10 @@ impl Replay<'_> {
             if parts.is_empty() {
                 return Ok(());
             }
-            let read = self.read.get(&channel).filter(|_| !self.overwrites);
+            let read = self
+                .read
+                .get(&channel)
+                .filter(|_| self.conflicts != Conflicts::Overwrite);
             let request = WriteRequest {
                 name: None,
                 collection: pending.target.meta.id,
@@ -482,7 +513,7 @@ impl Replay<'_> {
             attempts += 1;
             match failure.code {
                 _ if attempts == ATTEMPTS_MAX => return Err(failure),
-                Code::Conflict if !self.overwrites => {
+                Code::Conflict if self.conflicts != Conflicts::Overwrite => {
                     self.read_log(channel).await?;
                     // The owner also refuses rows that lack a field which was added meanwhile.
                     if let Some(pending) = self.collections.get_mut(&id)
@@ -501,6 +532,8 @@ impl Replay<'_> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_proto::persisted::salvage::Summary;
+
     use super::*;
 
     #[test]

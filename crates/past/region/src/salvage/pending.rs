@@ -6,12 +6,15 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use arrow_array::BooleanArray;
 use arrow_select::filter::filter;
 use holdfast_history::{Change, Rows};
+use holdfast_node_api::write::WriteRequest;
 use holdfast_proto::admin::AppliedCollection;
 use holdfast_types::{
     ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns,
 };
+use holdfast_wal::record::Record;
 use holdfast_wal::record::{WritePart, WriteRecord};
 
+use super::{Conflicts, requests::receipt_of};
 use super::{
     add_problem,
     imports::Imports,
@@ -33,11 +36,23 @@ struct Last {
     partition: Option<PartitionId>,
 }
 
+/// The primary keys that were generated for one request.
+#[derive(Default)]
+struct GeneratedKeys {
+    /// The first key of the whole request, as its receipt has it.
+    first: i64,
+    salvaged: Vec<Pk>,
+    /// Whether the primary has the request under other keys.
+    is_resent: bool,
+}
+
 pub(super) struct Pending {
     pub(super) target: Target,
     pub(super) report: AppliedCollection,
     imports: Imports,
     keys: HashMap<Pk, Last>,
+    /// The salvaged requests with an idempotency key for which the former primary has generated primary keys.
+    generated: HashMap<(u64, u64), GeneratedKeys>,
     /// The fields that only the primary has, until the report says that rows lack their values.
     only_here: Vec<FieldSchema>,
     /// The channels on which a truncate or a restore has removed all rows from before the fork, and when.
@@ -52,6 +67,7 @@ impl Pending {
             report,
             imports,
             keys: HashMap::new(),
+            generated: HashMap::new(),
             emptied: BTreeMap::new(),
         }
     }
@@ -87,10 +103,11 @@ impl Pending {
     pub(super) fn add(
         &mut self,
         channel: ChannelId,
-        record: u64,
-        client: u64,
-        change: &Change,
+        number: u64,
+        record: &Record,
     ) -> Result<(), Failure> {
+        let change = Change::of(record);
+        let client = record.request().map_or(0, |(client, _)| client);
         let old = &self.target.old;
         if change.truncates {
             self.emptied
@@ -99,7 +116,7 @@ impl Pending {
                 .retain(|key, _| old.shards[old.shard_of(key) as usize] != channel);
         }
         let last = |partition| Last {
-            record,
+            record: number,
             ts: change.ts,
             client,
             partition,
@@ -121,12 +138,82 @@ impl Pending {
                 self.report.notes.extend(
                     lacking.map(|it| format!("some rows bring no value for field {}", it.name)),
                 );
-                for key in keys_of(old, rows)? {
+                let keys = keys_of(old, rows)?;
+                if let Some((request, receipt)) =
+                    receipt_of(record).filter(|(_, it)| it.first_key != 0)
+                {
+                    let generated = self.generated.entry(request).or_default();
+                    generated.first = receipt.first_key;
+                    generated.salvaged.extend(keys.iter().cloned());
+                }
+                for key in keys {
                     self.keys
                         .insert(self.imports.key_here(key), last(partition));
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Whether a client may have sent salvaged rows again, and got other primary keys for them.
+    pub(super) fn has_generated_keys(&self) -> bool {
+        !self.generated.is_empty()
+    }
+
+    /// Leaves out the rows of a request that the primary has stored under other generated keys.
+    pub(super) fn note_resent(&mut self, request: (u64, u64), first_key: i64) {
+        let Some(generated) = self
+            .generated
+            .get_mut(&request)
+            .filter(|it| it.first != first_key)
+        else {
+            return;
+        };
+        generated.is_resent = true;
+        for key in &generated.salvaged {
+            // A later request may have written the key too.
+            if self
+                .keys
+                .get(key)
+                .is_some_and(|last| last.client == request.0)
+            {
+                self.keys.remove(key);
+                self.report.skipped += 1;
+            }
+        }
+    }
+
+    /// Makes the idempotency key of a salvaged write known at the primary, so that the request does not
+    /// count again if its client repeats it.
+    pub(super) async fn log_receipt(
+        &mut self,
+        region: &Region,
+        write: &WriteRecord,
+    ) -> Result<(), Failure> {
+        let (Some(id), Some(receipt), Some(part)) =
+            (write.request, write.receipt, write.parts.first())
+        else {
+            return Ok(());
+        };
+        let is_resent = self.generated.get(&id).is_some_and(|it| it.is_resent);
+        // A receipt says that the rows are stored, and is valid only for the id of its collection.
+        if is_resent || !self.report.problem.is_empty() || self.target.meta.id != write.collection {
+            return Ok(());
+        }
+        let request = WriteRequest {
+            name: None,
+            collection: write.collection,
+            unchanged_since: None,
+            request: Some(id),
+            parts: vec![WritePart {
+                shard: part.shard,
+                partition: PartitionId(0),
+                rows: None,
+                deletes: None,
+            }],
+        };
+        let logged = region.streams.write_once(request, receipt).await?;
+        self.note_resent(id, logged.receipt.first_key);
         Ok(())
     }
 
@@ -227,22 +314,39 @@ impl Pending {
         region: &Region,
         forked: Timestamp,
         was_applied: bool,
+        conflicts: Conflicts,
     ) -> Result<(), Failure> {
         if was_applied || self.target.meta.truncated > forked {
             self.skip(|_, _| true);
             return Ok(());
         }
         let mut pages = self.present(region).await?;
+        let mut unchanged = HashSet::new();
         while let Some(page) = pages.next().await? {
             for (key, ts) in keys_of(&self.target.meta, &page.rows)?
                 .iter()
                 .zip(page.written)
             {
                 self.report.skipped += u64::from(ts > forked && self.keys.remove(key).is_some());
+                if self.keys.contains_key(key) {
+                    unchanged.insert(key.clone());
+                }
             }
         }
-        let note = "no log reaches back to the failover: newer rows are left alone, but a salvaged row is back even if its key was deleted since";
-        self.report.notes.push(note.to_owned());
+        if conflicts == Conflicts::AllowDeleted {
+            let note = "no log reaches back to the failover: newer rows are left alone, but a salvaged row is back even if its key was deleted since";
+            self.report.notes.push(note.to_owned());
+            return Ok(());
+        }
+        let absent = self.skip(|key, last| last.partition.is_some() && !unchanged.contains(key));
+        if absent > 0 {
+            add_problem(
+                &mut self.report,
+                format!(
+                    "no log reaches back to the failover, so {absent} rows are left out that may have been deleted since: to write them, use --allow-deleted"
+                ),
+            );
+        }
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! there must not pass for a newer change, which the rest would have to leave alone.
 
 use holdfast_types::Timestamp;
+use holdfast_wal::record::{Receipt, Record};
 
 /// The upper half of the client. The lower one is random, so that no write passes for a repeated one.
 const CLIENT: u64 = u32::from_be_bytes(*b"HFSV") as u64;
@@ -17,4 +18,12 @@ pub(super) fn salvage_request(made: Timestamp) -> (u64, u64) {
 pub(super) fn first_made(request: Option<(u64, u64)>) -> Option<Timestamp> {
     let (client, number) = request?;
     (client >> 32 == CLIENT).then_some(Timestamp(number))
+}
+
+/// The request id and the receipt of a write that had an idempotency key.
+pub(super) fn receipt_of(record: &Record) -> Option<((u64, u64), Receipt)> {
+    match record {
+        Record::Write(write) => write.request.zip(write.receipt),
+        Record::Import(_) | Record::Truncate { .. } => None,
+    }
 }

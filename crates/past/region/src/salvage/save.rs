@@ -13,6 +13,7 @@ use holdfast_meta::{
     topology::{Fork, Group, Topology},
 };
 use holdfast_proto::persisted::salvage::{self as pb, Summary};
+use holdfast_storage::salvage::encode_summary;
 use holdfast_storage::{
     archive::{
         ArchivedRecord,
@@ -29,7 +30,7 @@ use holdfast_wal::{
     },
 };
 
-use super::{BATCH_BYTES, database_of, decode, encode, missing_records};
+use super::{BATCH_BYTES, database_of, decode, missing_records};
 use crate::Region;
 
 /// A salvage that is being written.
@@ -170,7 +171,7 @@ impl Saver<'_> {
         let is_incomplete = missing_records(&summary) > 0;
         if !summary.collections.is_empty() || is_redefined || is_incomplete {
             Salvages(&region.store)
-                .put(&summary.id, None, encode(&summary))
+                .put(&summary.id, None, encode_summary(&summary))
                 .await?;
             tracing::warn!(
                 id = summary.id,
@@ -251,7 +252,7 @@ impl Saver<'_> {
     async fn save_log(&mut self, channel: ChannelId, fork: Lsn, last: Lsn) -> Result<u64, Failure> {
         let (mut next, mut missing) = (fork.next(), 0);
         while next <= last {
-            match self.region.own_records(channel, next, last).await {
+            match self.region.own_records(None, channel, next, last).await {
                 Ok(payloads) => {
                     for payload in payloads {
                         missing += u64::from(!self.add(channel, payload).await?);
@@ -430,9 +431,11 @@ impl Saver<'_> {
 }
 
 impl Region {
-    /// Records of a channel from `first` on: at least one, and none after `last`.
+    /// Records of a channel from `first` on: at least one, and none after `last`. See
+    /// [`Self::records_of`] for `only`.
     pub(crate) async fn own_records(
         &self,
+        only: Option<&[CollectionId]>,
         channel: ChannelId,
         first: Lsn,
         last: Lsn,
@@ -444,7 +447,7 @@ impl Region {
         {
             return Err(Failure::invalid(format!("there is no channel {channel}")));
         }
-        let mut records = self.records(channel, first).await?;
+        let mut records = self.records_of(only, channel, first).await?;
         let (mut payloads, mut bytes) = (Vec::new(), 0);
         while let Some(entry) = records.next().await {
             let entry = match entry {

@@ -9,6 +9,7 @@ use holdfast_meta::{
     topology::{Group, Phase, Topology},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
+use holdfast_storage::space::SpaceReservation;
 use holdfast_storage::{Manifest, ObjectInfo, replica, staging::Staging};
 use holdfast_types::{Code, Failure};
 use prost::Message;
@@ -144,10 +145,13 @@ pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, 
     staging.clear().await?;
     let records = stage_records(copier, &staging, &base.logs, messages, missing).await?;
     let past = Box::pin(copier.fetch_history(&base.keys, &base.logs)).await?;
+    let objects = base.manifests()?;
+    let fetches = Vec::from_iter(objects.iter().map(|object| copier.fetch_manifest(object)));
+    let manifests: Vec<Fetched> = stream::iter(fetches).buffered(SHARDS).try_collect().await?;
+    let _space = reserve_space(copier, &manifests).await?;
     let mut copies = Vec::new();
-    for (at, object) in base.manifests()?.into_iter().enumerate() {
+    for (at, fetched) in manifests.into_iter().enumerate() {
         copies.push(async move {
-            let fetched = copier.fetch_manifest(&object).await?;
             // Also those that the manifests here name, which may be lost.
             let files: Vec<_> = fetched.manifest.objects().cloned().collect();
             let damaged = match copier.copy_lacking(&files, missing).await {
@@ -173,6 +177,30 @@ pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, 
     };
     staging.put_summary(&seed.encode()).await?;
     Ok(seed)
+}
+
+/// Sets disk space aside for the files of these manifests that this site lacks.
+async fn reserve_space(
+    copier: &Copier,
+    manifests: &[Fetched],
+) -> Result<SpaceReservation, Failure> {
+    let store = copier.store();
+    if !store.is_local() {
+        return Ok(SpaceReservation::default());
+    }
+    let present = store.list_all().await?;
+    // Branches share files.
+    let lacking: BTreeMap<_, _> = manifests
+        .iter()
+        .flat_map(|it| it.manifest.objects())
+        .filter(|file| !present.contains_key(&file.path))
+        .map(|file| (&file.path, file.size))
+        .collect();
+    let bytes = lacking.values().sum();
+    store
+        .reserve_space(bytes)
+        .await
+        .map_err(|failure| failure.within("the copy of the primary does not fit"))
 }
 
 /// Whether an object is missing or has wrong bytes.

@@ -15,6 +15,7 @@ use super::{
     machine::{Action, Confirmation, Machine},
     require_group, store, within,
 };
+use crate::Partner;
 use crate::Region;
 
 /// Time between two steps of a machine.
@@ -27,6 +28,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 struct Driver<'r> {
     region: &'r Region,
     machines: Mutex<BTreeMap<String, Arc<Mutex<Machine>>>>,
+    /// What this process has stored about the partner of each group's primary.
+    partners: Mutex<BTreeMap<String, Partner>>,
 }
 
 /// Logs a failure that repeats only once.
@@ -50,6 +53,7 @@ impl Region {
         let driver = &Driver {
             region: self,
             machines: Mutex::default(),
+            partners: Mutex::default(),
         };
         let catalog = &*self.catalog;
         tokio::join!(
@@ -228,6 +232,16 @@ impl Driver<'_> {
             machine
                 .lock()
                 .primary_answered(self.now(), problem.is_empty());
+            let partner = Partner::of(&exchanged.topology, theirs);
+            if self.partners.lock().get(&group.name) != Some(&partner) {
+                within(
+                    fence.policy.timeout / 4,
+                    "the metadata store",
+                    region.store_partner(group, &partner),
+                )
+                .await?;
+                self.partners.lock().insert(group.name.clone(), partner);
+            }
             if !problem.is_empty() {
                 let problem = format!("the primary is unhealthy: {problem}");
                 return Err(Failure::new(Code::Unavailable, problem));

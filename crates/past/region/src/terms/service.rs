@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use holdfast_meta::topology::{SiteId, Topology};
 use holdfast_proto::admin::{
-    ApplySalvageReply, ApplySalvageRequest, ConfirmReply, ConfirmRequest, DiscardSalvageReply,
-    DiscardSalvageRequest, ExchangeReply, ExchangeRequest, HandOverReply, HandOverRequest,
-    ListSalvagesReply, ListSalvagesRequest, ReadRecordsReply, ReadRecordsRequest, ReadSalvageReply,
+    ApplySalvageReply, ApplySalvageRequest, CheckKeyringsReply, CheckKeyringsRequest, ConfirmReply,
+    ConfirmRequest, DiscardSalvageReply, DiscardSalvageRequest, ExchangeReply, ExchangeRequest,
+    HandOverReply, HandOverRequest, ListRootKeysReply, ListRootKeysRequest, ListSalvagesReply,
+    ListSalvagesRequest, ReadRecordsReply, ReadRecordsRequest, ReadSalvageReply,
     ReadSalvageRequest,
     terms_server::{Terms, TermsServer},
 };
@@ -17,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::{known_group, machine::DRAIN_MAX, refusal::with_later_terms, require_group, within};
 use crate::Region;
+use crate::salvage::Conflicts;
 
 /// Maximum size of a request. It is decoded before its sender is known.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -166,8 +168,30 @@ impl Terms for Region {
             .admission
             .admit_site("ListSalvages", request)
             .await?;
-        let listed = self.own_summaries().await;
-        answer(listed.map(|summaries| ListSalvagesReply { summaries }))
+        answer(self.own_salvages().await)
+    }
+
+    async fn check_keyrings(
+        &self,
+        request: Request<CheckKeyringsRequest>,
+    ) -> Answer<CheckKeyringsReply> {
+        let request = self
+            .proxy
+            .admission
+            .admit_site("CheckKeyrings", request)
+            .await?;
+        answer(Ok(self.answer_check_keyrings(&request).await))
+    }
+
+    async fn list_root_keys(
+        &self,
+        request: Request<ListRootKeysRequest>,
+    ) -> Answer<ListRootKeysReply> {
+        self.proxy
+            .admission
+            .admit_site("ListRootKeys", request)
+            .await?;
+        answer(self.answer_list_root_keys().await)
     }
 
     async fn read_salvage(&self, request: Request<ReadSalvageRequest>) -> Answer<ReadSalvageReply> {
@@ -199,7 +223,7 @@ impl Terms for Region {
         request: Request<ApplySalvageRequest>,
     ) -> Answer<ApplySalvageReply> {
         let run = |request: ApplySalvageRequest| async move {
-            Box::pin(self.apply_here(&request.id, request.overwrite)).await
+            Box::pin(self.apply_here(&request.id, Conflicts::of(&request))).await
         };
         let applied = self
             .proxy
@@ -217,7 +241,7 @@ impl Terms for Region {
             .await?;
         let (first, last) = (Lsn(request.first), Lsn(request.last));
         let read = self
-            .own_records(ChannelId(request.channel), first, last)
+            .own_records(None, ChannelId(request.channel), first, last)
             .await;
         answer(read.map(|payloads| ReadRecordsReply { payloads }))
     }

@@ -38,6 +38,14 @@ impl RestoreService {
             }
             made => made?,
         };
+        if location != OWN_STORE && new.scopes.is_empty() && backup.left_out.is_empty() {
+            self.parts
+                .catalog
+                .record_backup(&new.backup, backup.ts, |record| {
+                    record.has_everything = true;
+                })
+                .await?;
+        }
         let summary = backup.summary();
         tracing::info!(
             backup = name, location, ts = %backup.ts, bytes = summary.bytes,
@@ -113,11 +121,36 @@ impl RestoreService {
 
     pub(super) async fn verify_backup(
         &self,
-        BackupName { location, name }: &BackupName,
+        backup: &BackupName,
         progress: &Progress,
     ) -> Result<BackupReport, Failure> {
-        let location = self.open_location(location).await?;
-        location.verification(name, progress).await
+        let location = self.open_location(&backup.location).await?;
+        let report = location.verification(&backup.name, progress).await?;
+        if !report.damage.is_empty() {
+            self.record_test(backup, &report).await?;
+        }
+        Ok(report)
+    }
+
+    /// Remembers the result of a test restore, or the damage that a verification has found.
+    pub(super) async fn record_test(
+        &self,
+        backup: &BackupName,
+        report: &BackupReport,
+    ) -> Result<(), Failure> {
+        let now_ms = self.parts.clock.unix_ms();
+        // Other backups may share what is damaged.
+        self.inspections.forget();
+        for tested in &report.backups {
+            self.parts
+                .catalog
+                .record_backup(backup, tested.ts, |record| {
+                    record.damage = report.damage.first().cloned();
+                    record.passed_ms = record.damage.is_none().then_some(now_ms);
+                })
+                .await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn delete_backup(
@@ -130,6 +163,18 @@ impl RestoreService {
         let BackupName { location, name } = backup;
         self.parts.catalog.check_may_write_to(location).await?;
         let location = self.open_location(location).await?;
+        if location.is_held(name, self.parts.clock.unix_ms()).await? {
+            return Err(Failure::invalid(format!(
+                "backup {name} is being restored: wait for that, or cancel it. If its server is gone, wait half an hour, or remove the files {name}/hold-* from {}",
+                location.name()
+            )));
+        }
+        let ts = location.read(name).await.ok().map(|it| it.ts);
+        for record in self.parts.catalog.backup_records().await? {
+            if record.backup == *backup || Some(record.ts) == ts {
+                self.parts.catalog.forget_backup(record.ts).await?;
+            }
+        }
         let deleted = match location.delete(name, progress).await {
             Err(gone) if gone.code == Code::InvalidArgument && claim.is_resumed() => {
                 return Ok(BackupReport {

@@ -1,12 +1,9 @@
 //! Backups and restores that leave out damaged collections, so that one does not hold up the others.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use holdfast_backup::{BackedUpState, Backup, Begun, LeftOut, Location, Progress};
-use holdfast_meta::{CollectionMeta, DatabaseMeta, Retention};
+use holdfast_meta::{CollectionMeta, DatabaseMeta};
 use holdfast_storage::ObjectPath;
 use holdfast_types::{Code, Failure, backup::BackupReport};
 
@@ -126,89 +123,10 @@ pub(super) async fn check_selected<'b>(
     Ok((intact, objects))
 }
 
-/// The database and the name of each collection that a backup has, and of each that it lacks.
-#[derive(Debug, Default)]
-pub(super) struct Coverage {
-    has: BTreeSet<(String, String)>,
-    lacks: BTreeSet<(String, String)>,
-}
-
-impl Coverage {
-    pub(super) fn of(backup: &Backup) -> Self {
-        Self {
-            has: backup
-                .collections
-                .iter()
-                .map(|it| (backup.database_of(it).to_owned(), it.meta.name.clone()))
-                .collect(),
-            lacks: backup
-                .left_out
-                .iter()
-                .map(|it| (it.database.clone(), it.collection.clone()))
-                .collect(),
-        }
-    }
-
-    pub(super) fn is_partial(&self) -> bool {
-        !self.lacks.is_empty()
-    }
-}
-
-/// The times of the backups that have expired. A partial backup displaces no whole one, nor the last
-/// one that has a collection which it lacks.
-pub(super) fn expired(retention: &Retention, backups: &BTreeMap<u64, Coverage>) -> Vec<u64> {
-    let whole = backups
-        .iter()
-        .filter(|(_, it)| !it.is_partial())
-        .map(|(ms, _)| *ms);
-    let whole = retention.expired(&whole.collect());
-    let mut expired = retention.expired(&backups.keys().copied().collect());
-    expired.retain(|ms| backups[ms].is_partial() || whole.contains(ms));
-    for name in backups.values().next_back().iter().flat_map(|it| &it.lacks) {
-        let last = backups.iter().rfind(|(_, it)| it.has.contains(name));
-        expired.retain(|ms| last.is_none_or(|(last, _)| last != ms));
-    }
-    expired
-}
-
 /// Refuses a backup that would leave out everything.
 fn check_partial(state: &BackedUpState, left_out: &[LeftOut]) -> Result<(), Failure> {
     if state.collections.is_empty() && !left_out.is_empty() {
         return Err(all_damaged(left_out));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_copy_of_a_collection_outlives_partial_backups() {
-        let names = |text: &str| {
-            text.chars()
-                .map(|it| (String::new(), it.to_string()))
-                .collect()
-        };
-        let series = [
-            ("abc", ""),
-            ("abc", ""),
-            ("ab", "c"),
-            ("ab", "c"),
-            ("a", "bc"),
-            ("a", "bc"),
-            ("abc", ""),
-        ];
-        let series = series.map(|(has, lacks)| Coverage {
-            has: names(has),
-            lacks: names(lacks),
-        });
-        let (mut backups, last) = (
-            BTreeMap::from_iter((1..).zip(series)),
-            "last=1".parse().unwrap(),
-        );
-        assert_eq!(expired(&last, &backups), [1, 2, 3, 4, 5, 6]);
-        backups.pop_last();
-        assert_eq!(expired(&last, &backups), [1, 3, 5]);
-    }
 }

@@ -7,6 +7,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use futures::future::try_join_all;
+use holdfast_backup::Hold;
 use holdfast_backup::{BackedUpCollection, Backup, Location, Placement, Progress, RestoreTarget};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
@@ -14,6 +15,7 @@ use holdfast_meta::{
     property,
 };
 use holdfast_node_api::coordinator::CollectionName;
+use holdfast_storage::space::SpaceReservation;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
     backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},
@@ -96,11 +98,61 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
+        let location = self.open_location(&restore.backup.location).await?;
+        let backup = location.read(&restore.backup.name).await?;
+        let hold = self.hold_backup(&location, &backup, claim).await;
+        let restored =
+            Box::pin(self.restore_held(location, backup, restore, progress, claim)).await;
+        if let Some(hold) = hold {
+            hold.release().await;
+        }
+        restored
+    }
+
+    /// Keeps all servers from deleting a backup. An isolated server only reads the
+    /// locations of its source, so it can't.
+    pub(super) async fn hold_backup(
+        &self,
+        location: &Location,
+        backup: &Backup,
+        claim: &Claim,
+    ) -> Option<Hold> {
+        self.parts
+            .catalog
+            .check_may_write_to(location.name())
+            .await
+            .ok()?;
+        let job = claim.job();
+        location
+            .hold(&backup.name, &format!("{}-{}", job.created_ms, job.id))
+            .await
+    }
+
+    /// Sets disk space aside for so many bytes of a backup. One in the server's own store shares its files.
+    pub(super) async fn reserve_space_for(
+        &self,
+        location: &Location,
+        bytes: u64,
+    ) -> Result<SpaceReservation, Failure> {
+        let copied = if location.is_own() { 0 } else { bytes };
+        self.parts
+            .store
+            .reserve_space(copied)
+            .await
+            .map_err(|failure| failure.within("the backup does not fit"))
+    }
+
+    async fn restore_held(
+        &self,
+        location: Location,
+        backup: Backup,
+        restore: &Restore,
+        progress: &Progress,
+        claim: &Claim,
+    ) -> Result<BackupReport, Failure> {
         // While this is held, anything unfinished is orphaned.
         let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
-        let location = self.open_location(&restore.backup.location).await?;
-        let backup = location.read(&restore.backup.name).await?;
         let mut report = BackupReport {
             source_logins: Some(backup.logins),
             ..BackupReport::default()
@@ -124,6 +176,8 @@ impl RestoreService {
         // They are needed until the end, even if somebody deletes the backup meanwhile.
         let _pin = self.pins.objects(objects);
         let pinned = self.parts.clock.monotonic();
+        let bytes = selected.iter().map(|it| it.collection.bytes).sum();
+        let _space = self.reserve_space_for(&location, bytes).await?;
         Box::pin(self.restore_encrypted_databases(
             &location,
             &backup,

@@ -4,24 +4,18 @@
 //! They are ordinary jobs. A schedule's status names each one until its outcome is noted, and is
 //! saved in the transaction that adds it. So the next coordinator resumes where this one stopped.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
-    time::Duration,
-};
+use std::{collections::HashSet, time::Duration};
 
 use futures::future::join_all;
 use holdfast_backup::Progress;
-use holdfast_meta::{
-    Job, JobState, Retention, Schedule, ScheduleStep, StoredSchedule, Transition, Work,
-};
+use holdfast_meta::{Job, JobState, Schedule, ScheduleStep, StoredSchedule, Transition, Work};
 use holdfast_runtime::Shutdown;
 use holdfast_types::{
     Code, Failure,
-    backup::{BackupName, BackupOutcome, BackupTask, NewBackup},
+    backup::{BackupOutcome, BackupTask, NewBackup},
 };
 use tokio::time::{sleep, timeout};
 
-use super::partial::{self, Coverage};
 use crate::{RestoreService, metrics};
 
 /// Polling interval for the schedules, while there are any.
@@ -78,6 +72,15 @@ impl RestoreService {
             }
         }
         let newest_ms = status.backup.good_ms;
+        if let Some(job) = read
+            .status
+            .backup
+            .job
+            .filter(|_| newest_ms != read.status.backup.good_ms)
+            && let Some(rows) = self.rows_backed_up_by(job).await?
+        {
+            status.note_rows(rows);
+        }
         // A deletion that has failed is tried again after the next backup.
         if self.note_outcome(schedule, &mut status.deletion).await? == Some(false) {
             status.deletion.good_ms = newest_ms;
@@ -100,7 +103,7 @@ impl RestoreService {
         let is_reading = status.transition.job.is_some();
         if !is_reading && status.deletion.job.is_none() && status.deletion.good_ms != newest_ms {
             let silent = |_| Err(Failure::new(Code::Unavailable, "its place does not answer"));
-            let expired = timeout(LIST_MAX, self.next_expired(schedule, newest_ms)).await;
+            let expired = timeout(LIST_MAX, self.next_expired(schedule, &status)).await;
             match expired.unwrap_or_else(silent) {
                 Ok(Some(backup)) => {
                     let task = work_of(BackupTask::Delete(backup));
@@ -148,6 +151,23 @@ impl RestoreService {
             .catalog
             .advance_schedule(read, &status, &jobs)
             .await
+    }
+
+    /// The rows in the backup that a job has made.
+    async fn rows_backed_up_by(&self, job: i64) -> Result<Option<u64>, Failure> {
+        let catalog = &self.parts.catalog;
+        let Some(job) = catalog.job(job).await? else {
+            return Ok(None);
+        };
+        let Some(BackupOutcome::Done(report)) =
+            catalog.backup_job(&job).await?.and_then(|it| it.outcome)
+        else {
+            return Ok(None);
+        };
+        Ok(report
+            .backups
+            .first()
+            .map(|backup| backup.collections.iter().map(|it| it.rows).sum()))
     }
 
     /// Makes the next job of a step. It is not stored yet.
@@ -200,69 +220,6 @@ impl RestoreService {
         }
         (step.job, step.problem) = (None, problem.map(|why| format!("job {id}: {why}")));
         Ok(Some(step.problem.is_none()))
-    }
-
-    /// A backup of a schedule that is to be deleted. Only partial ones and those before its newest good one are, and
-    /// none that a job is using or that another server has completed.
-    async fn next_expired(
-        &self,
-        schedule: &Schedule,
-        newest_ms: u64,
-    ) -> Result<Option<BackupName>, Failure> {
-        let location = self
-            .open_location(&schedule.template.backup.location)
-            .await?;
-        let (mut complete, unfinished) = location.names().await?;
-        let mut stalled = unfinished.clone();
-        stalled.retain(|name| schedule.time_of(name).is_none());
-        let times = |names: Vec<String>| -> BTreeSet<u64> {
-            let times = names.iter().filter_map(|name| schedule.time_of(name));
-            times.filter(|ms| *ms <= newest_ms).collect()
-        };
-        let mut backups = BTreeMap::new();
-        let this_server = self.server_id().await?;
-        // Without rules nothing expires, and there may be thousands.
-        complete.retain(|_| schedule.retention != Retention::default());
-        for name in complete {
-            let Some(ms) = schedule.time_of(&name) else {
-                continue;
-            };
-            let backup = match location.read(&name).await {
-                Err(unreadable) if matches!(unreadable.code, Code::Corrupt | Code::Unsupported) => {
-                    None
-                }
-                backup => Some(backup?),
-            };
-            let is_own = match backup.as_ref().and_then(|it| it.server.as_ref()) {
-                Some(server) => *server == this_server,
-                // Names have whole seconds.
-                None => ms / 1_000 >= schedule.created_ms / 1_000,
-            };
-            // An unreadable backup expires like a whole one.
-            let coverage = backup.as_ref().map(Coverage::of).unwrap_or_default();
-            if is_own && (ms <= newest_ms || coverage.is_partial()) {
-                backups.insert(ms, coverage);
-            }
-        }
-        // Unfinished ones first: while there is any, a deletion removes no objects.
-        let expired = times(unfinished).into_iter();
-        let expired = expired.chain(partial::expired(&schedule.retention, &backups));
-        let mut expired: Vec<BackupName> = expired.map(|ms| schedule.backup_at(ms)).collect();
-        for job in self.parts.catalog.jobs().await? {
-            // By name alone, because one location can be spelled in several ways.
-            let subject = job.work.describe().1;
-            expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
-            stalled.retain(|name| job.has_ended() || !subject.ends_with(name));
-        }
-        // Its job may have completed it since the listing.
-        if let (None, Some(name)) = (expired.first(), stalled.first())
-            && location.names().await?.1.contains(name)
-        {
-            return Err(Failure::invalid(format!(
-                "no space is freed while backup {name} is unfinished: delete it, unless another server is making it"
-            )));
-        }
-        Ok(expired.into_iter().next())
     }
 }
 

@@ -44,23 +44,35 @@ impl RestoreService {
     /// Reads a whole backup, and then does a test restore of each collection.
     pub(super) async fn verify_by_restore(
         &self,
-        backup: &BackupName,
+        name: &BackupName,
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
-        let mut report = self.verify_backup(backup, progress).await?;
+        let mut report = self.verify_backup(name, progress).await?;
         if !report.damage.is_empty() {
             return Ok(report);
         }
         let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
         self.drop_trials().await?;
-        let location = self.open_location(&backup.location).await?;
-        let backup = location.read(&backup.name).await?;
+        let location = self.open_location(&name.location).await?;
+        let backup = location.read(&name.name).await?;
+        let hold = self.hold_backup(&location, &backup, claim).await;
         let tried = self.try_collections(&location, &backup, progress).await;
+        if let Some(hold) = hold {
+            hold.release().await;
+        }
         self.drop_trials().await?;
         report.damage = tried?;
         report.damage.extend(try_users(&backup).await);
+        // A backup in the server's own store is restored only with the keyrings of the catalog.
+        if report.damage.is_empty() && !location.is_own() {
+            match backup.check_root_keys(&self.parts.catalog).await {
+                Err(locked) if locked.code == Code::Locked => report.damage.push(locked.message),
+                checked => checked?,
+            }
+        }
+        self.record_test(name, &report).await?;
         for collection in &backup.collections {
             let name = CollectionName {
                 database: backup.database_of(collection).to_owned(),
@@ -113,6 +125,7 @@ impl RestoreService {
                 location
                     .check_keys(backup, collection, self.parts.store.keys())
                     .await?;
+                let _space = self.reserve_space_for(location, collection.bytes).await?;
                 let wanted = trial_properties(backup, collection);
                 if created.as_ref() != Some(&wanted) {
                     self.drop_trials().await?;

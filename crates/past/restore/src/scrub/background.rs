@@ -119,7 +119,7 @@ impl RestoreService {
             ..ScrubRequest::default()
         };
         let report = Pass::new(self, request)
-            .limited_to(options.bytes_per_second.clone())
+            .limited_by(options.clone())
             .rereading(0)
             .resuming(from)
             .run()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_api::coordinator::ScrubRequest;
+use holdfast_storage::salvage::Salvages;
 use holdfast_storage::{
     Mirror,
     history::{Entry, Kind},
@@ -76,6 +77,27 @@ impl Pass<'_> {
                 repair,
             )
             .await;
+        }
+        Ok(())
+    }
+
+    /// A salvage is the only copy of its writes, so its damage can only be reported.
+    pub(super) async fn scrub_salvages(&self) -> Result<(), Failure> {
+        let salvages = Salvages(&self.first.store);
+        for id in salvages.ids().await? {
+            match salvages.verify(&id).await.map_err(Failure::from) {
+                Err(damage) if damage.code == holdfast_types::Code::Corrupt => {
+                    // It may have been discarded meanwhile.
+                    if salvages.ids().await?.contains(&id) {
+                        let problem = format!(
+                            "salvage {id} can't be applied: {damage}; put the object back from a copy, or run `holdfast region salvage discard {id}`"
+                        );
+                        self.note_other(&self.first, format!("salvage/{id}"), problem, None)
+                            .await;
+                    }
+                }
+                verified => verified?,
+            }
         }
         Ok(())
     }

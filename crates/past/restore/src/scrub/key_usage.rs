@@ -1,15 +1,16 @@
 //! Counts the files that need each data key or are plain, wherever a scrub would look for files.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_backup::Location;
 use holdfast_crypto::KeyId;
-use holdfast_node_api::coordinator::{KeyUsage, KeyUsageReport, ScrubRequest};
+use holdfast_meta::keyring::Keyring;
+use holdfast_node_api::coordinator::{KeyUsage, KeyUsageReport, RootKeyUsage, ScrubRequest};
 use holdfast_storage::{ObjectInfo, paths::ObjectName};
 use holdfast_types::{Code, DatabaseId, Failure};
 use tokio::time::timeout;
 
-use super::{Pass, needed::Needs, pass::ARRIVAL_MAX};
+use super::{Pass, needed::Needs, pass::ARRIVAL_MAX, unless_damaged, used_locations};
 use crate::RestoreService;
 
 /// Files and bytes by database, key and place.
@@ -120,19 +121,63 @@ impl RestoreService {
                 self.count_backups(&own, "own backups", &mut counts).await,
             );
         }
+        let mut root_keys = Vec::new();
+        // The rows of a dropped database may be in the archive alone, which has no files that are counted.
+        let in_window = known
+            .collections
+            .values()
+            .filter_map(|it| Some((it.name.as_ref()?.0, "recovery window")));
+        let with_files = counts
+            .0
+            .keys()
+            .map(|(database, _, place)| (*database, place.as_str()));
+        for (database, place) in in_window.chain(with_files).collect::<BTreeSet<_>>() {
+            if let (None, Some(keyring)) = (
+                snapshot.database_by_id(database),
+                snapshot.keyrings().of(database),
+            ) {
+                root_keys.extend(
+                    keyring
+                        .root_keys()
+                        .into_iter()
+                        .map(|root_key| RootKeyUsage {
+                            root_key,
+                            needed_by: format!("a dropped database in the {place}"),
+                        }),
+                );
+            }
+        }
+        let used = used_locations(&self.parts.catalog, self.parts.manifests.meta()).await?;
         for name in pass.location_names().await {
             let place = format!("backups in {name}");
             let counting = async {
                 let opened = timeout(ARRIVAL_MAX, self.open_location(&name)).await;
-                let location =
-                    opened.map_err(|_| Failure::new(Code::Unavailable, "it does not answer"))??;
-                self.count_backups(&location, &place, &mut counts).await
+                let location = match opened
+                    .map_err(|_| Failure::new(Code::Unavailable, "it does not answer"))?
+                {
+                    // The settings may name a location that has no backups, such as the second bucket.
+                    Err(empty) if empty.code == Code::InvalidArgument && !used.contains(&name) => {
+                        return Ok(());
+                    }
+                    opened => opened?,
+                };
+                let (complete, unfinished) = location.names().await?;
+                root_keys.extend(root_keys_of(&location, complete).await?);
+                self.count_backups(&location, &place, &mut counts).await?;
+                match unfinished.first() {
+                    Some(name) => Err(Failure::new(
+                        Code::Conflict,
+                        format!("backup {name} is unfinished, and may need other root keys"),
+                    )),
+                    None => Ok(()),
+                }
             };
             note(&place, Box::pin(counting).await);
         }
         Ok(KeyUsageReport {
             rows: counts.into_rows(),
             unchecked,
+            root_keys,
         })
     }
 
@@ -159,4 +204,38 @@ impl RestoreService {
         }
         Ok(())
     }
+}
+
+/// The backups in a location that each root key opens.
+async fn root_keys_of(
+    location: &Location,
+    backups: Vec<String>,
+) -> Result<Vec<RootKeyUsage>, Failure> {
+    let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for name in backups {
+        // Counting the files reports a damaged backup.
+        let Some(backup) = unless_damaged(location.read(&name).await)? else {
+            continue;
+        };
+        let root_keys: HashSet<_> = backup
+            .decoded_keyrings()?
+            .iter()
+            .flat_map(Keyring::root_keys)
+            .collect();
+        for root_key in root_keys {
+            by_key.entry(root_key).or_default().push(name.clone());
+        }
+    }
+    let usage = |(root_key, backups): (String, Vec<String>)| {
+        let names = match &backups[..] {
+            [only] => format!("backup {only}"),
+            [first, _, _, .., last] => format!("{} backups from {first} to {last}", backups.len()),
+            few => format!("backups {}", few.join(", ")),
+        };
+        RootKeyUsage {
+            root_key,
+            needed_by: format!("{names} in {}", location.name()),
+        }
+    };
+    Ok(by_key.into_iter().map(usage).collect())
 }

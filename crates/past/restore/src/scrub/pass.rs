@@ -12,7 +12,6 @@ use std::{
 use futures::future::BoxFuture;
 use holdfast_backup::{Location, Progress};
 use holdfast_node_api::coordinator::{ScrubFinding, ScrubReport, ScrubRequest};
-use holdfast_runtime::Reloadable;
 use holdfast_storage::{Store, history::History, second_bucket::Status, transfer::Throttle};
 use holdfast_types::{Code, CollectionId, Failure};
 use metrics::counter;
@@ -22,6 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::ScrubOptions;
 use super::{Findings, ScrubComponents, checkpoint::Checkpoint};
 use crate::{RestoreService, STORE_WAIT};
 
@@ -61,8 +61,8 @@ pub(crate) struct Pass<'s> {
     pub(super) checkpoint: Mutex<Option<(Checkpoint, Duration)>>,
     pub(super) reads: Semaphore,
     limit: Progress,
-    /// Bytes per second; 0: no limit.
-    rate: Reloadable<u64>,
+    /// The settings that limit its rate, if the request does not.
+    limited_by: Option<ScrubOptions>,
     pub(super) report: Mutex<ScrubReport>,
 }
 
@@ -142,7 +142,7 @@ impl<'s> Pass<'s> {
             locations: OnceCell::new(),
             rereads: AtomicU64::new(if is_quick { REREAD_BYTES } else { u64::MAX }),
             limit: Progress::new(None),
-            rate: request.bytes_per_second.into(),
+            limited_by: None,
             reads_new: true,
             skipped: AtomicU64::new(0),
             checkpoint: Mutex::default(),
@@ -159,8 +159,8 @@ impl<'s> Pass<'s> {
     }
 
     /// Makes it keep to a setting, which may change in the hours that it takes.
-    pub(super) fn limited_to(mut self, rate: Reloadable<u64>) -> Self {
-        self.rate = rate;
+    pub(super) fn limited_by(mut self, options: ScrubOptions) -> Self {
+        self.limited_by = Some(options);
         self
     }
 
@@ -224,6 +224,7 @@ impl<'s> Pass<'s> {
                 done.push(("history", Box::pin(self.scrub_history(target)).await));
                 if !target.is_second {
                     done.push(("own backups", Box::pin(self.scrub_own_backups()).await));
+                    done.push(("salvages", Box::pin(self.scrub_salvages()).await));
                 }
                 for channel in self.service.parts.channels.now() {
                     let read = Box::pin(self.scrub_archive(target, channel, &mut imported)).await;
@@ -382,8 +383,11 @@ impl Throttle for Pass<'_> {
     fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()> {
         self.report.lock().bytes += bytes;
         counter!("holdfast_scrub_read_bytes_total").increment(bytes);
-        self.limit
-            .set_limit(Some(self.rate.get()).filter(|rate| *rate > 0));
+        let rate = match &self.limited_by {
+            Some(options) => options.rate_for(self.first.store.space().stored_bytes()),
+            None => self.request.bytes_per_second,
+        };
+        self.limit.set_limit(Some(rate).filter(|rate| *rate > 0));
         self.limit.acquire(bytes)
     }
 }

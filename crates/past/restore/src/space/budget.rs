@@ -137,7 +137,14 @@ impl RestoreService {
             outcome = self.reclaim_in_round(rounds, Timestamp::ZERO).await;
         }
         let mut survey = self.survey().await?;
-        let excess = limits::excess(&survey.usage, self.disk_shortage(is_refusing).await);
+        // History is not given up for unfinished work, nor for garbage while writes still fit.
+        let passing = self.parts.store.space().promised()
+            + if is_refusing { 0 } else { survey.usage.garbage };
+        let shortage = self
+            .disk_shortage(is_refusing)
+            .await
+            .and_then(|bytes| bytes.checked_sub(passing));
+        let excess = limits::excess(&survey.usage, shortage);
         // The last trim has not had its full effect yet.
         let is_settling =
             !is_refusing && rounds.trimmed.is_some_and(|(at, _)| now < at + READ_GRACE);

@@ -111,6 +111,14 @@ impl Catalog {
         Some(self.key_manager.get()?.health(&keyring).await)
     }
 
+    /// See [`KeyManager::try_unwrap`].
+    ///
+    /// # Errors
+    /// `Locked` if no root key unwraps it; `Unavailable` if a key service does not answer.
+    pub async fn try_unwrap(&self, keyring: &Keyring) -> Result<(), Failure> {
+        self.key_manager()?.try_unwrap(keyring).await
+    }
+
     /// Waits until [`Self::snapshot`] has every keyring that the store has now.
     ///
     /// # Errors

@@ -1,10 +1,12 @@
-//! Schedules of backups, and their status.
+//! Schedules of backups, their status, and the records of backups.
 
 use holdfast_proto::{admin, backup, persisted::catalog as pb};
 use holdfast_types::backup::BackupTask;
+use holdfast_types::{Timestamp, backup::BackupName};
 use prost::Message;
 
 use super::{InvalidField, Stored};
+use crate::BackupRecord;
 use crate::{Schedule, ScheduleStatus, ScheduleStep, Tiering};
 
 impl Stored for Schedule {
@@ -78,6 +80,8 @@ impl Stored for ScheduleStatus {
             trial: step(&self.trial),
             deletion: step(&self.deletion),
             transition: step(&self.transition).filter(|it| it.started_ms > 0),
+            rows: self.rows,
+            shrunk_ms: self.shrunk_ms.unwrap_or(0),
         }
     }
 
@@ -96,6 +100,36 @@ impl Stored for ScheduleStatus {
             trial: step(wire.trial),
             deletion: step(wire.deletion),
             transition: step(wire.transition),
+            rows: wire.rows,
+            shrunk_ms: (wire.shrunk_ms > 0).then_some(wire.shrunk_ms),
+        })
+    }
+}
+
+impl Stored for BackupRecord {
+    type Wire = pb::BackupRecord;
+
+    fn to_wire(&self) -> pb::BackupRecord {
+        pb::BackupRecord {
+            location: self.backup.location.clone(),
+            name: self.backup.name.clone(),
+            timestamp: self.ts.0,
+            has_everything: self.has_everything,
+            passed_ms: self.passed_ms.unwrap_or(0),
+            damage: self.damage.clone(),
+        }
+    }
+
+    fn from_wire(wire: pb::BackupRecord) -> Result<Self, InvalidField> {
+        Ok(Self {
+            backup: BackupName {
+                location: wire.location,
+                name: wire.name,
+            },
+            ts: Timestamp(wire.timestamp),
+            has_everything: wire.has_everything,
+            passed_ms: (wire.passed_ms > 0).then_some(wire.passed_ms),
+            damage: wire.damage,
         })
     }
 }

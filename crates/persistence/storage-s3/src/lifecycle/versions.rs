@@ -12,6 +12,7 @@ use crate::{
 
 /// The shortest time after which S3 can expire a noncurrent version.
 const DAYS_MIN: u64 = 1;
+const MARKERS_STAY: &str = "delete markers pile up and slow listings down, because no lifecycle rule has ExpiredObjectDeleteMarker";
 const UNKNOWN_RULES: &str =
     "versioning keeps and bills deleted objects, unless a lifecycle rule removes them";
 
@@ -74,9 +75,14 @@ async fn read_s3(requests: &Requests, folder: &str) -> Result<Vec<String>, Strin
     }
     Ok(
         match setting(requests, &format!("{bucket}?lifecycle=")).await {
-            Ok(rules) => Vec::from_iter(versioned(
-                rules.and_then(|xml| noncurrent_days(&xml, folder)),
-            )),
+            Ok(rules) => {
+                let xml = rules.unwrap_or_default();
+                let mut kept = Vec::from_iter(versioned(noncurrent_days(&xml, folder)));
+                if !removes_delete_markers(&xml, folder) {
+                    kept.push(MARKERS_STAY.to_owned());
+                }
+                kept
+            }
             Err(_) => vec![UNKNOWN_RULES.to_owned()],
         },
     )
@@ -92,6 +98,18 @@ fn noncurrent_days(xml: &str, folder: &str) -> Option<u64> {
         .filter(|it| it.newer_noncurrent_versions == 0)
         .filter_map(|it| it.noncurrent_days)
         .min()
+}
+
+/// Whether the rules remove the delete marker that each deleted object of a folder leaves.
+fn removes_delete_markers(xml: &str, folder: &str) -> bool {
+    let Ok(Configuration { rules }) = quick_xml::de::from_str(xml) else {
+        return false;
+    };
+    rules
+        .into_iter()
+        .filter(|rule| rule.applies_to_all_in(folder))
+        .filter_map(|rule| rule.expiration)
+        .any(|action| action.expired_object_delete_marker || action.days.is_some())
 }
 
 async fn read_azure(requests: &Requests, sample: &str) -> Result<Vec<String>, String> {

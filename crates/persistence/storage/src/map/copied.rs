@@ -29,7 +29,7 @@ pub fn copied_file_bytes() -> u64 {
 }
 
 #[derive(Debug)]
-pub(super) struct Copied {
+pub(crate) struct Copied {
     buffer: Vec<u8>,
     file: Range<usize>,
 }
@@ -41,16 +41,30 @@ impl Copied {
     }
 
     pub(super) fn read(file: &File, size: u64) -> io::Result<Self> {
-        let size = usize::try_from(size).map_err(io::Error::other)?;
-        let mut buffer = vec![0; size + ALIGNMENT];
-        let start = buffer.as_ptr().align_offset(ALIGNMENT);
-        file.read_exact_at(&mut buffer[start..start + size], 0)
+        let mut copied = Self::zeroed(size, u64::MAX)?;
+        file.read_exact_at(copied.bytes_mut(), 0)
             .map_err(|e| unreadable(format!("it cannot be read: {e}")))?;
-        BYTES.fetch_add(buffer.len() as u64, Relaxed);
+        Ok(copied)
+    }
+
+    /// Room for a file, unless all such files would then take more than `total_max`.
+    pub(crate) fn zeroed(size: u64, total_max: u64) -> io::Result<Self> {
+        let size = usize::try_from(size).map_err(io::Error::other)?;
+        let within_limit =
+            |total: u64| Some(total + (size + ALIGNMENT) as u64).filter(|it| *it <= total_max);
+        BYTES
+            .fetch_update(Relaxed, Relaxed, within_limit)
+            .map_err(|_| io::ErrorKind::OutOfMemory)?;
+        let buffer = vec![0; size + ALIGNMENT];
+        let start = buffer.as_ptr().align_offset(ALIGNMENT);
         Ok(Self {
             buffer,
             file: start..start + size,
         })
+    }
+
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
+        &mut self.buffer[self.file.clone()]
     }
 
     pub(super) fn bytes(&self) -> &[u8] {

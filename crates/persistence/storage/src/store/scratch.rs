@@ -9,7 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_types::CollectionId;
+use holdfast_types::Failure;
 
+use crate::space::SpaceReservation;
 use crate::{StorageError, Store, map::MappedFile, space::DiskSpace, store::blocking};
 
 /// Bytes are collected in memory up to this number. Fewer never reach the disk.
@@ -77,6 +79,18 @@ impl Store {
         let disk: DiskSpace = blocking("measure", &"the local disk", measure).await?;
         self.space.free.store(disk.free, Ordering::Relaxed);
         Ok(disk)
+    }
+
+    /// Sets disk space aside for work that will store so many bytes. No history is given up to make room
+    /// for them. A bucket always has room.
+    ///
+    /// # Errors
+    /// `InvalidArgument`, with the amounts, if the bytes do not fit; or the disk fails.
+    pub async fn reserve_space(&self, bytes: u64) -> Result<SpaceReservation, Failure> {
+        if !self.is_local() {
+            return Ok(SpaceReservation::default());
+        }
+        self.space.promise(bytes, self.disk_space().await?)
     }
 }
 

@@ -17,6 +17,7 @@ use holdfast_node_api::{
 use holdfast_row_files::{Selection, groups};
 use holdfast_types::Failure;
 
+use super::ReserveSpace;
 use super::{
     asks_model, chunk, open, pieces::changed, plan::Sizes, rows::collection, tasks::lost,
     workers::Workers,
@@ -104,13 +105,16 @@ impl<'j> Importing<'j> {
     }
 
     /// Continues the import until it is complete.
-    pub(super) async fn run(mut self) -> Result<(), Failure> {
-        let outcome = self.check_and_write().await;
+    pub(super) async fn run(mut self, reserve_space: Option<&ReserveSpace>) -> Result<(), Failure> {
+        let outcome = self.check_and_write(reserve_space).await;
         // Also after a failure, whose reason says how many rows stay.
         outcome.and(self.save_now().await)
     }
 
-    async fn check_and_write(&mut self) -> Result<(), Failure> {
+    async fn check_and_write(
+        &mut self,
+        reserve_space: Option<&ReserveSpace>,
+    ) -> Result<(), Failure> {
         let names = self.import.files.iter().map(|file| &*file.name);
         let groups = groups(&names.collect::<Vec<_>>());
         if !self.import.is_checked {
@@ -119,6 +123,10 @@ impl<'j> Importing<'j> {
             self.import.is_checked = true;
             self.save_now().await?;
         }
+        let _space = match reserve_space {
+            Some(reserve) => Some(reserve(self.bytes_left()).await?),
+            None => None,
+        };
         self.write(&groups).await
     }
 

@@ -8,6 +8,7 @@ use holdfast_proto::admin::{ChangeBatch, ReadChanges, read_changes};
 use holdfast_sim_os::Machine;
 use tokio::time::sleep;
 
+use super::verdicts::Promise;
 use super::{
     PATIENCE,
     objects::Objects,
@@ -249,19 +250,20 @@ async fn take_over(cx: &Context, old: &Site, new: &Site, is_lossless: bool) -> D
         .filter(|(_, (_, home))| *home == old.index)
     {
         let attempt = async || {
-            let done = cx
-                .admin(
-                    new.index,
-                    &[
-                        "region",
-                        "failover",
-                        "--assume-dead",
-                        "--group",
-                        group,
-                        "--json",
-                    ],
-                )
-                .await?;
+            let command = [
+                "region",
+                "failover",
+                "--assume-dead",
+                "--group",
+                group,
+                "--json",
+            ];
+            let mut done = cx.admin(new.index, &command).await?;
+            if done.stderr.contains("add --force") {
+                done = cx
+                    .admin(new.index, &[&command[..], &["--force"]].concat())
+                    .await?;
+            }
             ensure!(done.report().is_object(), "{}", done.stderr);
             cx.groups_at(new.index).await
         };
@@ -291,6 +293,7 @@ async fn failover(cx: Context) -> Done {
     let mut probe = Probe::new(&cx).await?;
     // A server without a recovery window has no change stream.
     drop(Box::pin(probe.open_cursor()).await);
+    let mut promise = Promise::new(&cx).await?;
     cx.check_sites().await?;
     let (old, began, faults) = (cx.site(cx.primary()), now(), cx.history.faults());
     let was_healthy = cx.is_only_fault_since(began);
@@ -322,6 +325,9 @@ async fn failover(cx: Context) -> Done {
         at_old.provoke(UNDER_WAY).await?;
         probe.advance_cursor(old.index).await;
         at_old.provoke(UNDER_WAY).await?;
+        if delay != Duration::MAX {
+            drop(Box::pin(promise.renew(&cx, old.index)).await);
+        }
         // Of three sites, only one is the synchronous partner. With `fall_back`, a living primary goes on alone.
         let is_lossless =
             cx.groups_at(old.index).await?.iter().all(|group| {
@@ -346,6 +352,11 @@ async fn failover(cx: Context) -> Done {
             }
             take_over(&cx, &old, &new, is_lossless).await?;
             drop(alone);
+            if promise.source() == new.name
+                && let Ok(client) = cx.client_at(new.index)
+            {
+                drop(Box::pin(promise.check(&cx, &client)).await);
+            }
             at_new.provoke(UNDER_WAY).await?;
             if probe.advance_cursor(new.index).await {
                 cx.count("a cursor survives a failover");

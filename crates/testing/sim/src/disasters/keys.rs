@@ -93,7 +93,7 @@ impl World {
         settings
     }
 
-    fn key_folder(&self, owner: &str) -> PathBuf {
+    pub(super) fn key_folder(&self, owner: &str) -> PathBuf {
         self.path(&format!("keys-{owner}")).into()
     }
 }

@@ -125,8 +125,12 @@ pub(super) async fn recover(cx: &Context) -> Done {
     let attempts = Cell::new(0);
     let apply = async || {
         attempts.set(attempts.get() + 1);
+        // Without the flag, a collection whose log is gone would be reported, and so not be checked.
         let done = cx
-            .admin(cx.primary(), &["region", "salvage", "apply", "--json"])
+            .admin(
+                cx.primary(),
+                &["region", "salvage", "apply", "--allow-deleted", "--json"],
+            )
             .await?;
         ensure!(done.report().is_array(), "{}", done.stderr);
         Ok(done)

@@ -39,7 +39,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Copies a store into a new folder, and returns the folder with its path.
-fn copy_of(cx: &Context, store: &Objects) -> anyhow::Result<(Objects, String)> {
+pub(super) fn copy_of(cx: &Context, store: &Objects) -> anyhow::Result<(Objects, String)> {
     let path = cx.path(&cx.new_name("copy"));
     let copy = Objects::Folder(path.clone().into());
     store.copy_to(&copy)?;

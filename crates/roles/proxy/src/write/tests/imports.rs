@@ -66,7 +66,12 @@ async fn run(world: &World, id: i64) -> Job {
     let (_, mut saved) = proxy.catalog.follow_jobs().await.unwrap();
     let shutdown = Shutdown::new();
     let (catalog, clock) = (Arc::clone(&proxy.catalog), Arc::clone(&proxy.clock));
-    let running = holdfast_jobs::run(catalog, clock, vec![proxy.import_executor(None)], &shutdown);
+    let running = holdfast_jobs::run(
+        catalog,
+        clock,
+        vec![proxy.import_executor(None, None)],
+        &shutdown,
+    );
     let ended = async {
         loop {
             let mut jobs = saved.next().await.unwrap().unwrap().into_iter();

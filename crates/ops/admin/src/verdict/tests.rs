@@ -1,0 +1,104 @@
+//! A server with a tested backup, and one defect at a time.
+
+use holdfast_node_api::coordinator::{CopiesReport, InspectedBackup};
+use holdfast_region::{Role, SiteStatus};
+
+use super::{
+    Safety::{Safe, Unknown, Unsafe},
+    *,
+};
+use crate::check::{rules::DAY_MS, tests::site};
+
+fn judged(change: impl FnOnce(&mut Facts<'_>)) -> Verdict {
+    let backup = InspectedBackup {
+        location: "/it's here".to_owned(),
+        name: "b".to_owned(),
+        age_ms: 90_000,
+        test_age_ms: Some(0),
+        ..InspectedBackup::default()
+    };
+    let mut facts = Facts {
+        config: &Config::default(),
+        copies: CopiesReport {
+            backups: vec![backup],
+            ..CopiesReport::default()
+        },
+        schedules: Vec::new(),
+        site: SiteStatus::default(),
+        unapplied_salvages: Vec::new(),
+        unasked_for_salvages: Vec::new(),
+        is_encrypted: false,
+    };
+    change(&mut facts);
+    rules::judge(&facts)
+}
+
+#[track_caller]
+fn check(change: impl FnOnce(&mut Facts<'_>), state: Safety, loss: &str) {
+    let verdict = judged(change);
+    assert_eq!(verdict.state, state, "{verdict:?}");
+    assert!(verdict.loss.contains(loss), "{verdict:?}");
+}
+
+#[test]
+fn a_backup_counts_if_it_is_intact_recent_and_tested() {
+    check(|_| {}, Safe, "the last 1m 30s");
+    check(|it| it.copies.backups.clear(), Unsafe, "everything");
+    check(
+        |it| it.copies.backups[0].problem = Some("gone".to_owned()),
+        Unsafe,
+        "everything",
+    );
+    check(
+        |it| it.copies.backups[0].age_ms = 3 * DAY_MS,
+        Unsafe,
+        "3days",
+    );
+    check(
+        |it| it.copies.backups[0].test_age_ms = Some(40 * DAY_MS),
+        Unknown,
+        "1m 30s",
+    );
+    check(|it| it.copies.unscrubbed_ms = 3 * DAY_MS, Unknown, "1m 30s");
+}
+
+#[test]
+fn a_site_counts_if_it_answers_and_has_the_keys() {
+    let with_west = |change: fn(&mut SiteStatus)| {
+        move |facts: &mut Facts<'_>| {
+            facts.site = SiteStatus {
+                others: vec![site("west", Role::Standby)],
+                ..site("east", Role::Primary)
+            };
+            facts.site.groups[0].protection.partner = "west".to_owned();
+            change(&mut facts.site.others[0]);
+        }
+    };
+    check(with_west(|_| {}), Safe, "nothing");
+    check(
+        with_west(|it| it.site = "north".to_owned()),
+        Safe,
+        "the last 1s",
+    );
+    check(
+        with_west(|it| it.key_problems.push("database shop".to_owned())),
+        Unsafe,
+        "1m 30s",
+    );
+    check(
+        with_west(|it| {
+            it.groups.clear();
+            it.problem = "no answer".to_owned();
+        }),
+        Unknown,
+        "1m 30s",
+    );
+}
+
+#[test]
+fn a_location_is_one_word_of_the_command() {
+    assert_eq!(
+        judged(|_| {}).recovery.unwrap().command,
+        r"holdfast bootstrap --from '/it'\''s here/b' --data-dir NEW_DIR"
+    );
+}

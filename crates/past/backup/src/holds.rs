@@ -1,0 +1,84 @@
+//! A hold is a file beside a backup, which tells all servers that the backup is being
+//! restored. Its holder writes it again and again, so the hold of a dead process expires.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_types::Failure;
+use object_store::{ObjectMeta, path::Path};
+use tokio::{sync::oneshot, task::JoinHandle, time::timeout};
+
+use crate::{Location, layout::HOLD};
+
+const RENEW_EVERY: Duration = Duration::from_secs(5 * 60);
+const LIFETIME_MS: i64 = 30 * 60_000;
+
+/// Keeps a backup from expiring. If it is dropped, its file is removed in the background.
+#[derive(Debug)]
+#[must_use]
+pub struct Hold {
+    stop: oneshot::Sender<()>,
+    renewing: JoinHandle<()>,
+}
+
+impl Hold {
+    /// Ends the hold, and waits until its file is removed.
+    pub async fn release(self) {
+        drop(self.stop);
+        drop(self.renewing.await);
+    }
+}
+
+impl Location {
+    /// Holds a backup that exists, in place of an earlier hold of the same `holder`.
+    /// Returns `None` for the server's own store, where pins do this, and
+    /// for a location that can't be written.
+    pub async fn hold(&self, backup: &str, holder: &str) -> Option<Hold> {
+        if self.is_own() {
+            return None;
+        }
+        let file = Path::from_iter([backup, &format!("{HOLD}{holder}")]);
+        if let Err(error) = self.put(&file, Bytes::new()).await {
+            tracing::info!(backup, %error, "the location can't be written, so the schedule of another server may delete the backup while it is restored");
+            return None;
+        }
+        let (stop, mut stopped) = oneshot::channel();
+        let location = self.clone();
+        let renewing = tokio::spawn(async move {
+            while timeout(RENEW_EVERY, &mut stopped).await.is_err() {
+                if let Err(error) = location.put(&file, Bytes::new()).await {
+                    tracing::warn!(%error, "the hold on a backup could not be renewed; it is tried again");
+                }
+            }
+            if let Err(error) = location.remove(&file).await {
+                tracing::debug!(%error, "the hold on a backup stays until it expires");
+            }
+        });
+        Some(Hold { stop, renewing })
+    }
+
+    /// Whether a server is restoring this backup.
+    ///
+    /// # Errors
+    /// The location is unreachable.
+    pub async fn is_held(&self, backup: &str, now_ms: u64) -> Result<bool, Failure> {
+        let holds = self.holds(backup).await?;
+        Ok(holds
+            .iter()
+            .any(|hold| hold.last_modified.timestamp_millis() + LIFETIME_MS > now_ms.cast_signed()))
+    }
+
+    /// The holds on the backup in a folder, whether they have expired or not.
+    pub(crate) async fn holds(&self, folder: &str) -> Result<Vec<ObjectMeta>, Failure> {
+        if self.is_own() {
+            return Ok(Vec::new());
+        }
+        let mut files = self.list(&Path::from(folder)).await?;
+        files.retain(|file| {
+            file.location
+                .filename()
+                .is_some_and(|name| name.starts_with(HOLD))
+        });
+        Ok(files)
+    }
+}

@@ -1,0 +1,108 @@
+//! Which standby site a synchronous primary last waited for. Each standby site stores what it has heard,
+//! because the answer is needed when the primary is gone.
+
+use futures::future::join_all;
+use holdfast_meta::{
+    Txn, envelope,
+    topology::{Group, Pairing, Topology},
+};
+use holdfast_types::{Code, Failure};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Region;
+
+/// What a primary has last said about its synchronous standby site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Partner {
+    /// The term of the primary.
+    pub term: u64,
+    /// Orders what the primary has said within a term.
+    pub generation: u64,
+    /// The name of the site; `None` if the primary acknowledged writes alone.
+    pub site: Option<String>,
+}
+
+impl Partner {
+    /// What the topology of a primary says about one of its groups.
+    pub(crate) fn of(topology: &Topology, group: &Group) -> Self {
+        let failover = &group.failover;
+        let is_waiting = failover.is_synchronous
+            && !matches!(failover.pairing, Pairing::Alone | Pairing::Leaving);
+        Self {
+            term: group.term,
+            generation: failover.generation,
+            site: topology
+                .site(failover.partner)
+                .filter(|_| is_waiting)
+                .map(|it| it.name.clone()),
+        }
+    }
+}
+
+fn key_of(group: &Group) -> String {
+    format!("coordinator/partner/{}", group.name)
+}
+
+impl Region {
+    pub(crate) async fn store_partner(
+        &self,
+        group: &Group,
+        partner: &Partner,
+    ) -> Result<(), Failure> {
+        let key = key_of(group);
+        let json =
+            serde_json::to_vec(partner).map_err(|error| Failure::internal(error.to_string()))?;
+        let value = envelope::seal(&key, &json);
+        Ok(self.meta.txn(Txn::new().put(key, value)).await.map(drop)?)
+    }
+
+    /// What this site has heard in the present term of a group.
+    pub(crate) async fn last_partner(&self, group: &Group) -> Result<Option<Partner>, Failure> {
+        let key = key_of(group);
+        let Some(stored) = self.meta.get(&key).await? else {
+            return Ok(None);
+        };
+        let partner: Partner = serde_json::from_slice(&envelope::open(&key, &stored.value)?)
+            .map_err(|error| Failure::new(Code::Corrupt, format!("{key} is damaged: {error}")))?;
+        Ok((partner.term == group.term).then_some(partner))
+    }
+
+    /// Refuses a failover to this site if the primary is known not to have waited for it.
+    pub(crate) async fn check_was_partner(
+        &self,
+        topology: &Topology,
+        group: &Group,
+    ) -> Result<(), Failure> {
+        let mut heard = Vec::from_iter(self.last_partner(group).await?);
+        // Another standby site may have been in touch with the primary for longer.
+        let standbys = topology
+            .sites
+            .iter()
+            .filter(|site| site.id != topology.me && site.id != group.primary);
+        for other in join_all(standbys.map(|site| self.status_of(site))).await {
+            heard.extend(
+                other
+                    .groups
+                    .into_iter()
+                    .filter(|it| it.group == group.name && it.term == group.term)
+                    .filter_map(|it| it.protection.last_partner),
+            );
+        }
+        let Some(last) = heard.into_iter().max_by_key(|it| it.generation) else {
+            return Ok(());
+        };
+        let why = match last.site {
+            Some(site) if topology.site(topology.me).is_some_and(|me| me.name == site) => {
+                return Ok(());
+            }
+            Some(site) => format!("the primary waited for {site}: run the failover at {site}"),
+            // The primary may be asynchronous by its settings.
+            None if !self.fence.policy.is_synchronous() => return Ok(()),
+            None => "the primary waited for no standby site: bring it back if you can".to_owned(),
+        };
+        Err(Failure::invalid(format!(
+            "this site may lack acknowledged writes, because {why}. To go on without those writes until they are salvaged, add --force"
+        )))
+    }
+}

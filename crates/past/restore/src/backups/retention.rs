@@ -1,0 +1,226 @@
+//! Which backups of a schedule have expired. The rules of the schedule say how many stay; this module
+//! makes sure that the last good copy is among them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_backup::{Backup, Location};
+use holdfast_meta::{Retention, Schedule, ScheduleStatus};
+use holdfast_types::{Code, Failure, backup::BackupName};
+
+use crate::RestoreService;
+
+/// What retention knows about a complete backup.
+#[derive(Debug, Default)]
+struct Candidate {
+    /// The database and the name of each collection that it has, and of each that it has left out.
+    has: BTreeSet<(String, String)>,
+    lacks: BTreeSet<(String, String)>,
+    /// Whether it is damaged, or has lost most rows of an earlier backup.
+    is_suspect: bool,
+    has_passed_test: bool,
+}
+
+impl Candidate {
+    fn of(backup: &Backup) -> Self {
+        Self {
+            has: backup
+                .collections
+                .iter()
+                .map(|it| (backup.database_of(it).to_owned(), it.meta.name.clone()))
+                .collect(),
+            lacks: backup
+                .left_out
+                .iter()
+                .map(|it| (it.database.clone(), it.collection.clone()))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    fn is_good(&self) -> bool {
+        self.lacks.is_empty() && !self.is_suspect
+    }
+}
+
+/// The times of the backups that have expired. Only a good backup displaces a good one. The newest one
+/// that has passed a test stays, and so does the last one with a collection that the newest has left out.
+fn expired(retention: &Retention, backups: &BTreeMap<u64, Candidate>) -> Vec<u64> {
+    let good = backups
+        .iter()
+        .filter(|(_, it)| it.is_good())
+        .map(|(ms, _)| *ms);
+    let expired_good = retention.expired(&good.collect());
+    let mut expired = retention.expired(&backups.keys().copied().collect());
+    expired.retain(|ms| !backups[ms].is_good() || expired_good.contains(ms));
+
+    let left_out = backups
+        .values()
+        .next_back()
+        .into_iter()
+        .flat_map(|it| &it.lacks);
+    let last_copies =
+        left_out.filter_map(|name| backups.iter().rfind(|(_, it)| it.has.contains(name)));
+    let tested = backups.iter().rfind(|(_, it)| it.has_passed_test);
+    for (kept, _) in last_copies.chain(tested) {
+        expired.retain(|ms| ms != kept);
+    }
+    expired
+}
+
+impl RestoreService {
+    /// A backup of a schedule that is to be deleted. Only partial ones and those before its newest good one are, and
+    /// none that any server is using or that another server has completed.
+    pub(super) async fn next_expired(
+        &self,
+        schedule: &Schedule,
+        status: &ScheduleStatus,
+    ) -> Result<Option<BackupName>, Failure> {
+        let location = self
+            .open_location(&schedule.template.backup.location)
+            .await?;
+        let (mut complete, unfinished) = location.names().await?;
+        let mut stalled = unfinished.clone();
+        stalled.retain(|name| schedule.time_of(name).is_none());
+        let times = |names: Vec<String>| -> BTreeSet<u64> {
+            let times = names.iter().filter_map(|name| schedule.time_of(name));
+            times.filter(|ms| *ms <= status.backup.good_ms).collect()
+        };
+
+        // Without rules nothing expires, and there may be thousands.
+        complete.retain(|_| schedule.retention != Retention::default());
+        let backups = self
+            .candidates(&location, complete, schedule, status)
+            .await?;
+        // Unfinished ones first: while there is any, a deletion removes no objects.
+        let mut expired: Vec<BackupName> = times(unfinished)
+            .into_iter()
+            .chain(expired(&schedule.retention, &backups))
+            .map(|ms| schedule.backup_at(ms))
+            .collect();
+        for job in self.parts.catalog.jobs().await? {
+            // By name alone, because one location can be spelled in several ways.
+            let subject = job.work.describe().1;
+            expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
+            stalled.retain(|name| job.has_ended() || !subject.ends_with(name));
+        }
+        // Its job may have completed it since the listing.
+        if let (None, Some(name)) = (expired.first(), stalled.first())
+            && location.names().await?.1.contains(name)
+        {
+            return Err(Failure::invalid(format!(
+                "no space is freed while backup {name} is unfinished: delete it, unless another server is making it"
+            )));
+        }
+        for backup in expired {
+            if !location
+                .is_held(&backup.name, self.parts.clock.unix_ms())
+                .await?
+            {
+                return Ok(Some(backup));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The backups with these names that this server has made for a schedule, by their times.
+    async fn candidates(
+        &self,
+        location: &Location,
+        names: Vec<String>,
+        schedule: &Schedule,
+        status: &ScheduleStatus,
+    ) -> Result<BTreeMap<u64, Candidate>, Failure> {
+        let this_server = self.server_id().await?;
+        let records = self.parts.catalog.backup_records().await?;
+        let mut candidates = BTreeMap::new();
+        for name in names {
+            let Some(ms) = schedule.time_of(&name) else {
+                continue;
+            };
+            // Names have whole seconds.
+            let is_since = |since_ms: u64| ms / 1_000 >= since_ms / 1_000;
+            let (backup, is_damaged) = match location.read(&name).await {
+                Err(damaged) if damaged.code == Code::Corrupt => (None, true),
+                Err(archived) if archived.code == Code::Unsupported => (None, false),
+                backup => (Some(backup?), false),
+            };
+            let is_own = match backup.as_ref().and_then(|it| it.server.as_ref()) {
+                Some(server) => *server == this_server,
+                None => is_since(schedule.created_ms),
+            };
+            let record = backup
+                .as_ref()
+                .and_then(|backup| records.iter().find(|it| it.ts == backup.ts));
+            let candidate = Candidate {
+                is_suspect: is_damaged
+                    || record.is_some_and(|it| it.damage.is_some())
+                    || status.shrunk_ms.is_some_and(is_since),
+                has_passed_test: record.is_some_and(|it| it.passed_ms.is_some()),
+                ..backup.as_ref().map(Candidate::of).unwrap_or_default()
+            };
+            if is_own && (ms <= status.backup.good_ms || !candidate.lacks.is_empty()) {
+                candidates.insert(ms, candidate);
+            }
+        }
+        Ok(candidates)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_copy_of_a_collection_outlives_partial_backups() {
+        let names = |text: &str| {
+            text.chars()
+                .map(|it| (String::new(), it.to_string()))
+                .collect()
+        };
+        let series = [
+            ("abc", ""),
+            ("abc", ""),
+            ("ab", "c"),
+            ("ab", "c"),
+            ("a", "bc"),
+            ("a", "bc"),
+            ("abc", ""),
+        ];
+        let series = series.map(|(has, lacks)| Candidate {
+            has: names(has),
+            lacks: names(lacks),
+            ..Candidate::default()
+        });
+        let (mut backups, last) = (
+            BTreeMap::from_iter((1..).zip(series)),
+            "last=1".parse().unwrap(),
+        );
+        assert_eq!(expired(&last, &backups), [1, 2, 3, 4, 5, 6]);
+        backups.pop_last();
+        assert_eq!(expired(&last, &backups), [1, 3, 5]);
+    }
+
+    #[test]
+    fn the_newest_tested_and_the_newest_good_backup_stay() {
+        let tested = || Candidate {
+            has_passed_test: true,
+            ..Candidate::default()
+        };
+        let suspect = || Candidate {
+            is_suspect: true,
+            ..Candidate::default()
+        };
+        let series = [
+            tested(),
+            tested(),
+            Candidate::default(),
+            Candidate::default(),
+            suspect(),
+            suspect(),
+        ];
+        assert_eq!(
+            expired(&"last=1".parse().unwrap(), &(1..).zip(series).collect()),
+            [1, 3, 5]
+        );
+    }
+}

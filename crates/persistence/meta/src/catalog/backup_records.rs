@@ -1,0 +1,104 @@
+//! The backups that this server has made or tested. A location may be read-only or write-once, so the
+//! results of tests are kept here.
+
+use holdfast_types::{Failure, Timestamp, backup::BackupName};
+
+use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
+use crate::{Txn, TxnOutcome, codec, keys};
+
+/// A location keeps this many records of backups that have passed a test, and as many others.
+const RECORDS_MAX: usize = 128;
+
+/// What this server knows about a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupRecord {
+    /// Where the backup is.
+    pub backup: BackupName,
+    /// The timestamp of the backup, which identifies it however its location is spelled.
+    pub ts: Timestamp,
+    /// Whether this server has made it, of all collections.
+    pub has_everything: bool,
+    /// When it last passed a test restore, in Unix milliseconds. A failed test resets this.
+    pub passed_ms: Option<u64>,
+    /// What its last test has found.
+    pub damage: Option<String>,
+}
+
+fn key_of(ts: Timestamp) -> String {
+    format!("{}{:020}", keys::BACKUP_RECORDS, ts.0)
+}
+
+impl Catalog {
+    /// All records, the newest backup first.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn backup_records(&self) -> Result<Vec<BackupRecord>, Failure> {
+        let stored = self.store.range(keys::BACKUP_RECORDS).await?.items;
+        stored
+            .iter()
+            .rev()
+            .map(|item| Ok(codec::decode(&item.key, &item.value)?))
+            .collect()
+    }
+
+    /// Changes the record of a backup, which is created if there is none.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn record_backup(
+        &self,
+        backup: &BackupName,
+        ts: Timestamp,
+        change: impl Fn(&mut BackupRecord),
+    ) -> Result<(), Failure> {
+        let key = key_of(ts);
+        for _ in 0..ATTEMPTS_MAX {
+            let stored = self.store.get(&key).await?;
+            let mut record = match &stored {
+                Some(stored) => codec::decode(&key, &stored.value)?,
+                None => BackupRecord {
+                    backup: backup.clone(),
+                    ts,
+                    has_everything: false,
+                    passed_ms: None,
+                    damage: None,
+                },
+            };
+            change(&mut record);
+            let txn = put(
+                Txn::new().expect_unchanged(&key, stored.as_ref()),
+                &key,
+                &record,
+            )?;
+            if self.store.txn(txn).await? != TxnOutcome::Failed {
+                return self.forget_oldest_like(&record).await;
+            }
+        }
+        Err(changed_too_often("the record of a backup"))
+    }
+
+    async fn forget_oldest_like(&self, record: &BackupRecord) -> Result<(), Failure> {
+        let mut alike = self.backup_records().await?;
+        alike.retain(|other| {
+            other.backup.location == record.backup.location
+                && other.passed_ms.is_some() == record.passed_ms.is_some()
+        });
+        for old in alike.iter().skip(RECORDS_MAX) {
+            self.forget_backup(old.ts).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the record of a backup.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn forget_backup(&self, ts: Timestamp) -> Result<(), Failure> {
+        Ok(self
+            .store
+            .txn(Txn::new().delete(key_of(ts)))
+            .await
+            .map(drop)?)
+    }
+}

@@ -1,0 +1,24 @@
+"""The verdict of `holdfast ctl check`, and an operator who follows its advice."""
+
+import json
+import shlex
+import uuid
+from collections.abc import Callable
+
+#: Runs a command against a server, returns its output, and raises if it fails.
+Run = Callable[..., str]
+
+
+def verdict(run: Run) -> dict:
+    return json.loads(run("ctl", "check", "--json"))["verdict"]
+
+
+def follow_advice(run: Run, state: str, problem: str) -> None:
+    """Checks the state and the first concern of the verdict, and runs the command that it prints."""
+    found = verdict(run)
+    assert found["state"] == state, found
+    concern = found["concerns"][0]
+    assert problem in concern["problem"], found
+    program, *words = shlex.split(concern["remedy"].replace("NAME", uuid.uuid4().hex))
+    assert program == "holdfast", found
+    run(*words)
