@@ -66,6 +66,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         server: RemoteFlags,
     },
+    /// Drop a collection with all its rows.
+    Drop {
+        /// The collection.
+        #[arg(value_name = "[DATABASE.]COLLECTION")]
+        collection: String,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
     /// Show the nodes, the collections with their rows, and any problems.
     Status(RemoteFlags),
     /// Inspect and manage a running cluster. `status` and `check` are also for a standalone server.
@@ -413,10 +421,10 @@ fn roles() -> PossibleValuesParser {
 #[derive(Debug, Args)]
 pub(crate) struct ClusterFlags {
     /// Configuration file (TOML) of any node of the cluster.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Addresses of etcd, separated by commas.
-    #[arg(long, value_delimiter = ',', value_name = "URL")]
+    #[arg(long, value_delimiter = ',', value_name = "URL", global = true)]
     pub(crate) etcd: Option<Vec<String>>,
     /// The http_address of a standalone server, or of any process of the cluster; `status` asks it
     /// when etcd does not answer, and `check` always.

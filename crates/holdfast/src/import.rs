@@ -5,6 +5,7 @@ use std::{cell::Cell, path::PathBuf};
 use anyhow::Context;
 use clap::Args;
 use holdfast_client::server::Server;
+use holdfast_import::Conversions;
 use holdfast_import::{Event, Options, Plan, Report, Stage, collection_name};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::MemoryBudget;
@@ -21,7 +22,7 @@ const MEMORY_BUDGET: u64 = 4 << 30;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportFlags {
-    /// Parquet, CSV, JSON, JSON Lines or NumPy files on this machine, or folders with them.
+    /// Parquet, CSV, JSON, JSON Lines, Arrow, NumPy or .fvecs files on this machine, or folders with them.
     #[arg(value_name = "FILE|FOLDER", required = true)]
     paths: Vec<PathBuf>,
     /// The collection, which is created unless it exists. Without this, it is named after the first file
@@ -34,6 +35,18 @@ pub(crate) struct ImportFlags {
     /// Only show the schema and check the rows.
     #[arg(long)]
     dry_run: bool,
+    /// If the collection exists, replace it by a new one with only these rows.
+    #[arg(long)]
+    replace: bool,
+    /// Where the rows are within a JSON value, such as hits.hits, or . for an object of columns.
+    #[arg(long, value_name = "PATH")]
+    rows: Option<String>,
+    /// Make a nested JSON value a column, such as embedding=vector.dense. Can be given several times.
+    #[arg(long = "column", value_name = "NAME=PATH", value_parser = parse_pair)]
+    columns: Vec<(String, String)>,
+    /// The encoding of text files, such as latin1, if it is not UTF-8.
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
     /// Search this column by keywords, with BM25. Can be given several times.
     #[arg(long, value_name = "COLUMN")]
     text: Vec<String>,
@@ -92,7 +105,12 @@ pub(crate) async fn run(remote: &RemoteFlags, flags: ImportFlags) -> anyhow::Res
 }
 
 fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<String> {
-    let (inputs, left_out) = holdfast_import::find(&flags.paths)?;
+    let conversions = Conversions {
+        encoding: flags.encoding,
+        rows: flags.rows,
+        columns: flags.columns,
+    };
+    let (inputs, left_out) = holdfast_import::find(&flags.paths, &conversions)?;
     let name = match flags.collection {
         Some(name) => name,
         None => collection_name(&std::path::absolute(&flags.paths[0])?.to_string_lossy()),
@@ -103,6 +121,7 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         collection: Some(collection.to_owned()),
         partition: flags.partition,
         dry_run: flags.dry_run,
+        replace: flags.replace,
         key: flags.key,
         generate_key: flags.generate_key,
         text: flags.text,

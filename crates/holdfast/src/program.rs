@@ -82,6 +82,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Query { server, query } => {
             print(&runtime(Some(1))?.block_on(rows::query(&server, &query))?)
         }
+        cli::Command::Drop { server, collection } => {
+            print(&runtime(Some(1))?.block_on(rows::drop_collection(&server, &collection))?)
+        }
         cli::Command::Status(server) => answer(ctl::run(&server.into(), cli::CtlCommand::Status)),
         cli::Command::Copy { server, copy } => answer(copy::run(server, *copy)),
         cli::Command::Changes { server, changes } => {

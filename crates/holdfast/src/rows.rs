@@ -1,4 +1,4 @@
-//! `holdfast search` and `holdfast query`.
+//! `holdfast search`, `query` and `drop`.
 
 use std::io::Write;
 
@@ -156,4 +156,25 @@ pub(crate) async fn query(remote: &RemoteFlags, flags: &QueryFlags) -> anyhow::R
         .rows
         .table(&Vec::from_iter(rows.into_iter().map(|it| (None, it))))
         + &more)
+}
+
+pub(crate) async fn drop_collection(
+    remote: &RemoteFlags,
+    collection: &str,
+) -> anyhow::Result<String> {
+    let (database, name) = split_collection(collection);
+    let server = Server::connect(&remote.login.at(&remote.server))
+        .await?
+        .in_database(database.unwrap_or(DEFAULT_DATABASE));
+    rows::drop_collection(Collection {
+        server: &server,
+        name,
+    })
+    .await?;
+    Ok(match remote.json {
+        true => format!("{:#}\n", json!({ "dropped": collection })),
+        false => format!(
+            "Dropped {collection}. Within the recovery window, this brings it back: holdfast restore dropped {collection}\n"
+        ),
+    })
 }

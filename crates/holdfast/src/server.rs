@@ -81,6 +81,11 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
     let transport = Transport::open(&config)?;
     let audit = Audit::open(&config.audit, &config.node)?;
     let data = DataDir::open(&config.data_dir)?;
+    anyhow::ensure!(
+        !data.meta().exists() || data.journal().exists(),
+        "{} has the data of a standalone server, which a cluster would not use: choose another data_dir. To move the rows, make a backup and run `holdfast restore cluster`",
+        config.data_dir.display()
+    );
     let http = bind(config.http_address, "http_address").await?;
     let listen = async |is_needed, address, key| match is_needed {
         true => bind(address, key).await.map(Some),

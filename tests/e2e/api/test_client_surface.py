@@ -14,7 +14,7 @@ from pymilvus import AsyncMilvusClient, MilvusClient, MilvusException
 
 NOT_BUILT = 3000
 SUITE = Path(__file__).parents[1]
-#: The asynchronous client of pymilvus 3.0.2 has these methods, but they call others that do not exist.
+#: The asynchronous client of pymilvus has these methods, but they call others that do not exist.
 BROKEN = {"flush_all", "get_compaction_plans", "get_flush_all_state", "update_replicate_configuration"}
 #: These only create objects, among them those for the calls above.
 LOCAL = {"create_field_schema", "create_struct_field_schema"}
@@ -33,6 +33,14 @@ def everything(messages):
 
 #: Method -> a call that a complete Milvus would accept. `c` is a client of either kind, `n` a collection.
 NOT_BUILT_CALLS = {
+    "create_row_policy": lambda c, n: c.create_row_policy(n, "p", "permissive", "query", "id > 0"),
+    "update_row_policy": lambda c, n: c.update_row_policy(n, "p", "permissive", "query", "id > 0"),
+    "drop_row_policy": lambda c, n: c.drop_row_policy(n, "p"),
+    "list_row_policies": lambda c, n: c.list_row_policies(n),
+    "set_rls_principal_tags": lambda c, n: c.set_rls_principal_tags(n, "u", {"a": "b"}),
+    "get_rls_principal_tags": lambda c, n: c.get_rls_principal_tags(n, "u"),
+    "delete_rls_principal_tags": lambda c, n: c.delete_rls_principal_tags(n, "u"),
+    "list_rls_principals": lambda c, n: c.list_rls_principals(n),
     "dump_messages": lambda c, n: everything(c.dump_messages("p", {"id": "1", "wal_name": "RocksMQ"})),
     "get_refresh_external_collection_progress": lambda c, n: c.get_refresh_external_collection_progress(1),
     "list_refresh_external_collection_jobs": lambda c, n: c.list_refresh_external_collection_jobs(n),

@@ -48,7 +48,8 @@ def test_a_standby_without_the_key_takes_over_and_a_salvage_stays_encrypted(tmp_
             client.insert("secrets", markers.rows([50]))
         assert "imported as segments" in east.log.read_text()
         east.kill9()
-        west.start(TIMEOUT).region("failover", "--assume-dead")
+        with pytest.raises(RuntimeError, match="west is the primary, but it lacks the root key"):
+            west.start(TIMEOUT).region("failover", "--assume-dead")
         put(west, [2], "plain")
         wait_until_locked(west)
         keys["west"].grant()

@@ -21,13 +21,18 @@ def fail_over(old, new) -> None:
     new.start(TIMEOUT).region("failover", "--assume-dead")
 
 
+@pytest.fixture
+def servers(_servers):
+    return _servers
+
+
 @pytest.mark.parametrize("flags", [[], ["--overwrite"]])
-def test_an_idempotency_key_counts_once_across_a_salvage(tmp_path, _servers, flags):
+def test_an_idempotency_key_counts_once_across_a_salvage(tmp_path, servers, flags):
     def send(site, key: str) -> list[int]:
         data = [{"vector": [1, 1], "by": key}] * 8
         return list(site.client().insert("books", data, **idempotency.key(key))["ids"])
 
-    with run_regions(tmp_path, _servers, env=PATIENT) as regions:
+    with run_regions(tmp_path, servers, env=PATIENT) as regions:
         east, west = regions.sites
         east.client().create_collection("books", 2, auto_id=True, num_shards=2)
         regions.add_standby()
@@ -42,8 +47,8 @@ def test_an_idempotency_key_counts_once_across_a_salvage(tmp_path, _servers, fla
         assert rows(west) == dict.fromkeys(before, "before") | dict.fromkeys(after, "after")
 
 
-def test_a_salvage_is_watched_until_it_is_applied_and_revives_no_row(tmp_path, _servers):
-    with run_regions(tmp_path, _servers, env=PATIENT | {"HOLDFAST_WAL__SEGMENT_BYTES": "65536"}) as regions:
+def test_a_salvage_is_watched_until_it_is_applied_and_revives_no_row(tmp_path, servers):
+    with run_regions(tmp_path, servers, env=PATIENT | {"HOLDFAST_WAL__SEGMENT_BYTES": "65536"}) as regions:
         east, west = regions.sites
         create(east)
         create(east, "other")
@@ -76,8 +81,8 @@ def test_a_salvage_is_watched_until_it_is_applied_and_revives_no_row(tmp_path, _
         assert west.region("salvage")["salvages"] == []
 
 
-def test_a_failover_to_the_asynchronous_one_of_three_sites_needs_force(tmp_path, _servers):
-    with run_regions(tmp_path, _servers, env={"HOLDFAST_REGION__SYNCHRONOUS": "wait"}, third=True) as regions:
+def test_a_failover_to_the_asynchronous_one_of_three_sites_needs_force(tmp_path, servers):
+    with run_regions(tmp_path, servers, env={"HOLDFAST_REGION__SYNCHRONOUS": "wait"}, third=True) as regions:
         east, west, north = regions.sites
         regions.add_standby()
         east.wait_for("primary", is_synchronous=True)
@@ -93,9 +98,9 @@ def test_a_failover_to_the_asynchronous_one_of_three_sites_needs_force(tmp_path,
         assert north.region("failover", "--assume-dead", "--force")["primary"] == "north"
 
 
-def test_a_site_without_the_root_key_is_named_by_each_command(service, tmp_path, _servers):
+def test_a_site_without_the_root_key_is_named_by_each_command(service, tmp_path, servers):
     own = {"east": service.env, "west": {KEY_FILE: str(service.add("west"))}}
-    with run_regions(tmp_path, _servers, env=PATIENT, prepare=lambda it: it.env.update(own[it.name])) as regions:
+    with run_regions(tmp_path, servers, env=PATIENT, prepare=lambda it: it.env.update(own[it.name])) as regions:
         east, west = regions.sites
         create_shop(east, "file/shop")
         regions.add_standby()
@@ -111,9 +116,9 @@ def test_a_site_without_the_root_key_is_named_by_each_command(service, tmp_path,
             fail_over(east, west)
 
 
-def test_a_site_that_cannot_save_its_salvage_is_named(service, tmp_path, _servers):
+def test_a_site_that_cannot_save_its_salvage_is_named(service, tmp_path, servers):
     service.add("next")
-    with run_regions(tmp_path, _servers, env=PATIENT | service.env) as regions:
+    with run_regions(tmp_path, servers, env=PATIENT | service.env) as regions:
         east, west = regions.sites
         create_shop(east, "file/shop")
         regions.add_standby()
@@ -129,10 +134,10 @@ def test_a_site_that_cannot_save_its_salvage_is_named(service, tmp_path, _server
             west.operate("region", "salvage")
 
 
-def test_a_seeding_that_does_not_fit_says_so(small_disk, tmp_path, _servers):
+def test_a_seeding_that_does_not_fit_says_so(small_disk, tmp_path, servers):
     fill(small_disk / "ballast", free=8 / 256)
     small_log = {"HOLDFAST_WAL__SEGMENT_BYTES": "65536", "HOLDFAST_WAL__RESERVE_BYTES": "1MiB"}
-    with run_regions(tmp_path, _servers, env=small_log) as regions:
+    with run_regions(tmp_path, servers, env=small_log) as regions:
         create(regions.east)
         put(regions.east, range(200), "x" * 50_000)
         regions.east.operate("store", "purge", "books")

@@ -14,6 +14,7 @@ from changing_calls import IMPORTED, OF_ONE_SITE, OTHER_READS, READS, changes
 from every_call import WAIT, count, create, rows
 from link import Link
 from pymilvus import MilvusClient, MilvusException
+from pymilvus.client import global_topology
 from region_load import repeating
 from regions import TIMEOUT, run_regions
 from server import PROJECT, wait_until
@@ -182,8 +183,12 @@ def test_region_routes_are_for_administrators_and_are_audited(regions):
     assert west.state()["role"] == "standby"
 
 
-def test_no_call_fails_in_a_switchover_by_command_or_by_milvus_call(regions):
+def test_no_call_fails_in_a_switchover_by_command_or_by_milvus_call(regions, monkeypatch):
     east, west = regions.sites
+    # pymilvus looks for the sites in DNS, and asks them with TLS. This test has neither.
+    seed, ask = global_topology.SrvTarget(0, 0, east.grpc_port, "127.0.0.1"), global_topology._probe_seed
+    monkeypatch.setattr(global_topology, "_resolve_srv", lambda _host: [seed])
+    monkeypatch.setattr(global_topology, "_probe_seed", lambda _url, *rest: ask(east.uri, *rest))
     create(east.client(), "counted", loaded=True, auto_id=True)
     west.client().load_collection("counted", **WAIT)
     written, term = [], east.state()["term"]

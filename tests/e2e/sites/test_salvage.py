@@ -212,7 +212,11 @@ def test_rows_and_deletes_come_back_although_no_site_has_the_records_any_more(st
         west.start(TIMEOUT)
         east.start(TIMEOUT).wait_for("standby")
         code, applied = apply(west)
-        assert (code, applied["books"]["rows"], applied["books"]["deletes"]) == (0, 2, 1), applied
+        assert (code, applied["books"]["rows"], applied["books"]["deletes"]) == (1, 1, 1), applied
+        assert "1 rows are left out that may have been deleted" in applied["books"]["problem"]
+        assert 10 not in rows(west)
+        code, applied = apply(west, "--allow-deleted")
+        assert (code, applied["books"]["rows"]) == (0, 1), applied
         assert "no log reaches back" in applied["books"]["notes"][0]
         assert rows(west) == {0: "lost", 1: "new", 3: "new", 5: "both", 10: "lost", 20: "new"}
         delete(west, [10])

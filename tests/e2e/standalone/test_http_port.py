@@ -17,7 +17,7 @@ ROUTES = [
     for file in sorted(PROJECT.glob("proto/admin/*.proto"))
     for route in re.findall(r'http: "(\w+) (\S+)"', file.read_text())
 ]
-COMMANDS = {path for _, path in ROUTES} - {"/check", "/region/status"}
+COMMANDS = {path for _, path in ROUTES} - {"/check", "/verdict", "/region/status"}
 
 
 @pytest.mark.parametrize(

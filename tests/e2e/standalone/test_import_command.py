@@ -16,45 +16,13 @@ from embedding_server import models as models
 from logins import AUTH, ROOT
 from pymilvus import DataType, MilvusClient
 from server import PROJECT, find_binary, run_holdfast, wait_until
+from shell import Shell
+from shell import shell as shell
+from shell import write as write
 
 pytestmark = pytest.mark.process
 
 FAQ = PROJECT / "examples" / "faq.csv"
-
-
-class Shell:
-    """Runs commands against a server."""
-
-    def __init__(self, server):
-        self.server = server
-
-    def text(self, *words, code=0):
-        done = run_holdfast(*map(str, words), "--server", self.server.grpc_address, timeout=120)
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stderr if code else done.stdout
-
-    def __call__(self, *words):
-        return json.loads(self.text(*words, "--json"))
-
-    def refused(self, *words):
-        return self.text(*words, code=1)
-
-
-@pytest.fixture
-def shell(server):
-    return Shell(server)
-
-
-@pytest.fixture
-def write(tmp_path, name):
-    """Writes a file that is named after the collection of the test."""
-
-    def write(text, ending="csv"):
-        file = tmp_path / f"{name}.{ending}"
-        file.write_text(text)
-        return file
-
-    return write
 
 
 def types(report):

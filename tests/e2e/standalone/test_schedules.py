@@ -46,7 +46,10 @@ def test_a_schedule_goes_on_after_kill_9_and_deletes_only_its_own_backups(start_
     # A deletion that was killed would keep backups out for half an hour.
     shutil.rmtree(operator.folder / "deleting", ignore_errors=True)
     operator.server.start()
-    wait_until("earlier backups are deleted", lambda: not earlier & backups(operator), 90)
+    wait_until("earlier backups are deleted", lambda: earlier & backups(operator) == {min(earlier)}, 90)
+    # The first one has passed the test restore.
+    wait_until("it is past its retention", lambda: len(backups(operator) - earlier) > 2, 90)
+    assert min(earlier) in backups(operator)
     assert not list(operator.folder.glob("often-2020*/begun"))
     assert schedule(operator, "list")["often"]["problems"] == []
     assert gauge(operator, "age", "often", "trial") > 0 == gauge(operator, "overdue", "often", "trial")

@@ -41,7 +41,7 @@ def test_the_remedies_of_a_check_lead_to_the_next_tier(start_server, tmp_path):
     own_store = ("backup", "schedule", "add", "daily", "--every", "1d", *remote)
     assert "another schedule" in run(*own_store).stderr
     assert run(*own_store, "--replace").returncode == 0
-    assert run("ctl", "check", *remote).stdout.startswith("tier single: ")
+    assert "\ntier single: " in run("ctl", "check", *remote).stdout
 
 
 def test_the_chart_has_the_current_alerts():

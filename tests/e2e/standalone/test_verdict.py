@@ -142,3 +142,5 @@ def test_a_named_second_bucket_counts_until_it_is_emptied(start_server, tmp_path
     for name in s3.names():
         s3.client().delete_object(Bucket=BUCKET, Key=name)
     assert verdict(operator.run)["loss"] == "everything"
+    wait_until("it is filled again", lambda: verdict(operator.run)["state"] == "safe", 60, 0.2)
+    assert s3.names()

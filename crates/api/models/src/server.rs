@@ -142,6 +142,14 @@ fn cause(status: StatusCode, pause: Option<Duration>, body: &[u8]) -> Cause {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => Cause::TooLarge,
         StatusCode::BAD_REQUEST if says("max_tokens_per_request") => Cause::TooLarge,
+        // Servers have no common status or wording for too many texts in a call.
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY
+            if ["batch", "Batch", "too many", "Too many"]
+                .into_iter()
+                .any(says) =>
+        {
+            Cause::TooLarge
+        }
         // The account has run out of money.
         StatusCode::TOO_MANY_REQUESTS if says("insufficient_quota") => Cause::Other,
         StatusCode::TOO_MANY_REQUESTS if says("Request too large") => Cause::TooLarge,

@@ -17,6 +17,7 @@
 //! | [`names`]   | what the columns of a file are for                                |
 //! | [`json`]    | rows as JSON                                                      |
 //! | [`csv`]     | rows as text with separators                                      |
+//! | [`spellings`] | vectors and arrays as other programs write them in a text       |
 //! | [`table`]   | columns that have types                                           |
 //! | [`parquet`] | Parquet files                                                     |
 //! | [`numpy`]   | NumPy files                                                       |
@@ -37,6 +38,7 @@ mod pieces;
 mod place;
 mod selection;
 mod source;
+mod spellings;
 mod stream;
 mod survey;
 mod table;
@@ -54,5 +56,6 @@ pub use pieces::{Form, Piece, groups, name_of, read};
 pub use place::{NAME_BYTES_MAX, Place};
 pub use selection::Selection;
 pub use source::{ColumnMap, Source};
+pub use spellings::vector_as_json;
 pub use survey::{Cell, Position, Visit, survey};
 pub use write::{Format, Writer, answer_rows, json_rows};

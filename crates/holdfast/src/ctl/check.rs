@@ -46,6 +46,8 @@ pub(super) async fn run(
     );
     let check = match ask(flags).await {
         Ok(check) => check,
+        // A wrong address or login says nothing about the data.
+        Err(error) if !format!("{error:#}").contains("the tier is unknown") => return Err(error),
         Err(error) => {
             let verdict = Verdict::unknown(format_args!("{error:#}"), "holdfast status");
             return Ok((
@@ -98,7 +100,7 @@ pub(super) fn verdict_text(verdict: &Verdict) -> String {
     );
     for concern in &verdict.concerns {
         text += &format!(
-            "  {}\n    -> {}\n",
+            "  {}\n    next: {}\n",
             one_line(&concern.problem),
             one_line(&concern.remedy)
         );

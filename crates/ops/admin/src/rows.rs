@@ -22,6 +22,9 @@ use serde_json::{Map, Value};
 
 use crate::export::pages::last_of;
 
+/// Each ranking that is fused has at least so many hits, so that a small limit does not change the best one.
+const FUSED_HITS_MIN: u64 = 100;
+
 /// The values of a row, with its dynamic keys beside its fields.
 pub type Row = Map<String, Value>;
 
@@ -79,6 +82,19 @@ pub async fn count(at: Collection<'_>, filter: &str) -> anyhow::Result<u64> {
     .await
 }
 
+/// Drops a collection.
+///
+/// # Errors
+/// It does not exist, or the server refuses the call.
+pub async fn drop_collection(at: Collection<'_>) -> anyhow::Result<()> {
+    // The call itself succeeds for a mistyped name.
+    schema(at).await?;
+    at.server
+        .call(request!(DropCollectionRequest, at))
+        .await
+        .map(drop)
+}
+
 /// The best rows for a text, or for a vector in JSON. Without `fields`, a text is looked for in all fields
 /// that functions fill, and their rankings are fused.
 ///
@@ -92,10 +108,28 @@ pub async fn search(
 ) -> anyhow::Result<Vec<Hit>> {
     let schema = schema(at).await?;
     let output = Output::new(&schema, &selection.fields);
+    // NumPy prints lists that are not JSON, and clients put one vector into a list of queries.
+    let numbers = query
+        .trim()
+        .strip_prefix("[[")
+        .and_then(|it| it.strip_suffix("]]"))
+        .unwrap_or(query);
+    let is_loose =
+        query.trim_start().starts_with('[') && serde_json::from_str::<Vec<f64>>(query).is_err();
+    let respelled = is_loose
+        .then(|| holdfast_row_files::vector_as_json(numbers))
+        .flatten();
+    let query = respelled.as_deref().unwrap_or(query);
     let is_vector =
         query.trim_start().starts_with(['[', '{']) && serde_json::from_str::<Value>(query).is_ok();
     let mut searches = Vec::new();
-    for field in searched(&schema, fields, is_vector.then_some(query))? {
+    let fields = searched(&schema, fields, is_vector.then_some(query))?;
+    let topk = if fields.len() > 1 {
+        selection.limit.max(FUSED_HITS_MIN)
+    } else {
+        selection.limit
+    };
+    for field in fields {
         let (data_type, value) = match field.data_type.vector().filter(|_| is_vector) {
             Some(kind) => (
                 &field.data_type,
@@ -114,7 +148,7 @@ pub async fn search(
             dsl_type: DslType::BoolExprV1.into(),
             nq: 1,
             search_input: Some(SearchInput::PlaceholderGroup(PlaceholderGroup { placeholders }.encode_to_vec().into())),
-            search_params: vec![pair("anns_field", &field.name), pair("topk", selection.limit.to_string())],
+            search_params: vec![pair("anns_field", &field.name), pair("topk", topk.to_string())],
             consistency_level: ConsistencyLevel::Strong.into(),
         ));
     }

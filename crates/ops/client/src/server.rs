@@ -74,6 +74,7 @@ calls! {
     "DescribeDatabase": DescribeDatabaseRequest -> DescribeDatabaseResponse;
     "DescribeIndex": DescribeIndexRequest -> DescribeIndexResponse;
     "DropCollection": DropCollectionRequest;
+    "RenameCollection": RenameCollectionRequest;
     "DropIndex": DropIndexRequest;
     "DropSnapshot": DropSnapshotRequest;
     "GetLoadState": GetLoadStateRequest -> GetLoadStateResponse;

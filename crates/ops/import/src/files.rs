@@ -1,5 +1,6 @@
 //! Finds, identifies and reads the files of an import.
 
+use std::collections::BTreeSet;
 use std::{
     collections::HashSet,
     fs::{self, File},
@@ -13,30 +14,49 @@ use holdfast_row_files::{
 };
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{CollectionSchema, Failure};
+use tempfile::TempPath;
 
 use crate::hive::{self, Constants};
+use crate::{
+    convert::{self, Conversions},
+    join::Arrays,
+};
+
+/// What Hugging Face's `save_to_disk` writes beside its Arrow files.
+const DATASET_NOTES: [&str; 3] = ["dataset_dict.json", "dataset_info.json", "state.json"];
 
 /// A file to import.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// One of this machine, with the columns that its folders name.
-    /// It is open only while it is read, because a folder may have thousands.
-    Path(PathBuf, Constants),
+    /// One of this machine.
+    Local(LocalFile),
     /// One that was uploaded.
     Uploaded(Source),
+}
+
+/// A file of this machine. It is open only while it is read, because a folder may have thousands.
+#[derive(Clone, Debug)]
+pub struct LocalFile {
+    /// What messages call it. Its end says the format.
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
+    /// The columns that its folders name.
+    pub(crate) constants: Constants,
+    /// Removes a temporary copy at the end.
+    pub(crate) _copy: Option<Arc<TempPath>>,
 }
 
 impl Input {
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Path(path, _) => path.display().to_string(),
+            Self::Local(file) => file.name.clone(),
             Self::Uploaded(source) => source.name().to_owned(),
         }
     }
 
     fn open(&self) -> anyhow::Result<Source> {
         match self {
-            Self::Path(path, _) => File::open(path)
+            Self::Local(LocalFile { path, .. }) => File::open(path)
                 .and_then(|file| Source::file(&self.name(), file))
                 .with_context(|| format!("cannot read {}", path.display())),
             Self::Uploaded(source) => Ok(source.clone()),
@@ -49,15 +69,24 @@ impl Input {
 ///
 /// # Errors
 /// A path can't be read, or has no file with rows.
-pub fn find(paths: &[PathBuf]) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
+pub fn find(
+    paths: &[PathBuf],
+    conversions: &Conversions,
+) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
     let (mut inputs, mut notes, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
     for path in paths {
         let mut files = Vec::new();
         walk(path, &mut seen, &mut files)?;
         if path.is_dir() {
+            let has_arrow = files
+                .iter()
+                .any(|file| file.extension().is_some_and(|it| it == "arrow"));
             // In a folder, a file that ends with .txt is more likely a README than a table.
             let has_rows = |file: &PathBuf| {
-                Form::of(&file.to_string_lossy()).is_ok()
+                convert::is_readable(&file.to_string_lossy())
+                    && !DATASET_NOTES
+                        .iter()
+                        .any(|name| has_arrow && file.ends_with(name))
                     && file.extension().is_none_or(|it| it != "txt")
             };
             let others: Vec<PathBuf>;
@@ -77,10 +106,22 @@ pub fn find(paths: &[PathBuf]) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
                 .strip_prefix(path)
                 .map(hive::constants)
                 .unwrap_or_default();
-            inputs.push(Input::Path(file, constants));
+            let name = file.display().to_string();
+            let file = LocalFile {
+                name: name.clone(),
+                path: file,
+                constants,
+                _copy: None,
+            };
+            inputs.extend(
+                conversions
+                    .apply(file)
+                    .with_context(|| format!("file {name}"))?,
+            );
         }
     }
-    Ok((inputs, notes))
+    notes.extend(convert::name_batches(&mut inputs));
+    Ok((inputs.into_iter().map(Input::Local).collect(), notes))
 }
 
 fn walk(path: &Path, seen: &mut HashSet<PathBuf>, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
@@ -121,11 +162,15 @@ pub(crate) struct Group {
     pub(crate) constants: Constants,
     /// Known after the survey.
     pub(crate) rows: u64,
+    /// The names of its columns. Known after the survey.
+    pub(crate) columns: BTreeSet<String>,
 }
 
 /// The files of an import, and how to read them.
 pub(crate) struct Files {
     pub(crate) groups: Vec<Group>,
+    /// Further columns of the same rows.
+    pub(crate) arrays: Option<Arrays>,
     pub(crate) csv: CsvOptions,
     pub(crate) columns: Arc<ColumnMap>,
     pub(crate) budget: Arc<MemoryBudget>,
@@ -144,7 +189,7 @@ impl Group {
             let mut hasher = blake3::Hasher::new();
             hasher.update(partition.as_bytes());
             let constants = match &inputs[0] {
-                Input::Path(_, constants) => constants.clone(),
+                Input::Local(file) => file.constants.clone(),
                 Input::Uploaded(_) => Constants::new(),
             };
             hasher.update(&serde_json::to_vec(&constants)?);
@@ -168,6 +213,7 @@ impl Group {
                 fingerprint: u64::from_le_bytes(hash),
                 constants,
                 rows: 0,
+                columns: BTreeSet::new(),
             });
         }
         Ok(all)
@@ -204,17 +250,29 @@ impl Files {
         each: &mut dyn FnMut(&Group, Piece) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let selection = Selection {
-            stripe_rows: rows_max,
+            stripe_rows: self
+                .arrays
+                .as_ref()
+                .map_or(rows_max, |it| it.piece_rows.min(rows_max)),
             ..Selection::starting_at(0)
         };
         for group in self.groups.iter().filter(|it| it.rows > 0) {
             let (sources, mut failed) = (self.open(group)?, None);
-            let (constants, rest) = hive::split(&group.constants, &self.columns, schema)?;
+            let (constants, mut rest) = hive::split(&group.constants, &self.columns, schema)?;
+            let of_arrays = self
+                .arrays
+                .as_ref()
+                .map(|arrays| (arrays, arrays.take_fields(&mut rest, &self.columns)));
             let mut complete = |mut piece: Piece| {
                 let more = hive::columns(&constants, piece.rows as usize, schema);
                 piece
                     .columns
                     .extend(more.with_context(|| format!("file {}", group.name))?);
+                if let Some((arrays, fields)) = &of_arrays {
+                    piece
+                        .columns
+                        .extend(arrays.read(self, fields, piece.first, piece.rows)?);
+                }
                 each(group, piece)
             };
             let mut pass_on = |piece| {

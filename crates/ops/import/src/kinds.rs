@@ -69,6 +69,11 @@ impl Kind {
         }
     }
 
+    /// Whether it is a list of plain values.
+    pub(crate) fn is_list(self) -> bool {
+        (Self::EmptyList..=Self::Texts).contains(&self)
+    }
+
     pub(crate) fn is_nested(self) -> bool {
         self.family() == Self::Json.family()
     }

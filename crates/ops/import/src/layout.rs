@@ -153,7 +153,8 @@ impl Layout {
             }
             let found = field_for(name, schema, options);
             let target = found.unwrap_or(options.rename.get(name).unwrap_or(name));
-            if target != name {
+            // The JSON reader looks for other spellings of vectors only if some column is in this map.
+            if target != name || column.has_vectors_as_text {
                 changed.insert(name.clone(), Some(target.to_owned()));
             }
             let field = schema.field(target);

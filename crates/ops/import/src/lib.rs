@@ -8,6 +8,10 @@
 //! | `steps`      | [`run`]: survey, plan, check, create, write             |
 //! | `options`    | what users choose                                       |
 //! | `files`      | finds, identifies and reads the files                   |
+//! | `convert`    | temporary copies of files in other formats or encodings |
+//! | `reshape`    | rows and columns that are nested in JSON                |
+//! | `join`       | NumPy arrays that are further columns of a table        |
+//! | `doubts`     | files that may mean something else than they seem       |
 //! | `hive`       | columns in the names of folders                         |
 //! | `kinds`      | what one value looks like                               |
 //! | `profile`    | what the values of each column look like                |
@@ -21,9 +25,12 @@
 //! | `write`      | inserts the rows, and skips those of an earlier run     |
 
 mod collection;
+mod convert;
+mod doubts;
 mod files;
 mod hive;
 mod infer;
+mod join;
 mod keys;
 mod kinds;
 mod layout;
@@ -31,11 +38,13 @@ mod names;
 mod options;
 mod profile;
 mod report;
+mod reshape;
 mod steps;
 mod types;
 mod write;
 
-pub use files::{Input, find};
+pub use convert::Conversions;
+pub use files::{Input, LocalFile, find};
 pub use names::collection_name;
 pub use options::Options;
 pub use report::{Event, Plan, PlannedField, Report, Stage};

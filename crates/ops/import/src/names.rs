@@ -1,14 +1,13 @@
 //! Valid names for columns and files.
 
 use holdfast_proto::schema::{field_to_domain, field_to_wire};
-use holdfast_row_files::Form;
 use holdfast_types::{DataType, FieldId, FieldSchema, limits::MAX_NAME_LENGTH, name};
 
 /// The collection for a file or folder of this name: `books` for `data/books.csv.gz`.
 #[must_use]
 pub fn collection_name(path: &str) -> String {
     let mut stem = path.rsplit('/').find(|it| !it.is_empty()).unwrap_or(path);
-    while Form::of(stem).is_ok()
+    while crate::convert::is_readable(stem)
         && let Some((before, _)) = stem.rsplit_once('.')
     {
         stem = before;
@@ -55,7 +54,7 @@ pub(crate) fn free(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
 
 /// How likely a column of this name is the primary key. Lower is more likely.
 pub(crate) fn key_rank(column: &str, is_first: bool) -> Option<usize> {
-    const USUAL: [&str; 5] = ["id", "_id", "pk", "uuid", "key"];
+    const USUAL: [&str; 7] = ["id", "_id", "ids", "_key", "pk", "uuid", "key"];
     let lower = column.trim().to_lowercase();
     let ends_so = lower.ends_with("_id") || lower.ends_with(" id") || column.ends_with("Id");
     let usual = USUAL.iter().position(|it| *it == lower);

@@ -19,6 +19,8 @@ pub struct Options {
     pub partition: Option<String>,
     /// Only infer the schema and check the rows.
     pub dry_run: bool,
+    /// If the collection exists, replace it by a new one with only these rows.
+    pub replace: bool,
     /// The column with the primary key.
     pub key: Option<String>,
     /// Use no column as the primary key.
@@ -54,6 +56,10 @@ impl Options {
         ensure!(
             self.key.is_none() || !self.generate_key,
             "give either --key or --generate-key"
+        );
+        ensure!(
+            !self.replace || self.partition.is_none(),
+            "--replace replaces the whole collection, so it takes no --partition"
         );
         if let Some(metric) = &self.metric {
             ensure!(

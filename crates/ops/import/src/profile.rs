@@ -1,5 +1,6 @@
 //! What the values of each column look like. All rows count, so the last one can change a type.
 
+use std::collections::BTreeSet;
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     fmt,
@@ -7,11 +8,16 @@ use std::{
 };
 
 use holdfast_proto::json::{read::plain, scalar};
+use holdfast_row_files::vector_as_json;
 use holdfast_row_files::{Cell, Position, Visit, survey};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::Failure;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::{
+    doubts::{Doubt, vector_path},
+    names::suggests_vectors,
+};
 use crate::{
     files::{Files, Group, with_flags},
     hive::Constants,
@@ -21,6 +27,8 @@ use crate::{
 
 /// JSON rows may have any number of different keys.
 const COLUMNS_MAX: usize = 4_096;
+/// So many values of a column are searched for nested vectors.
+const SAMPLED_VALUES: u64 = 16;
 const NAME_BYTES_MAX: usize = 1_024;
 
 /// A value that a message quotes.
@@ -60,6 +68,14 @@ pub(crate) struct Column {
     pub(crate) is_untyped: bool,
     /// Present if it may be the primary key.
     pub(crate) keys: Option<Distinct>,
+    /// Whether its texts are read as vectors in any spelling, because the user says that they are.
+    is_declared_vector: bool,
+    /// Whether some of its vectors were texts.
+    pub(crate) has_vectors_as_text: bool,
+    /// The first value that gives rise to each doubt.
+    pub(crate) doubts: BTreeMap<Doubt, Example>,
+    /// Where its first values have something like a vector: a path, or nothing if the whole text is one.
+    pub(crate) vector_path: Option<String>,
 }
 
 impl Column {
@@ -79,7 +95,22 @@ impl Column {
     }
 
     fn add(&mut self, cell: &Cell<'_>, text: Option<&str>, example: &dyn Fn() -> Example) {
-        let found = kinds::of(cell);
+        let mut found = kinds::of(cell);
+        if let (Some((kind, _)), Some(text)) = (found, text)
+            && !kind.is_list()
+        {
+            let may_be_vector =
+                self.is_declared_vector || (text.starts_with('[') && suggests_vectors(&self.name));
+            if let Some(list) = may_be_vector.then(|| vector_as_json(text)).flatten() {
+                found = kinds::of(&Cell::Json(&list));
+                self.has_vectors_as_text = true;
+            } else if let Some(doubt) = Doubt::about(cell, text) {
+                self.doubts.entry(doubt).or_insert_with(example);
+            }
+            if self.vector_path.is_none() && self.values() < SAMPLED_VALUES {
+                self.vector_path = vector_path(text, kind.is_nested());
+            }
+        }
         if found.is_none() || text.is_some_and(|it| it.trim().is_empty()) {
             self.blank.get_or_insert_with(example);
         }
@@ -170,11 +201,13 @@ impl Profile {
     pub(crate) fn read(
         files: &mut Files,
         may_be_key: &dyn Fn(&str, bool) -> bool,
+        is_vector: &dyn Fn(&str) -> bool,
         observer: Observer<'_>,
     ) -> anyhow::Result<Self> {
         let (mut profile, mut numbers) = (Self::default(), HashMap::<String, usize>::new());
         for at in 0..files.groups.len() {
             let (group, mut next_report, mut total) = (&files.groups[at], 0, None);
+            let mut seen = BTreeSet::new();
             let mut visit = |position: Position, name: &str, cell: Cell<'_>| {
                 if position.row >= next_report {
                     next_report = position.row + 1_024;
@@ -201,6 +234,7 @@ impl Profile {
                     profile.columns.push(Column {
                         name: name.to_owned(),
                         keys: may_be_key(name, number == 0).then(|| Distinct::new(&files.budget)),
+                        is_declared_vector: is_vector(name),
                         ..Column::default()
                     });
                 }
@@ -211,6 +245,7 @@ impl Profile {
                 {
                     total = Some((position.row, example()));
                 }
+                seen.insert(number);
                 profile.columns[number].add(&cell, text.as_deref(), &example);
                 Ok(())
             };
@@ -219,6 +254,10 @@ impl Profile {
                 profile.total_row = Some(example);
             }
             files.groups[at].rows = rows;
+            files.groups[at].columns = seen
+                .into_iter()
+                .map(|number| profile.columns[number].name.clone())
+                .collect();
             files.groups[at].constants = constants;
             profile.rows += rows;
         }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use holdfast_client::request;
 use holdfast_client::server::{Collection, Server};
+use holdfast_proto::milvus::milvus::RenameCollectionRequest;
 use holdfast_proto::{
     field_data::{absent_column, struct_to_columns, to_column_in},
     kv::{self, pair},
@@ -12,6 +14,7 @@ use holdfast_proto::{
 };
 use holdfast_row_files::exported_schema;
 use holdfast_runtime::MemoryBudget;
+use holdfast_types::DataType;
 use holdfast_types::{CollectionSchema, Failure, Zone};
 use tokio::runtime::Handle;
 
@@ -27,6 +30,7 @@ use crate::{
     report::Observer,
     write::Writer,
 };
+use crate::{doubts, join, types, write::TEMPORARY};
 
 /// Imports files. It blocks, so call it on a thread of a runtime that may. `observer` stops it by
 /// returning a failure.
@@ -54,9 +58,13 @@ pub fn run(
     };
     let runtime = Handle::current();
     let existing = runtime.block_on(collection::find(at))?;
+    if let Some(old) = existing.as_ref().filter(|_| options.replace) {
+        return replace(at, old.id, inputs, options, budget, observer);
+    }
     observer(Stage::Reading.at(0, None))?;
     let mut files = Files {
         csv: options.csv()?,
+        arrays: None,
         groups: Group::all(inputs, options.partition.as_deref().unwrap_or_default())?,
         columns: Arc::new(
             options
@@ -114,6 +122,56 @@ pub fn run(
     Ok(report)
 }
 
+/// Imports into a new collection, which takes the name of the existing one only when it has all rows.
+fn replace(
+    at: Collection<'_>,
+    old_id: i64,
+    inputs: &[Input],
+    options: &Options,
+    budget: &Arc<MemoryBudget>,
+    observer: Observer<'_>,
+) -> anyhow::Result<Report> {
+    let runtime = Handle::current();
+    let name = format!("replacement_of_{old_id}");
+    let new = Collection { name: &name, ..at };
+    // An interrupted attempt may have had other files.
+    if !options.dry_run && runtime.block_on(collection::find(new))?.is_some() {
+        runtime.block_on(at.server.call(request!(DropCollectionRequest, new)))?;
+    }
+    let mut report = run(
+        at.server,
+        inputs,
+        &Options {
+            collection: Some(name.clone()),
+            ..options.clone()
+        },
+        budget,
+        observer,
+    )?;
+    at.name.clone_into(&mut report.plan.collection);
+    if !options.dry_run {
+        let rename = RenameCollectionRequest {
+            db_name: at.server.database.clone(),
+            old_name: name.clone(),
+            new_name: at.name.to_owned(),
+            ..Default::default()
+        };
+        runtime
+            .block_on(async {
+                at.server.call(request!(DropCollectionRequest, at)).await?;
+                at.server.call(rename).await
+            })
+            .with_context(|| {
+                format!(
+                    "the rows are in the collection {name}, which can't take the name {}",
+                    at.name
+                )
+            })?;
+    }
+    report.plan.notes.push("The earlier collection is replaced. Within the recovery window, `holdfast restore dropped` brings it back.".to_owned());
+    Ok(report)
+}
+
 struct Planned {
     plan: Plan,
     /// The schema and the properties to create the collection with, unless it exists.
@@ -144,7 +202,20 @@ fn plan(
             .any(|it| it.is_primary_key && it.name == column),
         (None, None, None) => !options.generate_key && names::key_rank(column, is_first).is_some(),
     };
-    let (profile, mut notes) = (Profile::read(files, &may_be_key, observer)?, Vec::new());
+    let is_vector = |column: &str| {
+        let field = existing.and_then(|it| {
+            it.schema
+                .field(layout::field_for(column, &it.schema, options)?)
+        });
+        let declared = options
+            .types
+            .get(column)
+            .and_then(|it| types::parse(it).ok());
+        declared.as_ref().or(field.map(|it| &it.data_type)) == Some(&DataType::FLOAT_VECTOR)
+    };
+    let mut profile = Profile::read(files, &may_be_key, &is_vector, observer)?;
+    let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
+    let is_export = exported.is_some();
     ensure!(
         profile.rows > 0 || exported.is_some(),
         "file {}: it has no rows",
@@ -185,6 +256,19 @@ fn plan(
         "--timezone: the collection exists, and has the zone {}",
         zone.name()
     );
+    if existing.is_none() && !is_export {
+        doubts::check(&profile, files, &schema, options, &mut notes)?;
+    }
+    if existing.is_none()
+        && is_export
+        && options.metric.is_none()
+        && schema
+            .fields
+            .iter()
+            .any(|it| it.data_type.is_dense_vector())
+    {
+        notes.push("An export has no indexes, so vectors are searched by COSINE. If the source had another metric, give it to --metric.".to_owned());
+    }
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
     files.columns = Arc::new(layout.changed.clone());
     let key = schema.primary();
@@ -205,7 +289,10 @@ fn plan(
         );
     }
     if key.auto_id {
-        new.properties.push(pair(GIVEN_KEYS, "true"));
+        if profile.rows > 0 {
+            new.properties
+                .extend([GIVEN_KEYS, TEMPORARY].map(|it| pair(it, "true")));
+        }
         if key_column.is_none() {
             new.properties.extend(keys::numbering(files));
         }

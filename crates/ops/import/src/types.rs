@@ -9,7 +9,7 @@ use holdfast_types::{
 use crate::{kinds::Kind, names::suggests_vectors, profile::Column};
 
 /// Shorter lists are often coordinates or scores, which a vector would round to 32 bits.
-const USUAL_DIM_MIN: usize = 8;
+pub(crate) const USUAL_DIM_MIN: usize = 8;
 const NUMBER_LISTS: [Kind; 3] = [Kind::EmptyList, Kind::Integers, Kind::Doubles];
 
 /// A type as users write it: the name in pymilvus, in lower case.
@@ -85,6 +85,9 @@ pub(crate) fn infer(
         return Ok(DataType::VarChar);
     }
     if has_vectors(column) || (needs_vectors && may_have_vectors(column)) {
+        if !suggests_vectors(name) {
+            notes.push(format!("Column {name:?} is taken for a vector, whose numbers keep about seven digits. --type '{name}=array<double>' keeps all."));
+        }
         return Ok(DataType::FLOAT_VECTOR);
     }
     if suggests_vectors(name) && column.has_only(&[Kind::Sparse]) {

@@ -36,7 +36,7 @@ const CHECKPOINT: &str = "import.checkpoint";
 /// Checkpoints of one import. Each changes the catalog.
 const CHECKPOINTS_MAX: u64 = 20;
 /// Collection property: an import has set [`GIVEN_KEYS`], and removes it at its end.
-const TEMPORARY: &str = "import.allows_keys";
+pub(crate) const TEMPORARY: &str = "import.allows_keys";
 /// A model on a CPU embeds this many texts well within the timeout of a call.
 const EMBEDDED_ROWS_MAX: u64 = 256;
 

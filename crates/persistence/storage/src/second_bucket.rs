@@ -254,6 +254,7 @@ impl SecondBucket {
             ended = Box::pin(session.follow_definitions(revision)) => ended,
             ended = Box::pin(files.run(&session)) => ended,
             ended = Box::pin(session.copy_records()) => ended,
+            () = self.progress.loss() => Err(Failure::invalid("it has lost objects, which are being copied again")),
         }
     }
 

@@ -26,6 +26,12 @@ OWN_NAMES = {"meta.redb", "wal", "objects"}
 SOCKET_NAME = "grpc@localhost"
 
 
+def _as_variable(name: str, value: object) -> tuple[str, str]:
+    """Return the environment variable for a setting. A name in capitals is a variable already."""
+    variable = name if name.isupper() else "HOLDFAST_" + name.upper().replace(".", "__")
+    return variable, str(value).lower() if isinstance(value, bool) else str(value)
+
+
 class ServerError(RuntimeError):
     """The server did not start, or has ended."""
 
@@ -40,17 +46,17 @@ class Server:
     def __init__(
         self,
         path: str | os.PathLike[str],
-        settings: Mapping[str, str] | None = None,
+        settings: Mapping[str, object] | None = None,
         *,
         unix_socket: bool = False,
     ) -> None:
-        """Choose the folder for the data, and settings by their names in the environment.
+        """Choose the folder for the data, and settings by their names in the manual or in the environment.
 
-        ``settings`` has items such as ``{"HOLDFAST_MEMORY_BUDGET": "2GiB"}``. With ``unix_socket``, clients connect
+        ``settings`` has items such as ``{"memory_budget": "2GiB"}``. With ``unix_socket``, clients connect
         through a socket in the folder, which other users of the machine cannot do.
         """
         self.path = Path(path).absolute()
-        self._settings = dict(settings or {})
+        self._settings = dict(_as_variable(name, value) for name, value in (settings or {}).items())
         self._socket = self.path / SOCKET_NAME if unix_socket else None
         self._process: subprocess.Popen[str] | None = None
         self._addresses: dict[str, str] = {}

@@ -37,7 +37,7 @@ impl Record {
             let bytes = &self.bytes[std::mem::replace(&mut begin, end)..end];
             let text = str::from_utf8(bytes).map_err(|_| {
                 io::Error::other(format!(
-                    "line {}: it is not UTF-8. Save the file with that encoding; Excel calls it \"CSV UTF-8\"",
+                    "line {}: it is not UTF-8. Save the file as UTF-8, which Excel calls \"CSV UTF-8\", or give its encoding to `holdfast import --encoding`",
                     self.line
                 ))
             })?;

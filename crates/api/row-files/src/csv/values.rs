@@ -1,5 +1,6 @@
 //! The values of a CSV file as JSON.
 
+use holdfast_types::VectorType;
 use holdfast_types::{Category, FieldSchema};
 use serde_json::Value;
 
@@ -8,6 +9,7 @@ use super::{
     records::Cell,
 };
 use crate::names::{Target, can_be_null, shown};
+use crate::spellings::{postgres_array_as_json, sparsevec_as_json, vector_as_json};
 
 /// How a file writes null.
 #[derive(Clone, Copy, Debug)]
@@ -62,12 +64,23 @@ pub(super) fn write(
         }
         Category::Timestamp | Category::Geometry => row.push_str(&Value::from(text).to_string()),
         Category::Bool => row.push_str(&Value::from(text.to_ascii_lowercase()).to_string()),
+        Category::Array if let Some(json) = postgres_array_as_json(text) => row.push_str(&json),
+        Category::Vector if let Some(json) = other_spelling(field, text) => row.push_str(&json),
         Category::Array if field.data_type.element_or_self().is_text() => {
             row.push_str(&as_typed_json(text, 1)?);
         }
         Category::Json | Category::Array | Category::Vector => row.push_str(&as_json(text)?),
     }
     Ok(())
+}
+
+/// The JSON of a vector that is not written as a list.
+fn other_spelling(field: &FieldSchema, text: &str) -> Option<String> {
+    match field.data_type.vector()? {
+        VectorType::Sparse => sparsevec_as_json(text),
+        VectorType::Float if !text.starts_with('[') => vector_as_json(text),
+        _ => None,
+    }
 }
 
 /// Refuses locale-specific number formats.

@@ -25,9 +25,7 @@ pub(crate) fn survey(
         let (mut visited, mut is_all_nested, mut has_rows) = (Ok(()), true, false);
         let read = each_member::<serde_json::Error>(row.text, |key, value| {
             is_all_nested &= value.starts_with(['[', '{']);
-            has_rows |= value
-                .strip_prefix('[')
-                .is_some_and(|it| it.trim_start().starts_with('{'));
+            has_rows |= row.is_doubtful && holds_rows(value, 3);
             if visited.is_ok() {
                 let cell = source
                     .field_for(&key)
@@ -47,10 +45,25 @@ pub(crate) fn survey(
     })?;
     match is_wrapper {
         true => Err(Failure::invalid(format!(
-            "file {name}: it is one object that holds columns or rows. {LAYOUTS}. If it is a single row, end its name with .jsonl"
+            "file {name}: it is one object that holds columns or rows. {LAYOUTS}. `holdfast import --rows PATH` names the rows in an object. If it is a single row, end its name with .jsonl"
         ))),
         false => Ok(rows),
     }
+}
+
+/// Whether a value is a list of objects or of lists, or has one at most `depth` objects down. Two objects
+/// beside each other that have lists count too, because rows may be kept by their keys.
+fn holds_rows(value: &str, depth: u32) -> bool {
+    if let Some(items) = value.strip_prefix('[') {
+        return items.trim_start().starts_with(['{', '[']);
+    }
+    let (mut is_found, mut objects) = (false, 0);
+    let look = |_, member: &str| {
+        is_found |= holds_rows(member, depth - 1);
+        objects += usize::from(member.starts_with('{') && member.contains('['));
+        Ok(())
+    };
+    depth > 0 && each_member::<serde_json::Error>(value, look).is_ok() && (is_found || objects > 1)
 }
 
 /// A row with the keys of [`Source::with_columns`]. What is no object stays as it is.
@@ -72,6 +85,13 @@ pub(super) fn for_fields<'r>(
             let comma = if text.len() > 1 { "," } else { "" };
             let is_string = schema.field(field).is_some_and(is_json) && is_plain_string(value);
             let encoded = is_string.then(|| Value::from(value).to_string());
+            let is_vector = schema
+                .field(field)
+                .is_some_and(|it| it.data_type == DataType::FLOAT_VECTOR);
+            let encoded = match is_vector && value.starts_with('"') {
+                true => crate::vector_as_json(&plain(value)?),
+                false => encoded,
+            };
             let value = encoded.as_deref().unwrap_or(value);
             text.extend([comma, &Value::from(field).to_string(), ":", value]);
         }

@@ -54,7 +54,9 @@ pub(super) fn cell<'a>(
         }
         _ => {
             json.clear();
-            as_json::write(json, values, row, Nulls::Kept)?;
+            as_json::write(json, values, row, Nulls::Kept).map_err(|problem| {
+                format!("{problem}. To do without the column, give it to --exclude")
+            })?;
             Cell::Json(str::from_utf8(json).map_err(|error| error.to_string())?)
         }
     })

@@ -149,18 +149,22 @@ export function planTable(plan, choices, onChange) {
     wired(input({ type: "radio", name: "key", checked: key }), `${name} is the key`, () =>
       Object.assign(choices, { key: column ?? undefined, generate_key: column === null }),
     );
+  /** @type {Record<"text" | "embed", Set<string>>} */
+  const ticked = { text: new Set(), embed: new Set() };
   /** @type {(list: "text" | "embed", by: string, ending: string) => (field: Planned) => Child} */
   const searched = (list, by, ending) => {
     // The server may have chosen a column by itself, which stays when another is added.
     const has = (/** @type {Planned} */ { name }) =>
       plan.fields.some((it) => it.column === null && it.name === name + ending);
     const chosen = new Set([...choices[list], ...plan.fields.filter(has).flatMap((it) => it.column ?? [])]);
+    ticked[list] = chosen;
     return ({ column, type }) =>
       column !== null &&
       /^(varchar|text)/.test(type) &&
       wired(input({ type: "checkbox", checked: chosen.has(column) }), `Search ${column} by ${by}`, (box) => {
         chosen[box.checked ? "add" : "delete"](column);
-        choices[list] = [...chosen].filter((it) => !choices.exclude.includes(it));
+        choices.text = [...ticked.text].filter((it) => !choices.exclude.includes(it));
+        choices.embed = [...ticked.embed].filter((it) => !choices.exclude.includes(it));
       });
   };
   const generateKey = () => {

@@ -56,19 +56,16 @@ impl RestoreService {
             return Ok(());
         }
         let inspection = async {
-            let Some(store) = second.store().await? else {
-                return Err(Failure::new(
-                    Code::Unavailable,
-                    "it no longer names this server, as if it had been emptied: run `holdfast store scrub --repair`",
-                ));
-            };
-            match Mirror::new(store).read().await? {
-                Some(_) => Ok(()),
-                None => Err(Failure::new(
-                    Code::Corrupt,
-                    "it has lost its copy of the catalog: run `holdfast store scrub --repair`",
-                )),
+            if let Some(store) = second.store().await?
+                && Mirror::new(store).read().await?.is_some()
+            {
+                return Ok(());
             }
+            second.report_loss();
+            Err(Failure::new(
+                Code::Unavailable,
+                "it was emptied, or a server was bootstrapped from it; an emptied one is being filled again",
+            ))
         };
         self.inspections
             .run(Inspected::SecondBucket, Box::pin(inspection))

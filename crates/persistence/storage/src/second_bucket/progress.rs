@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Dura
 use holdfast_types::{ChannelId, Failure};
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use super::claim;
 use crate::Store;
@@ -66,6 +69,7 @@ pub struct Status {
 pub struct Progress {
     lanes: Arc<Mutex<Option<BTreeMap<Lane, Backlog>>>>,
     claimed: Arc<Mutex<Option<Claimed>>>,
+    loss: Arc<Notify>,
 }
 
 /// A second bucket, and the cluster that has claimed it.
@@ -108,6 +112,16 @@ impl Progress {
             .lock()
             .as_ref()
             .is_some_and(|lanes| !lanes.contains_key(&Lane::Opening))
+    }
+
+    /// Reports that the second bucket has lost objects. The copier then lists it again, and copies what is missing.
+    pub fn report_loss(&self) {
+        self.loss.notify_waiters();
+    }
+
+    /// Waits for the next call of [`Self::report_loss`].
+    pub(super) async fn loss(&self) {
+        self.loss.notified().await;
     }
 
     pub(super) fn note_claim(&self, store: &Arc<Store>, cluster: &str) {

@@ -1,0 +1,239 @@
+//! Temporary copies of local files, in the formats that the readers know. They are written to `TMPDIR`.
+
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write},
+    path::Path,
+    sync::Arc,
+};
+
+use anyhow::{Context, bail, ensure};
+use arrow_array::RecordBatchReader;
+use arrow_ipc::reader::{FileReader, StreamReader};
+use encoding_rs::{DecoderResult, Encoding};
+use holdfast_row_files::Form;
+use holdfast_types::limits::MAX_DIM;
+use parquet::arrow::ArrowWriter;
+use tempfile::NamedTempFile;
+
+use crate::{files::LocalFile, reshape};
+
+/// A Parquet copy ends a row group at this size, which bounds its memory.
+const ROW_GROUP_BYTES: usize = 64 << 20;
+
+/// How local text files are changed before they are read.
+#[derive(Clone, Debug, Default)]
+pub struct Conversions {
+    /// The encoding of text files, such as `latin1`.
+    pub encoding: Option<String>,
+    /// The path of the rows within each JSON value, such as `hits.hits`.
+    pub rows: Option<String>,
+    /// Further columns, each with the path of its values within a JSON row.
+    pub columns: Vec<(String, String)>,
+}
+
+/// Whether a file of this name can be imported, as it is or through a copy.
+pub(crate) fn is_readable(name: &str) -> bool {
+    Form::of(name).is_ok() || ["arrow", "npz", "fvecs", "bvecs"].contains(&&*extension(name))
+}
+
+fn extension(name: &str) -> String {
+    Path::new(name)
+        .extension()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .to_lowercase()
+}
+
+impl Conversions {
+    /// The files that stand for one file.
+    pub(crate) fn apply(&self, mut file: LocalFile) -> anyhow::Result<Vec<LocalFile>> {
+        let form = Form::of(&file.name).ok();
+        let reshapes = self.rows.is_some() || !self.columns.is_empty();
+        let is_json = matches!(form, Some(Form::Json | Form::JsonLines));
+        ensure!(
+            is_json || !reshapes,
+            "--rows and --column are for JSON files"
+        );
+        match &*extension(&file.name) {
+            "arrow" => file = copy(&file, ".parquet", arrow_to_parquet)?,
+            "fvecs" => {
+                file = copy(&file, "/vector.npy", |from, to| {
+                    vectors_to_numpy(from, to, 4)
+                })?;
+            }
+            "bvecs" => {
+                file = copy(&file, "/vector.npy", |from, to| {
+                    vectors_to_numpy(from, to, 1)
+                })?;
+            }
+            "npz" => return unpack(&file),
+            "gz" | "gzip" | "zst" | "zstd" if reshapes || self.encoding.is_some() => {
+                bail!("decompress it for --rows, --column or --encoding")
+            }
+            _ => {}
+        }
+        if let Some(label) = self
+            .encoding
+            .as_ref()
+            .filter(|_| is_json || form == Some(Form::Csv))
+        {
+            let encoding = Encoding::for_label_no_replacement(label.replace("latin-", "latin").as_bytes()).with_context(|| format!("--encoding: {label:?} is not a name such as latin1, windows-1250, shift_jis or gbk"))?;
+            file = copy(&file, "", |from, to| to_utf8(from, to, encoding))?;
+        }
+        if reshapes {
+            file = copy(&file, "/rows.jsonl", |from, to| {
+                reshape::write_rows(from, to, self)
+            })?;
+        }
+        Ok(vec![file])
+    }
+}
+
+type Output<'f> = BufWriter<&'f File>;
+
+/// The readers choose a format by the name of a file, so that of the copy gets a `suffix`.
+fn copy(
+    file: &LocalFile,
+    suffix: &str,
+    write: impl FnOnce(File, &mut Output<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<LocalFile> {
+    let temporary = NamedTempFile::new().context("cannot create a temporary file: set TMPDIR")?;
+    let mut output = BufWriter::new(temporary.as_file());
+    write(File::open(&file.path)?, &mut output)?;
+    output.flush()?;
+    drop(output);
+    Ok(LocalFile {
+        name: format!("{}{suffix}", file.name),
+        path: temporary.path().to_owned(),
+        constants: file.constants.clone(),
+        _copy: Some(Arc::new(temporary.into_temp_path())),
+    })
+}
+
+fn to_utf8(from: File, to: &mut Output<'_>, encoding: &'static Encoding) -> anyhow::Result<()> {
+    let mut from = BufReader::new(from);
+    let mut decoder = encoding.new_decoder();
+    let mut text = vec![0; 32 << 10];
+    loop {
+        let bytes = from.fill_buf()?;
+        let is_last = bytes.is_empty();
+        let (result, read, written) =
+            decoder.decode_to_utf8_without_replacement(bytes, &mut text, is_last);
+        from.consume(read);
+        to.write_all(&text[..written])?;
+        match result {
+            DecoderResult::Malformed(..) => bail!(
+                "it is not {} near byte {}: correct --encoding",
+                encoding.name(),
+                from.stream_position()?
+            ),
+            DecoderResult::InputEmpty if is_last => return Ok(()),
+            DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
+        }
+    }
+}
+
+fn arrow_to_parquet(from: File, to: &mut Output<'_>) -> anyhow::Result<()> {
+    let mut from = BufReader::new(from);
+    let batches: Box<dyn RecordBatchReader> = match from.fill_buf()?.starts_with(b"ARROW1") {
+        true => Box::new(FileReader::try_new(from, None)?),
+        false => Box::new(StreamReader::try_new(from, None)?),
+    };
+    let mut writer = ArrowWriter::try_new(to, batches.schema(), None)?;
+    for batch in batches {
+        writer.write(&batch?)?;
+        if writer.in_progress_size() > ROW_GROUP_BYTES {
+            writer.flush()?;
+        }
+    }
+    writer.close()?;
+    Ok(())
+}
+
+/// Each vector of these formats is its dimension, and then floats or single bytes.
+fn vectors_to_numpy(
+    mut from: File,
+    to: &mut Output<'_>,
+    element_bytes: usize,
+) -> anyhow::Result<()> {
+    let mut head = [0; 4];
+    from.read_exact(&mut head).context("it has no vector")?;
+    from.rewind()?;
+    let dim = u32::from_le_bytes(head);
+    ensure!(
+        (1..=MAX_DIM).contains(&dim),
+        "it begins with {dim}, which is no dimension"
+    );
+    let mut record = vec![0; head.len() + dim as usize * element_bytes];
+    let bytes = from.metadata()?.len();
+    ensure!(
+        bytes % record.len() as u64 == 0,
+        "it ends within a vector of {dim} dimensions"
+    );
+    let rows = bytes / record.len() as u64;
+    let header =
+        format!("{{'descr': '<f4', 'fortran_order': False, 'shape': ({rows}, {dim}), }}\n");
+    to.write_all(
+        &[
+            &b"\x93NUMPY\x01\x00"[..],
+            &u16::try_from(header.len())?.to_le_bytes(),
+            header.as_bytes(),
+        ]
+        .concat(),
+    )?;
+    let mut from = BufReader::new(from);
+    for row in 0..rows {
+        from.read_exact(&mut record)?;
+        let elements = record
+            .strip_prefix(&head)
+            .with_context(|| format!("vector {row} has another dimension than the first, {dim}"))?;
+        match element_bytes {
+            1 => elements
+                .iter()
+                .try_for_each(|byte| to.write_all(&f32::from(*byte).to_le_bytes()))?,
+            _ => to.write_all(elements)?,
+        }
+    }
+    Ok(())
+}
+
+/// The arrays in a NumPy archive.
+fn unpack(file: &LocalFile) -> anyhow::Result<Vec<LocalFile>> {
+    let mut archive = zip::ZipArchive::new(File::open(&file.path)?)?;
+    let mut arrays = Vec::new();
+    for number in 0..archive.len() {
+        let mut member = archive.by_index(number)?;
+        let suffix = format!("/{}", member.name());
+        arrays.push(copy(file, &suffix, |_, to| {
+            Ok(io::copy(&mut member, to).map(drop)?)
+        })?);
+    }
+    Ok(arrays)
+}
+
+/// Makes `vectors-0.npy`, `vectors-1.npy` and so on batches of one column, in the order of their numbers.
+/// Each would otherwise be a column of its own. Returns a note if there are any.
+pub(crate) fn name_batches(files: &mut [LocalFile]) -> Option<String> {
+    let parts = |file: &LocalFile| {
+        let (stem, number) = file.name.strip_suffix(".npy")?.rsplit_once(['-', '_'])?;
+        Some((stem.to_owned(), number.parse::<u64>().ok()?))
+    };
+    let mut arrays = files
+        .iter()
+        .filter(|it| Form::of(&it.name) == Ok(Form::NumPy))
+        .map(parts)
+        .peekable();
+    let (stem, _) = arrays.next()??;
+    if arrays.peek().is_none() || !arrays.all(|it| it.is_some_and(|(other, _)| other == stem)) {
+        return None;
+    }
+    let column = stem.rsplit('/').next()?;
+    files.sort_by_key(parts);
+    for file in files.iter_mut().filter(|it| parts(it).is_some()) {
+        file.name += &format!("/{column}.npy");
+    }
+    Some(format!(
+        "The numbered NumPy files are batches of rows of the column {column:?}. If each is a column, give them names without numbers."
+    ))
+}

@@ -1,0 +1,41 @@
+"""Commands of `holdfast` against the shared server, and files for them to import."""
+
+import json
+
+import pytest
+from server import run_holdfast
+
+
+class Shell:
+    """Runs commands against a server."""
+
+    def __init__(self, server):
+        self.server = server
+
+    def text(self, *words, code=0):
+        done = run_holdfast(*map(str, words), "--server", self.server.grpc_address, timeout=120)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stderr if code else done.stdout
+
+    def __call__(self, *words):
+        return json.loads(self.text(*words, "--json"))
+
+    def refused(self, *words):
+        return self.text(*words, code=1)
+
+
+@pytest.fixture
+def shell(server):
+    return Shell(server)
+
+
+@pytest.fixture
+def write(tmp_path, name):
+    """Writes a file that is named after the collection of the test."""
+
+    def write(text, ending="csv"):
+        file = tmp_path / f"{name}.{ending}"
+        file.write_text(text)
+        return file
+
+    return write
