@@ -21,6 +21,13 @@ vault_keys() {
     e2e tests/e2e/external/test_vault.py
 }
 
+# The recipes for moving in, with the real programs.
+other_stores() {
+    local PATH=$target/stores/bin:$PATH
+    from_conda stores initdb pgvector postgresql || return 1
+    e2e tests/e2e/external/test_moving_in.py
+}
+
 # Needs Rust's standard library for that target.
 arm_kernels() {
     local arm=CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU
@@ -42,7 +49,7 @@ encrypted() {
         tests/e2e/*/test_{backups,branches,moments,restores,second_bucket,window}*.py
 }
 
-release_parts=(e2e encrypted sdk vault cluster simulation moments log drills regions upgrade copy limits index arm helm package soak)
+release_parts=(e2e encrypted sdk vault stores cluster simulation moments log drills regions upgrade copy limits index arm helm package soak)
 
 release_part() {
     case $1 in
@@ -52,6 +59,7 @@ release_part() {
             step encrypted-drills "$bin/holdfast-drill" run recovery --encrypted --json "$target/encrypted-drills.json"
             ;;
         sdk) step sdk rust_sdk ;;
+        stores) step stores other_stores ;;
         vault) step vault vault_keys ;;
         cluster)
             # The other tests would wait behind the large index for the cluster's only worker.

@@ -32,6 +32,11 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+/// All commands, with their examples.
+pub(crate) fn command() -> clap::Command {
+    help::with_examples(Cli::command(), "")
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a single server: all roles in this process, and nothing else to install.
@@ -288,7 +293,7 @@ pub(crate) fn completions(shell: clap_complete::Shell) -> anyhow::Result<String>
 
 /// Writes `holdfast.1`, and a page for each command below it.
 pub(crate) fn write_man_pages(dir: &Path) -> anyhow::Result<()> {
-    clap_mangen::generate_to(Cli::command(), dir)
+    clap_mangen::generate_to(command(), dir)
         .with_context(|| format!("cannot write manual pages to {}", dir.display()))
 }
 

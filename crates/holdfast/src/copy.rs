@@ -23,6 +23,9 @@ pub(crate) struct CopyFlags {
     /// Leave out this field. Can be given several times.
     #[arg(long, value_name = "COLLECTION.FIELD")]
     skip_field: Vec<String>,
+    /// Give a text field this analyzer instead of its own. Can be given several times.
+    #[arg(long, value_name = "COLLECTION.FIELD=JSON", value_parser = crate::import::parse_setting)]
+    analyzer: Vec<(String, String)>,
     /// Load collections that are not loaded in the source, one at a time, and release them again.
     #[arg(long)]
     load: bool,
@@ -65,6 +68,7 @@ pub(crate) async fn run(
         databases: flags.database,
         collections: flags.collection,
         skipped_fields: flags.skip_field,
+        analyzers: flags.analyzer,
         load: flags.load,
         update: flags.update,
     };

@@ -50,17 +50,20 @@ pub(crate) struct ImportFlags {
     /// Search this column by keywords, with BM25. Can be given several times.
     #[arg(long, value_name = "COLUMN")]
     text: Vec<String>,
-    /// The analyzer for keywords, such as english or chinese.
+    /// The analyzer for keywords, such as standard or chinese. By default, one for the language of the text.
     #[arg(long, value_name = "NAME|JSON")]
     analyzer: Option<String>,
-    /// Search this column by meaning, with vectors from the server's model server.
+    /// Search this column by meaning, with vectors that the server computes.
     #[arg(long, value_name = "COLUMN")]
     embed: Vec<String>,
     /// The embedding model, if the model server has several.
     #[arg(long, value_name = "NAME", requires = "embed")]
     model: Option<String>,
-    /// The model server, if the server's settings name both.
-    #[arg(long, value_parser = ["openai", "tei"], requires = "embed")]
+    /// A parameter of the embedding function, such as truncate=true. Can be given several times.
+    #[arg(long = "model-param", value_name = "NAME=VALUE", value_parser = parse_setting, requires = "embed")]
+    model_params: Vec<(String, String)>,
+    /// Where the model runs. By default, the first of these that the server has.
+    #[arg(long, value_parser = ["openai", "tei", "local"], requires = "embed")]
     model_server: Option<String>,
     /// The primary key. Of rows with the same key, the last one is kept.
     #[arg(long, value_name = "COLUMN")]
@@ -91,6 +94,13 @@ pub(crate) struct ImportFlags {
     timezone: Option<String>,
 }
 
+/// Splits a name from a value that may have `=` in it.
+pub(crate) fn parse_setting(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("it has no =")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Splits a column, which may have `=` in its name, from a value.
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     let (column, value) = text.rsplit_once('=').ok_or("it has no =")?;
     Ok((column.to_owned(), value.to_owned()))
@@ -129,6 +139,7 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         embed: flags.embed,
         model_server: flags.model_server,
         model: flags.model,
+        model_params: flags.model_params.into_iter().collect(),
         types: flags.types.into_iter().collect(),
         rename: flags.rename.into_iter().collect(),
         exclude: flags.exclude,
@@ -146,9 +157,13 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
             Event::Progress { stage, rows, total } => {
                 if current.replace(Some(stage)) != Some(stage) {
                     bar.set_style(style(stage));
-                    bar.set_length(total.unwrap_or(0));
+                    bar.update(|it| {
+                        it.set_pos(0);
+                        it.set_len(total.unwrap_or(0));
+                    });
                     bar.reset();
                 }
+                bar.set_length(total.unwrap_or(0));
                 bar.set_position(rows);
             }
             Event::Plan(_) if as_json => {}
@@ -174,6 +189,9 @@ fn style(stage: Stage) -> ProgressStyle {
     let template = match stage {
         Stage::Reading => "reading {spinner} {human_pos} rows".to_owned(),
         Stage::Checking => format!("checking {BAR}"),
+        Stage::Downloading => {
+            "downloading the model {wide_bar} {bytes} of {total_bytes}".to_owned()
+        }
         Stage::Loading => "loading the collection {spinner}".to_owned(),
         Stage::Writing => format!("writing {BAR}"),
     };

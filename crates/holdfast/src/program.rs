@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use anyhow::Context;
-use clap::Parser;
+use clap::FromArgMatches;
 use futures::future;
 use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
@@ -15,7 +15,8 @@ use crate::{
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.
 pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
-    let cli = match cli::Cli::try_parse_from(arguments) {
+    let matches = cli::command().try_get_matches_from(arguments);
+    let cli = match matches.and_then(|it| cli::Cli::from_arg_matches(&it)) {
         Ok(cli) => cli,
         // Also `--help` and `--version`.
         Err(usage) => {

@@ -14,7 +14,7 @@ use holdfast_coordinator::CoordinatorService;
 use holdfast_keys::{KeyService, encrypt_new_server};
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_meta::{Catalog, Channels, MetaStore, claim_from};
-use holdfast_models::ModelServers;
+use holdfast_models::{LocalModels, ModelServers};
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker, replica::Replicas};
 use holdfast_node_rpc::Services;
 use holdfast_process::http::Endpoints;
@@ -344,12 +344,12 @@ impl Process<'_> {
                 coordinator: Arc::clone(&coordinator),
                 streams: Arc::clone(&nodes.streams),
                 queries: nodes.queries,
+                models: model_servers(config, &pool, &budget)?,
                 clock,
                 pool,
                 budget,
                 gate: Arc::clone(&self.gate),
                 audit: self.audit.clone(),
-                models: model_servers(&config.models)?,
                 files: config.locations().import_files(&config.import),
             },
         )
@@ -507,14 +507,22 @@ fn alone(config: &Config) -> Members {
 }
 
 /// The clients of the model servers, with their keys from the environment.
-fn model_servers(options: &holdfast_models::Options) -> anyhow::Result<Arc<ModelServers>> {
+fn model_servers(
+    config: &Config,
+    pool: &Arc<CpuPool>,
+    budget: &Arc<MemoryBudget>,
+) -> anyhow::Result<Arc<ModelServers>> {
     #[expect(
         clippy::disallowed_methods,
         reason = "keys are no settings, because commands show those"
     )]
     let variable = |name: &str| std::env::var(name).ok();
-    let servers = ModelServers::new(options, variable);
+    let servers = ModelServers::new(&config.models, variable);
+    let local = LocalModels::new(&config.models, &config.data_dir, pool, budget);
     Ok(Arc::new(
-        servers.map_err(anyhow::Error::msg).context("models")?,
+        servers
+            .map_err(anyhow::Error::msg)
+            .context("models")?
+            .with_local(local),
     ))
 }

@@ -2,10 +2,8 @@
 //!
 //! | module         | responsibility                                              |
 //! |----------------|-------------------------------------------------------------|
-//! | `log_node`     | starts and serves the log-node role                         |
 //! | [`membership`] | opens the stores for all other roles, joins and leaves      |
 
-mod log_node;
 pub(crate) mod membership;
 
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
@@ -14,6 +12,7 @@ use anyhow::Context;
 use holdfast_admin::requirements::{log_node_problems, restart_blockers};
 use holdfast_members::{Member, Registration, occupant::take_name};
 use holdfast_node_rpc as rpc;
+use holdfast_process::log_node;
 use holdfast_process::{
     audit::Audit,
     http::{Endpoints, Readiness},
@@ -157,6 +156,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
             let address = advertised(&config.log_node_advertised, Some(&listener))?;
             let store = Arc::clone(&etcd);
             let place = log_node::Place {
+                version: crate::VERSION,
                 advertised: &address,
                 listener: &listener,
                 connector: &transport.connector,

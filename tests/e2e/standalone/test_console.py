@@ -14,6 +14,7 @@ from browser import button, confirm, enter, field, link, log_in, new_page, run_c
 from playwright.sync_api import expect
 from pymilvus import DataType, MilvusClient
 from server import Server, wait_until
+from shell import Shell
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -262,6 +263,25 @@ def test_downloaded_csv_keeps_text_as_text(page, open_server, tmp_path):
             {"id": f"'{LARGE + i}", "'=text": text, "n": str(-i), "more": f'{{"big":{LARGE}}}'}
             for i, text in enumerate([f"'{text}" for text in guarded] + plain)
         ]
+
+
+def test_an_inserted_row_is_found_by_a_hybrid_search_with_its_words_marked(page, open_server, tmp_path):
+    books(open_server, "passages").close()
+    (file := tmp_path / "pets.csv").write_text("title,body\ncats,they sleep\ndogs,they bark\n")
+    Shell(open_server)("import", file, "--collection", "passages.pets", "--text", "title", "--text", "body")
+    page.goto(f"{open_server.http}/ui/#/collection?db=passages&name=pets")
+    button(page, "Insert a row").click()
+    passage = f"{HTML} {'and so on ' * 30}away from Cats at night"
+    field(page, "title").fill("mice")
+    field(page, "body").fill(passage)
+    confirm(page, "Insert")
+    expect(button(page, "Insert a row")).to_be_visible()
+    expect(page.get_by_role("cell", name="mice")).to_be_visible()
+    page.goto(f"{open_server.http}/ui/#/collection?db=passages&name=pets&tab=search")
+    field(page, "Search for").fill("cats")
+    button(page, "Search").click()
+    expect(page.locator("mark")).to_have_text(["cats", "Cats"])
+    expect(page.locator("td.passage").last).to_have_text(passage)
 
 
 def test_an_edit_changes_nothing_else(page, open_server):

@@ -219,11 +219,12 @@ def test_an_upload_acts_as_its_caller(start_server):
         assert upload(faq, dry_run=True)["done"]["rows"] == 10
         assert client.list_collections() == []
         assert upload(faq, text=["answer"])["done"]["written"] == 10
-        assert upload(faq, app)["done"]["exists"]
+        # A user who may only insert can't choose keys, and so can't replace rows.
+        assert "the server has generated the keys" in upload(faq, app)["done"]["notes"][-1]
         assert "line 2" in upload(b"question,answer\na,b,c\n")["failed"]["message"]
         client.alter_database_properties("default", {"database.force.deny.writing": "true"})
         assert upload(b"question,answer\na,b\n")["failed"]["code"] == "quota_exceeded"
-        assert client.query("faq", output_fields=["count(*)"], consistency_level="Strong")[0]["count(*)"] == 10
+        assert client.query("faq", output_fields=["count(*)"], consistency_level="Strong")[0]["count(*)"] == 20
 
 
 def test_help_has_groups():

@@ -122,3 +122,18 @@ def test_another_encoding_a_replacement_and_a_drop(shell, write, name, client):
     assert column(shell, name, "city") == ["Bern"]
     shell("drop", name)
     assert "collection" in shell.refused("drop", name)
+
+
+@pytest.mark.parametrize("values", [[{"bytes": b"\xff"}], ["word", ["a list"]]])
+def test_the_refusal_of_a_column_names_the_flag_that_leaves_it_out(shell, tmp_path, name, values):
+    for number, value in enumerate(values):
+        pq.write_table(pa.table({"emb": VECTORS[:1], "odd": [value]}), tmp_path / f"{number}.parquet")
+    assert "--exclude" in shell.refused("import", tmp_path, "--collection", name)
+    assert shell("import", tmp_path, "--collection", name, "--exclude", "odd")["written"] == len(values)
+
+
+@pytest.mark.parametrize("odd", [None, "n/a"])
+def test_a_damaged_vector_does_not_turn_its_column_into_json(shell, write, odd):
+    file = write(json.dumps([{"embedding": [odd, 1.5]}, {"embedding": [0.5, 1.5]}]), "json")
+    assert "--type embedding=json" in shell.refused("import", file)
+    assert shell("import", file, "--type", "embedding=json")["written"] == 2

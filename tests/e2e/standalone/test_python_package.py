@@ -126,7 +126,7 @@ def test_folders_of_other_programs_and_failed_starts_are_reported(holdfast, tmp_
 
 
 def test_the_password_that_the_server_makes_for_root_is_shown(holdfast, tmp_path, capsys):
-    with holdfast.Server(tmp_path / "data", settings={"HOLDFAST_AUTH__ENABLED": "true"}) as server:
+    with holdfast.Server(tmp_path / "data", settings={"auth.enabled": True}) as server:
         shown = capsys.readouterr().err
         password = shown.split("with the password ")[1].split(".")[0]
         assert MilvusClient(server.uri, token=f"root:{password}").list_collections() == []

@@ -54,7 +54,7 @@ def test_status_shows_a_standalone_server(server, client, new_name):
     name = new_name()
     client.create_collection(name, dimension=2)
     nowhere, address = f"http://127.0.0.1:{free_port()}", f"127.0.0.1:{server.http_port}"
-    done = run_holdfast("ctl", "--etcd", nowhere, "--http-address", address, "--json", "status", timeout=60)
+    done = run_holdfast("ctl", "--http-address", address, "--json", "status", "--etcd", nowhere, timeout=60)
     assert done.returncode == 0, done.stderr
     status = json.loads(done.stdout)
     assert [(node["roles"], node["state"]) for node in status["nodes"]] == [(["standalone"], "ok")]

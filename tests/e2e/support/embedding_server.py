@@ -28,7 +28,9 @@ class ModelServer(BaseHTTPRequestHandler):
             answer = {"data": [{"index": i, "embedding": v} for i, v in enumerate(vectors)][::-1]}
             # Gemini omits an index of 0.
             del answer["data"][-1]["index"]
-        self.send_response(503 if self.server.busy else 200)
+        if refusal := self.server.refuses(texts):
+            answer = {"error": refusal}
+        self.send_response(503 if self.server.busy else 400 if refusal else 200)
         self.end_headers()
         self.wfile.write(json.dumps(answer).encode())
 
@@ -40,6 +42,7 @@ class ModelServer(BaseHTTPRequestHandler):
 def models():
     with ThreadingHTTPServer(("127.0.0.1", 0), ModelServer) as server:
         server.seen, server.busy = [], False
+        server.refuses = lambda _texts: None
         server.url = f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server

@@ -2,6 +2,8 @@
 
 use holdfast_types::{Code, Failure};
 
+use crate::local::Choice;
+
 /// A model that turns texts into vectors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EmbeddingModel {
@@ -35,6 +37,12 @@ pub(crate) enum Protocol {
         /// The end at which they are truncated.
         direction: Option<String>,
     },
+    /// No server: the model runs in this process.
+    Local {
+        choice: Choice,
+        stored_prompt: String,
+        query_prompt: String,
+    },
 }
 
 /// What the vectors are for. Some models need to know.
@@ -48,6 +56,8 @@ pub enum Purpose {
 
 /// Maximum number of texts in a call that a client can ask for.
 const BATCH_MAX: usize = 1_024;
+/// The working memory of a local model for one text.
+const RUN_BYTES: u64 = 16 << 20;
 /// Maximum length of a prompt, which is sent with every text.
 const PROMPT_BYTES_MAX: usize = 4_096;
 /// Parameters that tell Milvus which of its keys to use.
@@ -89,16 +99,22 @@ impl EmbeddingModel {
                 (protocol, 128)
             }
             "tei" => (tei(&mut take)?, 32),
+            "local" if endpoint.is_some() => {
+                return Err(Failure::invalid(
+                    "endpoint: the provider local does not have it",
+                ));
+            }
+            "local" => (local(&mut take)?, 16),
             "" => {
                 return Err(Failure::invalid(
-                    "provider: a TextEmbedding function needs it, \"openai\" or \"tei\"",
+                    "provider: a TextEmbedding function needs it, \"local\", \"openai\" or \"tei\"",
                 ));
             }
             other => {
                 return Err(Failure::new(
                     Code::Unsupported,
                     format!(
-                        "provider: {other:?} is not built, only openai (and servers that speak its protocol) and tei"
+                        "provider: {other:?} is not built, only openai (and servers that speak its protocol), tei and local"
                     ),
                 ));
             }
@@ -131,7 +147,12 @@ impl EmbeddingModel {
         const COPIES: usize = 2;
         let prompt = self.prompt_bytes();
         let at_once = texts.min(self.batch_max * CALLS_MAX);
+        let runs = match self.protocol {
+            Protocol::Local { .. } => at_once.div_ceil(self.batch_max) as u64,
+            Protocol::OpenAi { .. } | Protocol::Tei { .. } => 0,
+        };
         (at_once as u64).saturating_mul((self.dim * NUMBER + prompt * COPIES) as u64)
+            + runs * RUN_BYTES
     }
 
     /// Maximum length of the prefix of each text.
@@ -139,6 +160,11 @@ impl EmbeddingModel {
         match &self.protocol {
             Protocol::OpenAi { .. } => 0,
             Protocol::Tei {
+                stored_prompt,
+                query_prompt,
+                ..
+            }
+            | Protocol::Local {
                 stored_prompt,
                 query_prompt,
                 ..
@@ -172,13 +198,43 @@ fn batch(text: &str) -> Result<usize, Failure> {
     })
 }
 
+fn boolean(
+    take: &mut impl FnMut(&str) -> Option<String>,
+    key: &str,
+) -> Result<Option<bool>, Failure> {
+    let text = take(key).map(|text| text.trim().to_ascii_lowercase());
+    text.map(|text| {
+        text.parse()
+            .map_err(|_| Failure::invalid(format!("{key}: {text:?} is neither true nor false")))
+    })
+    .transpose()
+}
+
+fn prompt(take: &mut impl FnMut(&str) -> Option<String>, key: &str) -> Result<String, Failure> {
+    let text = take(key).unwrap_or_default();
+    if text.len() > PROMPT_BYTES_MAX {
+        return Err(Failure::invalid(format!(
+            "{key}: it has {} bytes, at most {PROMPT_BYTES_MAX} are allowed",
+            text.len()
+        )));
+    }
+    Ok(text)
+}
+
+fn local(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failure> {
+    Ok(Protocol::Local {
+        choice: Choice {
+            name: take("model_name"),
+            hash: take("model_hash"),
+            waits: boolean(take, "wait")?.unwrap_or(true),
+        },
+        stored_prompt: prompt(take, "ingestion_prompt")?,
+        query_prompt: prompt(take, "search_prompt")?,
+    })
+}
+
 fn tei(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failure> {
-    let truncate = match take("truncate").map(|text| text.trim().to_ascii_lowercase()) {
-        None => false,
-        Some(text) => text.parse().map_err(|_| {
-            Failure::invalid(format!("truncate: {text:?} is neither true nor false"))
-        })?,
-    };
+    let truncate = boolean(take, "truncate")?.unwrap_or(false);
     let direction = take("truncation_direction");
     if let Some(other) = direction
         .as_ref()
@@ -188,19 +244,10 @@ fn tei(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failur
             "truncation_direction: {other:?} is neither \"Left\" nor \"Right\""
         )));
     }
-    let mut prompt = |key: &str| {
-        let text = take(key).unwrap_or_default();
-        match text.len() > PROMPT_BYTES_MAX {
-            true => Err(Failure::invalid(format!(
-                "{key}: it has {} bytes, at most {PROMPT_BYTES_MAX} are allowed",
-                text.len()
-            ))),
-            false => Ok(text),
-        }
-    };
+
     Ok(Protocol::Tei {
-        stored_prompt: prompt("ingestion_prompt")?,
-        query_prompt: prompt("search_prompt")?,
+        stored_prompt: prompt(take, "ingestion_prompt")?,
+        query_prompt: prompt(take, "search_prompt")?,
         truncate,
         direction,
     })

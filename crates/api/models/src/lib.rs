@@ -1,7 +1,7 @@
 //! Calls model servers over HTTP: they turn texts into vectors, and score the relevance of texts to
-//! a query.
+//! a query. Small embedding models also run in this process.
 //!
-//! Only the addresses in the settings are called: redirects are not followed, proxies of the
+//! Only the model servers in the settings are called: redirects are not followed, proxies of the
 //! environment are not used, and nothing that a client sends can change an address. Keys come from the
 //! environment, and no message or log line shows them.
 //!
@@ -9,6 +9,7 @@
 //! |--------------|------------------------------------------|
 //! | [`options`]  | the settings                             |
 //! | `embedding`  | a model that turns texts into vectors    |
+//! | `local`      | the models that run in this process      |
 //! | `servers`    | which server a model is on               |
 //! | `batches`    | the calls for the texts of a request     |
 //! | `retry`      | when a refused call is made again        |
@@ -17,6 +18,7 @@
 
 mod batches;
 mod embedding;
+mod local;
 pub mod options;
 mod protocol;
 mod retry;
@@ -27,6 +29,7 @@ mod tests;
 
 pub use self::{
     embedding::{EmbeddingModel, Purpose},
+    local::LocalModels,
     options::Options,
     retry::Patience,
     servers::{Model, ModelServers, Provider},

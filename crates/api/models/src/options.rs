@@ -1,7 +1,7 @@
 //! Settings of the model servers. Keys are not among them, because commands that show settings would
 //! show them.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub const OPENAI_KEY: &str = "OPENAI_API_KEY";
 /// The environment variable with the key for the server at [`Options::tei_embedding_url`].
 pub const TEI_EMBEDDING_KEY: &str = "TEI_EMBEDDING_API_KEY";
 
-/// The addresses of model servers.
+/// The addresses of model servers, and the models that run in the server itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
@@ -32,10 +32,17 @@ pub struct Options {
     /// `http://10.0.0.9:8081`. Empty: none. Its key comes from the environment variable
     /// `TEI_EMBEDDING_API_KEY`.
     pub tei_embedding_url: String,
+    /// The embedding models that the server may run itself, by their names on the model hub or in `dir`. The first is
+    /// the default. Clients can't use any other.
+    pub local: Vec<String>,
+    /// The folder that has a folder for each local model. A relative path begins at `data_dir`.
+    pub dir: PathBuf,
+    /// The model hub from which a local model is downloaded on first use, unless `dir` has it. Empty: download nothing.
+    pub hub_url: String,
     /// How long a call may take.
     #[serde(with = "humantime_serde")]
     pub timeout: Duration,
-    /// How long a write or a search waits out a rate limit without getting an answer: up to 1h.
+    /// How long a write or a search waits out a rate limit or a download without getting an answer: up to 1h.
     #[serde(with = "humantime_serde")]
     pub wait_max: Duration,
 }
@@ -47,6 +54,9 @@ impl Default for Options {
             tei_url: String::new(),
             openai_url: String::new(),
             tei_embedding_url: String::new(),
+            local: vec!["Xenova/all-MiniLM-L6-v2".to_owned()],
+            dir: "models".into(),
+            hub_url: "https://huggingface.co".to_owned(),
             timeout: Duration::from_secs(30),
             wait_max: Duration::from_secs(120),
         }
@@ -61,6 +71,7 @@ impl Options {
     pub fn validate(&self) -> Result<(), String> {
         for (name, url) in [
             ("vllm_url", &self.vllm_url),
+            ("hub_url", &self.hub_url),
             ("tei_url", &self.tei_url),
             ("openai_url", &self.openai_url),
             ("tei_embedding_url", &self.tei_embedding_url),
@@ -81,6 +92,21 @@ impl Options {
                     ));
                 }
             }
+        }
+        let is_word = |part: &str| {
+            part.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && part
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        if let Some(name) = self
+            .local
+            .iter()
+            .find(|name| !name.splitn(2, '/').all(is_word))
+        {
+            return Err(format!(
+                "local: {name:?} is not like owner/model; a model in a folder is named by its path below models.dir"
+            ));
         }
         if self.timeout < Duration::from_millis(100) {
             return Err(format!("timeout: {:?} is below 100ms", self.timeout));

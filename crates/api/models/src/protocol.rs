@@ -104,6 +104,7 @@ pub(crate) fn embed(
         truncation_direction: Option<&'a str>,
     }
     match &model.protocol {
+        Protocol::Local { .. } => Err(serde::ser::Error::custom("a local model has no server")),
         Protocol::OpenAi {
             name,
             asks_dim,
@@ -150,6 +151,7 @@ pub(crate) fn vectors(
         embedding: Vec<f32>,
     }
     let vectors = match model.protocol {
+        Protocol::Local { .. } => return Err("a local model has no server".to_owned()),
         Protocol::Tei { .. } => read::<Vec<Vec<f32>>>(answer)?,
         Protocol::OpenAi { .. } => {
             let data = read::<Results>(answer)?.data;

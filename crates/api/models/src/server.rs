@@ -77,6 +77,7 @@ impl Server {
             call = call.header(AUTHORIZATION, authorization.clone());
         }
         let unreachable = |error: reqwest::Error| {
+            tracing::warn!(%error, "a model server does not answer");
             self.wrong(match error.is_timeout() {
                 true => "it did not answer in time",
                 false => "it can't be reached",

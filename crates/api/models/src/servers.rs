@@ -1,6 +1,6 @@
 //! The servers that an operator configured, and the models on them.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use holdfast_runtime::CpuPool;
 use holdfast_types::{Code, Failure};
@@ -8,6 +8,7 @@ use holdfast_types::{Code, Failure};
 use crate::{
     batches::{answer_all, divide},
     embedding::{CALLS_MAX, EmbeddingModel, Protocol, Purpose},
+    local::{Choice, Loaded, LocalModels},
     options::{self, Options},
     protocol,
     retry::{Patience, Refusal},
@@ -41,6 +42,7 @@ pub struct ModelServers {
     tei: Option<Server>,
     openai: Option<Server>,
     tei_embedding: Option<Server>,
+    local: Option<Arc<LocalModels>>,
     wait_max: Duration,
 }
 
@@ -65,8 +67,47 @@ impl ModelServers {
             tei: server(&options.tei_url, options::TEI_KEY)?,
             openai: server(&options.openai_url, options::OPENAI_KEY)?,
             tei_embedding: server(&options.tei_embedding_url, options::TEI_EMBEDDING_KEY)?,
+            local: None,
             wait_max: options.wait_max,
         })
+    }
+
+    /// Adds the models that run in this process.
+    #[must_use]
+    pub fn with_local(self, local: LocalModels) -> Self {
+        Self {
+            local: Some(Arc::new(local)),
+            ..self
+        }
+    }
+
+    async fn local(&self, choice: &Choice) -> Result<Arc<Loaded>, Failure> {
+        self.local
+            .as_ref()
+            .ok_or_else(|| not_configured("models.local"))?
+            .get(choice)
+            .await
+    }
+
+    /// Adds the name and the hash of a local model to the parameters of a new function, so that every server gives the
+    /// same vectors for it or refuses. The parameters of other models stay as they are.
+    ///
+    /// # Errors
+    /// The model is not allowed, or can't be loaded.
+    pub async fn record_identity(
+        &self,
+        model: &EmbeddingModel,
+        params: &mut Vec<(String, String)>,
+    ) -> Result<(), Failure> {
+        if let Protocol::Local { choice, .. } = &model.protocol {
+            let loaded = self.local(choice).await?;
+            params.retain(|(key, _)| {
+                !["model_name", "model_hash", "wait"].contains(&&*key.to_ascii_lowercase())
+            });
+            params.push(("model_name".to_owned(), loaded.name.clone()));
+            params.push(("model_hash".to_owned(), loaded.hash.clone()));
+        }
+        Ok(())
     }
 
     /// How relevant each text is for a query; larger is better. A rate limit is waited out, for
@@ -126,10 +167,45 @@ impl ModelServers {
         patience: Patience,
         vectors: &mut [Option<Vec<f32>>],
     ) -> Result<(), Failure> {
-        let (server, path) = self.embedding_server(model)?;
         let missing = (0..texts.len()).filter(|number| vectors[*number].is_none());
         let sizes = missing.map(|number| (number, texts[number].len() + model.prompt_bytes()));
         let batches = divide(sizes, model.batch_max);
+        let (server, setting, path) = match &model.protocol {
+            Protocol::OpenAi { .. } => (&self.openai, "models.openai_url", "/embeddings"),
+            Protocol::Tei { .. } => (&self.tei_embedding, "models.tei_embedding_url", "/embed"),
+            Protocol::Local {
+                choice,
+                stored_prompt,
+                query_prompt,
+            } => {
+                let prompt = match purpose {
+                    Purpose::Store => stored_prompt,
+                    Purpose::Search => query_prompt,
+                };
+                let loaded = self.local(choice).await?;
+                let run = |batch: Vec<usize>| {
+                    let loaded = Arc::clone(&loaded);
+                    let texts: Vec<String> = batch
+                        .into_iter()
+                        .map(|at| format!("{prompt}{}", texts[at]))
+                        .collect();
+                    let job = move || {
+                        texts
+                            .iter()
+                            .map(|text| loaded.encode(text))
+                            .collect::<Result<_, _>>()
+                    };
+                    async move { check_dim(model, pool.run(job).await.map_err(Failure::from)??) }
+                };
+                return answer_all(batches, CALLS_MAX, patience, vectors, run).await;
+            }
+        };
+        let server = server.as_ref().ok_or_else(|| not_configured(setting))?;
+        if let Some(named) = &model.endpoint {
+            // Some clients name the whole URL of the call.
+            let named = named.trim_end_matches('/');
+            check_is_at(server, named.strip_suffix(path).unwrap_or(named))?;
+        }
         let call = |batch: Vec<usize>| {
             embed_batch(pool, server, path, model, pick(texts, &batch), purpose)
         };
@@ -141,21 +217,6 @@ impl ModelServers {
             wait_max: self.wait_max,
             deadline: None,
         }
-    }
-
-    /// The server of a model, and the path that turns texts into vectors.
-    fn embedding_server(&self, model: &EmbeddingModel) -> Result<(&Server, &'static str), Failure> {
-        let (server, setting, path) = match model.protocol {
-            Protocol::OpenAi { .. } => (&self.openai, "models.openai_url", "/embeddings"),
-            Protocol::Tei { .. } => (&self.tei_embedding, "models.tei_embedding_url", "/embed"),
-        };
-        let server = server.as_ref().ok_or_else(|| not_configured(setting))?;
-        if let Some(named) = &model.endpoint {
-            // Some clients name the whole URL of the call.
-            let named = named.trim_end_matches('/');
-            check_is_at(server, named.strip_suffix(path).unwrap_or(named))?;
-        }
-        Ok((server, path))
     }
 
     /// Refuses an address that a client names, unless it is the configured one.
@@ -226,7 +287,10 @@ async fn embed_batch(
     let asked = model.clone();
     let vectors = pool.run(move || protocol::vectors(&asked, &answer, count));
     let vectors = vectors.await.map_err(Failure::from)?;
-    let vectors = vectors.map_err(|problem| server.wrong(&problem))?;
+    check_dim(model, vectors.map_err(|problem| server.wrong(&problem))?)
+}
+
+fn check_dim(model: &EmbeddingModel, vectors: Vec<Vec<f32>>) -> Result<Vec<Vec<f32>>, Refusal> {
     match vectors.iter().find(|vector| vector.len() != model.dim) {
         None => Ok(vectors),
         Some(other) => Err(Failure::invalid(format!(

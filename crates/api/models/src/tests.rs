@@ -54,6 +54,7 @@ fn servers(vllm_url: &str, tei_url: &str) -> ModelServers {
         tei_embedding_url: tei_url.to_owned(),
         timeout: Duration::from_secs(10),
         wait_max: Duration::ZERO,
+        ..Options::default()
     };
     ModelServers::new(&options, |name| {
         [options::VLLM_KEY, options::OPENAI_KEY]

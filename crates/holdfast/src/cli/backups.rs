@@ -51,10 +51,10 @@ impl RemoteFlags {
 #[derive(Debug, Args)]
 pub(crate) struct LoginFlags {
     /// File with `user:password`, an API key or a JWT.
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true)]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, env = "HOLDFAST_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// CAs of the server's certificate, in PEM, if it requires TLS.
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true)]
+    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, env = "HOLDFAST_CA_FILE")]
     pub(crate) ca_file: Option<PathBuf>,
     /// Client certificate, in PEM, if the server requires one.
     #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, requires_all = ["key_file", "ca_file"])]

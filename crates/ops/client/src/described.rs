@@ -16,6 +16,11 @@ use holdfast_types::{
 
 use crate::server::Server;
 
+/// The property of an exported schema that lists the collection's indexes in JSON: name, field and parameters of each.
+pub const EXPORTED_INDEXES: &str = "export.indexes";
+/// The code of `DescribeIndex` for a collection without any.
+pub const NO_INDEX: i32 = 700;
+
 /// The schema of an existing collection. After schema changes, it may break rules for new ones.
 ///
 /// # Errors

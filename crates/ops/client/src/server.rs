@@ -21,6 +21,13 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// The time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(250);
 
+/// Whether a refusal says that a model is down or not there yet. The user should learn that at once, because waiting may
+/// take long or never help.
+fn is_model_missing(reason: &str) -> bool {
+    reason.contains("local model ")
+        || (reason.contains("model server ") && reason.contains("can't be reached"))
+}
+
 /// The encoded answer to a call.
 pub type Answering = Pin<Box<dyn Future<Output = Result<Bytes, tonic::Status>> + Send>>;
 type Transport = dyn Fn(&'static str, Request<Outgoing>) -> Answering + Send + Sync;
@@ -245,7 +252,7 @@ impl Server {
             match answer.map_err(|_| unreachable("the call has timed out"))? {
                 Ok(answer) => match C::status(&answer) {
                     Some(status) if status.code != 0 || status.error_code != 0 => {
-                        if is_late || !status.retriable {
+                        if is_late || !status.retriable || is_model_missing(&status.reason) {
                             let codes = (status.code, status.error_code);
                             return Ok(Err(refused(codes, Code::Ok, &status.reason)));
                         }

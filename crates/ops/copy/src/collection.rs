@@ -45,7 +45,9 @@ pub(crate) async fn copy(
     report: &mut CollectionReport,
     show: &mut dyn FnMut(&str),
 ) -> anyhow::Result<()> {
-    let definition = Definition::read(source, &options.skipped_fields, &mut report.notes).await?;
+    let mut definition =
+        Definition::read(source, &options.skipped_fields, &mut report.notes).await?;
+    definition.replace_analyzers(source.name, &options.analyzers)?;
     let was_released = Released::of(source, &definition).await?;
     ensure!(
         options.load || was_released == Released::Nothing,
@@ -119,6 +121,9 @@ impl<'a> Steps<'a> {
         }
         if is_unfinished || updates {
             definition.prepare(target, &mut self.report.notes).await?;
+            definition
+                .keep_meaning_of_filters(self.source, target, &mut self.report.notes)
+                .await?;
         }
         if let Some(checkpoint) = checkpoint {
             self.copy_rows(checkpoint).await?;

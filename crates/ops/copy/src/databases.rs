@@ -25,6 +25,8 @@ pub struct Options {
     pub collections: Vec<String>,
     /// Fields to leave out, as `COLLECTION.FIELD`.
     pub skipped_fields: Vec<String>,
+    /// Fields, as `COLLECTION.FIELD`, each with the definition of an analyzer that replaces its own.
+    pub analyzers: Vec<(String, String)>,
     /// Load collections of the source that are not loaded, and release them afterwards.
     pub load: bool,
     /// Make the rows, properties and indexes of earlier copies equal to those of the source.
@@ -43,12 +45,13 @@ pub async fn run(
     show: &mut dyn FnMut(&str),
 ) -> anyhow::Result<Report> {
     let chosen = choose(source, options).await?;
-    for skipped in &options.skipped_fields {
-        let collection = skipped.split_once('.').unwrap_or_default().0;
+    let skipped = options.skipped_fields.iter().map(|it| ("--skip-field", it));
+    for (flag, field) in skipped.chain(options.analyzers.iter().map(|it| ("--analyzer", &it.0))) {
+        let collection = field.split_once('.').unwrap_or_default().0;
         let mut names = chosen.iter().flat_map(|(_, names)| names);
         ensure!(
             names.any(|name| name == collection),
-            "--skip-field {skipped}: it takes COLLECTION.FIELD, of a collection that is copied"
+            "{flag} {field}: it takes COLLECTION.FIELD, of a collection that is copied"
         );
     }
     let existing = databases(target).await?;

@@ -22,8 +22,11 @@ use crate::{
 /// Property that lets rows bring their keys although the server generates them.
 const GIVEN_KEYS: &str = "allow_insert_auto_id";
 const TTL: &str = "collection.ttl.seconds";
+/// Property that makes `!=` true for a missing JSON key.
+const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
 /// Properties that a copy may have although its source does not.
-const OF_TARGET: [&str; 5] = [
+const OF_TARGET: [&str; 6] = [
+    MISSING_KEYS_DIFFER,
     GIVEN_KEYS,
     "auto_id.floor",
     "auto_id.reserved",
@@ -45,6 +48,46 @@ pub(crate) struct Definition {
     /// In the order in which they are copied. One empty name if rows don't choose their partition.
     pub(crate) partitions: Vec<String>,
     indexes: Vec<IndexDescription>,
+}
+
+/// milvus-lite 2.5 marks the output of a BM25 function, but does not describe the function.
+fn restore_bm25_functions(
+    schema: &mut CollectionSchema,
+    collection: &str,
+    notes: &mut Notes,
+) -> anyhow::Result<()> {
+    if !schema.functions.is_empty() {
+        return Ok(());
+    }
+    let has_analyzer = |field: &&FieldSchema| {
+        kv::get(&field.type_params, "enable_analyzer")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    };
+    let texts: Vec<_> = schema.fields.iter().filter(has_analyzer).collect();
+    for output in schema
+        .fields
+        .iter()
+        .filter(|it| it.is_function_output && it.data_type() == DataType::SparseFloatVector)
+    {
+        let name = &output.name;
+        let [text] = texts[..] else {
+            bail!(
+                "the source does not say which text fills the field {name}: give --skip-field {collection}.{name}, and add the BM25 function to the copy with add_function_field"
+            );
+        };
+        notes.push(format!(
+            "field {name} gets a BM25 function on {}, the only text with an analyzer",
+            text.name
+        ));
+        schema.functions.push(FunctionSchema {
+            name: name.clone(),
+            r#type: FunctionType::Bm25.into(),
+            input_field_names: vec![text.name.clone()],
+            output_field_names: vec![name.clone()],
+            ..FunctionSchema::default()
+        });
+    }
+    Ok(())
 }
 
 impl Definition {
@@ -75,6 +118,7 @@ impl Definition {
         schema.struct_array_fields.retain(|f| !is_skipped(&f.name));
         schema.do_physical_backfill = false;
 
+        restore_bm25_functions(&mut schema, source.name, notes)?;
         let mut late_functions = Vec::new();
         for function in std::mem::take(&mut schema.functions) {
             let (inputs, outputs) = (&function.input_field_names, &function.output_field_names);
@@ -124,6 +168,30 @@ impl Definition {
         })
     }
 
+    /// Applies those of the user's analyzers that are meant for this collection.
+    pub(crate) fn replace_analyzers(
+        &mut self,
+        collection: &str,
+        analyzers: &[(String, String)],
+    ) -> anyhow::Result<()> {
+        for (path, analyzer) in analyzers {
+            let Some((_, name)) = path.split_once('.').filter(|it| it.0 == collection) else {
+                continue;
+            };
+            let field = self
+                .schema
+                .fields
+                .iter_mut()
+                .find(|it| it.name == name)
+                .with_context(|| format!("--analyzer {path}: it has no such field"))?;
+            field.type_params.retain(|it| !it.key.contains("analyzer_"));
+            field
+                .type_params
+                .push(kv::pair("analyzer_params", analyzer));
+        }
+        Ok(())
+    }
+
     /// Creates the collection, with only the properties that hold the state of the copy.
     pub(crate) async fn create(
         &self,
@@ -143,7 +211,7 @@ impl Definition {
                 "{refused}. File resources are not copied: add it to the target with the same words, and run the command again"
             ),
             Err(refused) if refused.to_string().contains("field") => bail!(
-                "{refused}. To copy the rest without a field, give --skip-field {}.FIELD",
+                "{refused}. To copy the rest without a field, give --skip-field {}.FIELD; --analyzer replaces the analyzer of one",
                 target.name
             ),
             Err(refused) => Err(refused.into()),
@@ -216,6 +284,37 @@ impl Definition {
             let refused = target.server.ask(request).await?.err();
             note(format!("index {name} of {field}"), refused);
         }
+        Ok(())
+    }
+
+    /// Versions of Milvus disagree on whether `!=` finds rows that lack a JSON key. This asks the loaded source, and gives
+    /// the copy the same meaning.
+    pub(crate) async fn keep_meaning_of_filters(
+        &self,
+        source: Collection<'_>,
+        target: Collection<'_>,
+        notes: &mut Notes,
+    ) -> anyhow::Result<()> {
+        const ABSENT: &str = "a_key_that_no_row_has";
+        let json = self
+            .schema
+            .fields
+            .iter()
+            .find(|it| it.data_type() == DataType::Json);
+        let path = match json {
+            _ if self.schema.enable_dynamic_field => ABSENT.to_owned(),
+            Some(field) => format!("{}[\"{ABSENT}\"]", field.name),
+            None => return Ok(()),
+        };
+        let probe = request!(QueryRequest, source, expr: format!("{path} != 1"));
+        match holdfast_client::described::count(source.server, probe).await {
+Ok(0) => {}
+Ok(_) => {
+set_property(target, MISSING_KEYS_DIFFER, "true").await?;
+notes.push(format!("property {MISSING_KEYS_DIFFER} is set, because in the source != and not in also find the rows that lack a JSON key"));
+}
+Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != is to find the rows that lack a JSON key; the source does not tell: {error}")),
+}
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use holdfast_client::{
-    described,
+    described::{self, EXPORTED_INDEXES, NO_INDEX},
     server::{Collection, PAUSE, Refused, request},
 };
 use holdfast_proto::{
@@ -19,8 +19,6 @@ use prost::Message;
 use crate::{Options, Stage, infer::UNKNOWN_DIM, report::Observer};
 
 pub(crate) const TIMEZONE: &str = "timezone";
-/// The code of `DescribeIndex` for a collection without any.
-const NO_INDEX: i32 = 700;
 
 /// A collection that exists.
 pub(crate) struct Existing {
@@ -73,6 +71,7 @@ pub(crate) async fn create(
     at: Collection<'_>,
     mut schema: wire::CollectionSchema,
     options: &Options,
+    observer: Observer<'_>,
 ) -> anyhow::Result<Existing> {
     at.name.clone_into(&mut schema.name);
     let properties = std::mem::take(&mut schema.properties);
@@ -87,17 +86,52 @@ pub(crate) async fn create(
                 .await?
                 .context("the collection was dropped meanwhile");
         };
-        let (before, reason) = (schema.clone(), refused.to_string());
+        let reason = refused.to_string();
+        if let Some((received, total)) = download_progress(&reason) {
+            observer(Stage::Downloading.at(received, Some(total)))?;
+            continue;
+        }
+        let before = schema.clone();
         adapt_to_model(&mut schema, &reason, options);
         if schema == before {
-            let is_of_model = !options.embed.is_empty() && reason.contains("model");
             let error = anyhow::Error::from(refused);
-            return Err(match is_of_model {
-                true => error.context("--embed needs models.openai_url or models.tei_embedding_url in the server's settings, and --model if that server has several models"),
-                false => error,
-            });
+            if !options.embed.is_empty() && options.model.is_none() && reason.contains(" answers 4")
+            {
+                return Err(
+                    error.context("--embed needs --model if the model server has several models")
+                );
+            }
+            return Err(error);
         }
     }
+}
+
+/// The received and the total bytes of a model, if the server refuses because it is still downloading it.
+fn download_progress(reason: &str) -> Option<(u64, u64)> {
+    let (_, progress) = reason.split_once("downloaded bytes: ")?;
+    let mut numbers = progress
+        .split(|c: char| !c.is_ascii_digit())
+        .filter_map(|it| it.parse().ok());
+    numbers.next().zip(numbers.next())
+}
+
+/// The parameters of a function that embeds texts with this provider.
+pub(crate) fn model_params(provider: &str, options: &Options) -> Vec<KeyValuePair> {
+    // A server with one model, such as llama.cpp, takes any name.
+    let model = options
+        .model
+        .as_deref()
+        .or((provider == "openai").then_some("default"));
+    let mut params = vec![pair("provider", provider)];
+    params.extend(model.map(|it| pair("model_name", it)));
+    params.extend((provider == "local").then(|| pair("wait", "false")));
+    params.extend(kv::to_wire(
+        options
+            .model_params
+            .iter()
+            .map(|(key, value)| (&**key, &**value)),
+    ));
+    params
 }
 
 /// No call tells which model server there is, or the dimension of its vectors. But the server tries
@@ -105,9 +139,19 @@ pub(crate) async fn create(
 fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &Options) {
     let dim = reason.split_once("the model answers with vectors of ");
     let dim = dim.and_then(|(_, rest)| rest.split(' ').next());
-    let tries_tei = reason.contains("models.openai_url")
-        && options.model.is_none()
-        && options.model_server.is_none();
+    let lacks_openai = reason.contains("models.openai_url");
+    // A parameter of one provider is refused by the others before their settings matter.
+    let next_provider = if options.model_server.is_some() {
+        None
+    } else if options.model.is_none()
+        && (lacks_openai || reason.contains("provider openai does not"))
+    {
+        Some("tei")
+    } else if lacks_openai || reason.contains("models.tei_embedding_url") {
+        Some("local")
+    } else {
+        None
+    };
     let unknown = [pair("dim", UNKNOWN_DIM.to_string())];
     for function in &mut schema.functions {
         let mut fields = schema.fields.iter_mut();
@@ -115,10 +159,10 @@ fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &O
             && let Some(output) = fields.find(|it| function.output_field_names.contains(&it.name))
             && output.type_params == unknown
         {
-            match dim {
-                Some(dim) => output.type_params = vec![pair("dim", dim)],
-                None if tries_tei => function.params = vec![pair("provider", "tei")],
-                None => {}
+            if let Some(dim) = dim {
+                output.type_params = vec![pair("dim", dim)];
+            } else if let Some(provider) = next_provider {
+                function.params = model_params(provider, options);
             }
         }
     }
@@ -131,6 +175,54 @@ pub(crate) async fn ensure_partition(at: Collection<'_>, name: &str) -> anyhow::
         Err(error) if is_denied(&error) => Ok(()),
         other => other.map(drop),
     }
+}
+
+/// An index of an exported collection: its name, its field and its parameters.
+pub(crate) type ExportedIndex = (String, String, Vec<(String, String)>);
+
+/// The indexes that an export lists, without those that the options overrule, and with renamed fields.
+pub(crate) fn exported_indexes(
+    exported: &wire::CollectionSchema,
+    options: &Options,
+) -> anyhow::Result<Vec<ExportedIndex>> {
+    let listed = kv::get(&exported.properties, EXPORTED_INDEXES).unwrap_or("[]");
+    let mut indexes: Vec<ExportedIndex> =
+        serde_json::from_str(listed).context("the file's list of indexes is damaged")?;
+    indexes.retain(|(_, field, params)| {
+        let has_other_metric = |(key, value): &(String, String)| {
+            key == "metric_type"
+                && ["COSINE", "IP", "L2"].contains(&&**value)
+                && options
+                    .metric
+                    .as_ref()
+                    .is_some_and(|it| !it.eq_ignore_ascii_case(value))
+        };
+        !options.exclude.contains(field) && !params.iter().any(has_other_metric)
+    });
+    for (_, field, _) in &mut indexes {
+        if let Some(renamed) = options.rename.get(field) {
+            field.clone_from(renamed);
+        }
+    }
+    Ok(indexes)
+}
+
+/// Creates the indexes of an export, and returns a note for each that no longer fits its field.
+pub(crate) async fn create_indexes(
+    at: Collection<'_>,
+    indexes: Vec<ExportedIndex>,
+) -> anyhow::Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for (name, field, params) in indexes {
+        let params = kv::to_wire(params.iter().map(|(key, value)| (&**key, &**value)));
+        let create = request!(CreateIndexRequest, at, index_name: name.clone(), field_name: field, extra_params: params);
+        if let Err(refused) = at.server.ask(create).await? {
+            notes.push(format!(
+                "The export's index {name:?} is left out: {refused}."
+            ));
+        }
+    }
+    Ok(notes)
 }
 
 /// Gives each vector field an index unless it has one, and loads the collection.

@@ -10,6 +10,7 @@ use crate::{
     files::Files,
     kinds::{self, Kind},
     layout::{field_for, is_left_out},
+    names::suggests_vectors,
     profile::{Column, Profile},
     reshape::children,
     types::USUAL_DIM_MIN,
@@ -103,6 +104,11 @@ pub(crate) fn check(
                 notes.push(format!("Rows without a vector in column {name:?}, which a search of it does not find: {lacking}."));
             }
         }
+        let has_lists = column.kinds.keys().any(|it| it.is_list()) && column.length_max > 1;
+        ensure!(
+            has_dense_vectors || !has_lists || !suggests_vectors(name),
+            "column {name:?} is named like a vector, but not all its values are lists of numbers. --type {name}=float_vector shows the first that is not, and --type {name}=json keeps them as they are"
+        );
         match column.vector_path.as_deref().filter(|_| !has_dense_vectors) {
             Some("") => bail!(
                 "column {name:?} has texts that look like vectors. Decide with --type {name}=float_vector or --type {name}=varchar"
@@ -114,12 +120,12 @@ pub(crate) fn check(
         }
         for (doubt, example) in &column.doubts {
             notes.push(match doubt {
-Doubt::EscapedNull => format!(r"Column {name:?} keeps \N in {} as text, like all other backslashes. --null '\N' makes it null; to keep tabs and line breaks too, export CSV.", example.place),
-Doubt::Apostrophe => format!("Column {name:?} keeps the apostrophe of {example}. If it was added for a spreadsheet, import a JSON or Parquet export instead."),
-Doubt::Json if field.data_type == DataType::Json => format!("In column {name:?}, a string such as {example} is read as the JSON that it spells."),
-Doubt::Json if example.text == "null" => continue,
-Doubt::Json => format!("Column {name:?} stays text, although {example} is JSON. --type {name}=json lets filters read it."),
-});
+                Doubt::EscapedNull => format!(r"Column {name:?} keeps \N in {} as text, like all other backslashes. --null '\N' makes it null; to keep tabs and line breaks too, export CSV.", example.place),
+                Doubt::Apostrophe => format!("Column {name:?} keeps the apostrophe of {example}. If it was added for a spreadsheet, import a JSON or Parquet export instead."),
+                Doubt::Json if field.data_type == DataType::Json => format!("In column {name:?}, a string such as {example} is read as the JSON that it spells."),
+                Doubt::Json if example.text == "null" => continue,
+                Doubt::Json => format!("Column {name:?} stays text, although {example} is JSON. --type {name}=json lets filters read it."),
+            });
         }
     }
     Ok(())

@@ -11,6 +11,7 @@ use holdfast_types::{
     schema::{ANALYZER_PARAMS, DYNAMIC_FIELD, ENABLE_ANALYZER},
 };
 
+use crate::collection::model_params;
 use crate::{
     Options,
     kinds::Kind,
@@ -288,6 +289,18 @@ impl Draft<'_> {
         if functions.any(|it| it.r#type() == kind && it.input_field_names.contains(&input)) {
             return Ok(());
         }
+        let mut guessed = None;
+        if kind == FunctionType::Bm25
+            && options.analyzer.is_none()
+            && kv::get(&self.field_of(column)?.type_params, ENABLE_ANALYZER).is_none()
+            && let Some((profile, _)) = self.placed.iter().find(|it| it.0.name == column)
+            && let Some((language, analyzer)) = crate::language::analyzer_for(&profile.sample)
+        {
+            self.notes.push(format!(
+                "Column {column:?} is searched as {language}. --analyzer chooses another way."
+            ));
+            guessed = Some(analyzer.to_string());
+        }
         let text = self.field_of(column)?;
         ensure!(
             has_type(text, DataType::is_text),
@@ -303,7 +316,10 @@ impl Draft<'_> {
                     false => serde_json::json!({ "type": it }).to_string(),
                 });
             let on = || Some("true".to_owned());
-            for (key, value) in [(ENABLE_ANALYZER, on()), (ANALYZER_PARAMS, analyzer)] {
+            for (key, value) in [
+                (ENABLE_ANALYZER, on()),
+                (ANALYZER_PARAMS, analyzer.or(guessed)),
+            ] {
                 if let Some(value) = value {
                     text.type_params.retain(|it| it.key != key);
                     text.type_params.push(pair(key, value));
@@ -324,16 +340,7 @@ impl Draft<'_> {
                 )
             };
             let provider = options.model_server.as_deref().unwrap_or("openai");
-            // A server with one model, such as llama.cpp, takes any name.
-            let model = options
-                .model
-                .as_deref()
-                .or((provider == "openai").then_some("default"));
-            params = kv::to_wire(
-                [("provider", provider)]
-                    .into_iter()
-                    .chain(model.map(|it| ("model_name", it))),
-            );
+            params = model_params(provider, options);
         }
         self.schema.functions.push(FunctionSchema {
             name: output.name.clone(),

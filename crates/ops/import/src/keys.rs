@@ -19,8 +19,9 @@ use crate::files::{Files, Group};
 
 /// Collection property: rows may bring keys although the server generates them.
 pub(crate) const GIVEN_KEYS: &str = "allow_insert_auto_id";
-/// Collection property: the first key of each file that the collection was created from.
-const FIRST_KEYS: &str = "import.first_keys";
+/// Collection property: the first key of each file that the collection was created from, or `none` if
+/// those files had keys. Only a collection that an import has created has it.
+pub(crate) const FIRST_KEYS: &str = "import.first_keys";
 const NUMBERED_FILES_MAX: usize = 64;
 /// The keys of other files begin at their hash, above all keys that a server generates.
 const HASHED_KEYS_START: u64 = 1 << 53;

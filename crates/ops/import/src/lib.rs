@@ -18,6 +18,7 @@
 //! | `types`      | the type that holds all values of a column              |
 //! | `names`      | valid names for columns and files                       |
 //! | `infer`      | the schema of a new collection                          |
+//! | `language`   | the analyzer for the language of a column |
 //! | `layout`     | which column fills which field                          |
 //! | `report`     | the plan and the outcome, as users see them             |
 //! | `collection` | describes, creates, indexes and loads the collection    |
@@ -33,6 +34,7 @@ mod infer;
 mod join;
 mod keys;
 mod kinds;
+mod language;
 mod layout;
 mod names;
 mod options;

@@ -29,12 +29,14 @@ pub struct Options {
     pub text: Vec<String>,
     /// Their analyzer, such as `english`, or its definition in JSON.
     pub analyzer: Option<String>,
-    /// Columns to search by meaning, with vectors from the model server.
+    /// Columns to search by meaning, with vectors from an embedding model.
     pub embed: Vec<String>,
-    /// `openai` or `tei`, if the server has both.
+    /// `openai`, `tei` or `local`. By default, the first of these that the server has.
     pub model_server: Option<String>,
     /// The name of the embedding model.
     pub model: Option<String>,
+    /// Further parameters of the embedding function, such as `truncate`.
+    pub model_params: BTreeMap<String, String>,
     /// Types of columns, such as `varchar` or `array<int64>`.
     pub types: BTreeMap<String, String>,
     /// Field names for columns.

@@ -14,6 +14,7 @@ use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::Failure;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::language::SAMPLE_BYTES;
 use crate::{
     doubts::{Doubt, vector_path},
     names::suggests_vectors,
@@ -57,6 +58,8 @@ pub(crate) struct Column {
     pub(crate) kinds: BTreeMap<Kind, (u64, Example)>,
     pub(crate) bytes: u64,
     pub(crate) bytes_max: usize,
+    /// The start of its texts, which tells their language.
+    pub(crate) sample: String,
     /// The length of the first list.
     pub(crate) length: Option<usize>,
     /// The first list with another length.
@@ -119,6 +122,10 @@ impl Column {
         };
         let text = text.unwrap_or_default();
         self.kinds.entry(kind).or_insert_with(|| (0, example())).0 += 1;
+        if kind == Kind::Text && self.sample.len() < SAMPLE_BYTES {
+            self.sample
+                .extend([&text[..text.floor_char_boundary(SAMPLE_BYTES)], "\n"]);
+        }
         self.bytes += text.len() as u64;
         self.bytes_max = self.bytes_max.max(text.len());
         self.is_untyped |= matches!(cell, Cell::Untyped(_));

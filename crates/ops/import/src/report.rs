@@ -63,6 +63,8 @@ pub enum Stage {
     Reading,
     /// Checks all rows against the schema.
     Checking,
+    /// Waits while the server downloads an embedding model. The progress counts bytes instead of rows.
+    Downloading,
     /// Creates, indexes and loads the collection.
     Loading,
     /// Inserts the rows.

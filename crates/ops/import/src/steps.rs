@@ -75,9 +75,10 @@ pub fn run(
         ),
         budget: Arc::clone(budget),
     };
-    let planned = plan(at, existing.as_ref(), &mut files, options, observer)?;
+    let planned =
+        plan(at, existing.as_ref(), &mut files, options, observer).map_err(with_remedy)?;
     observer(Event::Plan(planned.plan.clone()))?;
-    check_rows(&files, &planned.schema, &planned.zone, observer)?;
+    check_rows(&files, &planned.schema, &planned.zone, observer).map_err(with_remedy)?;
     let mut report = Report {
         plan: planned.plan,
         dry_run: options.dry_run,
@@ -90,8 +91,12 @@ pub fn run(
 
     let target = match existing {
         Some(existing) => existing,
-        None => runtime.block_on(collection::create(at, planned.new, options))?,
+        None => runtime.block_on(collection::create(at, planned.new, options, observer))?,
     };
+    report
+        .plan
+        .notes
+        .extend(runtime.block_on(collection::create_indexes(at, planned.indexes))?);
     report.plan.fields = planned.layout.fields(&target.schema, true);
     if let Some(partition) = &options.partition {
         runtime.block_on(collection::ensure_partition(at, partition))?;
@@ -120,6 +125,18 @@ pub fn run(
         writer.run(planned.has_keys, &mut report)?;
     }
     Ok(report)
+}
+
+/// Adds the flag that helps to the refusal of a column that no field can hold: bytes within a struct, or plain texts
+/// beside lists. The readers don't know the flags, because bulk imports share them.
+fn with_remedy(error: anyhow::Error) -> anyhow::Error {
+    let message = format!("{error:#}");
+    if message.contains("non-UTF-8 data") || message.contains("json is invalid") {
+        return error.context(
+            "a column has a value that does not fit; correct it, or give the column to --exclude",
+        );
+    }
+    error
 }
 
 /// Imports into a new collection, which takes the name of the existing one only when it has all rows.
@@ -177,6 +194,8 @@ struct Planned {
     /// The schema and the properties to create the collection with, unless it exists.
     new: wire::CollectionSchema,
     schema: CollectionSchema,
+    /// The indexes that a new collection gets from an export.
+    indexes: Vec<collection::ExportedIndex>,
     zone: Zone,
     layout: Layout,
     /// Whether the files have the primary key.
@@ -216,6 +235,10 @@ fn plan(
     let mut profile = Profile::read(files, &may_be_key, &is_vector, observer)?;
     let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
     let is_export = exported.is_some();
+    let indexes = match (&exported, existing) {
+        (Some(exported), None) => collection::exported_indexes(exported, options)?,
+        _ => Vec::new(),
+    };
     ensure!(
         profile.rows > 0 || exported.is_some(),
         "file {}: it has no rows",
@@ -261,13 +284,14 @@ fn plan(
     }
     if existing.is_none()
         && is_export
+        && indexes.is_empty()
         && options.metric.is_none()
         && schema
             .fields
             .iter()
             .any(|it| it.data_type.is_dense_vector())
     {
-        notes.push("An export has no indexes, so vectors are searched by COSINE. If the source had another metric, give it to --metric.".to_owned());
+        notes.push("This export lists no indexes, so vectors are searched by COSINE. If the source had another metric, give it to --metric.".to_owned());
     }
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
     files.columns = Arc::new(layout.changed.clone());
@@ -279,6 +303,7 @@ fn plan(
         let name = &column.name;
         ensure!(
             existing.is_none()
+                || kv::get(properties, keys::FIRST_KEYS).is_some()
                 || kv::get(properties, GIVEN_KEYS)
                     .is_some_and(|it| it.eq_ignore_ascii_case("true")),
             "the collection generates its keys. Give the column {name:?} to --exclude, or set the property {GIVEN_KEYS} to keep its values"
@@ -295,6 +320,8 @@ fn plan(
         }
         if key_column.is_none() {
             new.properties.extend(keys::numbering(files));
+        } else {
+            new.properties.push(pair(keys::FIRST_KEYS, "none"));
         }
     }
     if existing.is_some() {
@@ -314,6 +341,7 @@ fn plan(
         },
         has_keys: key_column.is_some(),
         new,
+        indexes,
         schema,
         zone,
         layout,

@@ -40,6 +40,14 @@ pub(crate) const TEMPORARY: &str = "import.allows_keys";
 /// A model on a CPU embeds this many texts well within the timeout of a call.
 const EMBEDDED_ROWS_MAX: u64 = 256;
 
+/// Whether a model server has refused the texts of a call, and not the call itself.
+fn is_refused_by_model(error: &anyhow::Error) -> bool {
+    let reason = error.root_cause().to_string();
+    [" answers 400", " answers 413", " answers 422"]
+        .iter()
+        .any(|it| reason.contains(it))
+}
+
 /// Where primary keys come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Keys {
@@ -91,7 +99,7 @@ impl Writer<'_> {
             .is_some();
         let rows_max = if embeds { EMBEDDED_ROWS_MAX } else { u64::MAX };
         (self.observer)(Stage::Writing.at(0, Some(total)))?;
-        self.files.read(schema, rows_max, &mut |group, mut piece| {
+        let written = self.files.read(schema, rows_max, &mut |group, mut piece| {
             let rows = u64::from(piece.rows);
             let done = report.written + report.skipped + rows;
             if keys == Keys::Derived {
@@ -118,7 +126,11 @@ impl Writer<'_> {
                 }
             }
             Ok((self.observer)(Stage::Writing.at(done, Some(total)))?)
-        })?;
+        });
+        if written.as_ref().is_err_and(is_refused_by_model) && keys != Keys::Server {
+            self.find_refused_row(report.written + report.skipped, keys)?;
+        }
+        written?;
         if keys == Keys::Derived && report.skipped > 0 {
             let note = "Rows of an earlier run stay as they are, even if it had other flags. To read them differently, name a new --collection.";
             report.plan.notes.push(note.to_owned());
@@ -130,6 +142,26 @@ impl Writer<'_> {
             ));
         }
         Ok(())
+    }
+
+    /// A model server does not say which text of a batch it refuses. This inserts the rows of the failed piece, which
+    /// begins at row `start` of all files, one by one, and fails with the line of the first that is refused.
+    fn find_refused_row(&self, start: u64, keys: Keys) -> anyhow::Result<()> {
+        let Existing {
+            schema, properties, ..
+        } = self.target;
+        let mut position = 0;
+        self.files.read(schema, 1, &mut |group, mut piece| {
+position += u64::from(piece.rows);
+if position <= start || position > start + EMBEDDED_ROWS_MAX { return Ok(()); }
+if keys == Keys::Derived { piece.columns.push(keys::column(schema.primary(), properties, group, &piece)); }
+let place = piece.lines.first().map_or_else(|| format!("row {}", piece.first), |line| format!("line {line}"));
+match Handle::current().block_on(self.insert(group, piece, keys)) {
+Err(error) if is_refused_by_model(&error) => anyhow::bail!(
+"file {}, {place}: {}. The rows before it are stored. Change that text and import again with --replace; a TEI server shortens long texts itself with --model-param truncate=true", group.name, error.root_cause()),
+other => other,
+}
+})
     }
 
     /// Tells this import from those of other files, options or collections.
@@ -150,16 +182,20 @@ impl Writer<'_> {
         if is_on(TEMPORARY) {
             leftovers.extend([GIVEN_KEYS, TEMPORARY]);
         }
-        if has_keys {
+        if has_keys && !self.target.schema.primary().auto_id {
             return Ok(Keys::File);
         }
         if !is_on(GIVEN_KEYS) {
             if !alter(self.at, &[(GIVEN_KEYS, "true"), (TEMPORARY, "true")], &[]).await? {
+                ensure!(
+                    !has_keys,
+                    "the collection generates its keys, and this user may not set {GIVEN_KEYS}: give the key's column to --exclude"
+                );
                 return Ok(Keys::Server);
             }
             leftovers.extend([GIVEN_KEYS, TEMPORARY]);
         }
-        Ok(Keys::Derived)
+        Ok(if has_keys { Keys::File } else { Keys::Derived })
     }
 
     /// Whether the collection is known to have all keys of a piece. Rows may have been deleted since an

@@ -8,6 +8,7 @@
 //! | `unread_body`       | requests that are answered before they are read whole        |
 //! | [`http`]            | health, readiness, metrics, status, version, the console     |
 //! | [`process_metrics`] | descriptions of metrics, and those that exist from the start |
+//! | [`log_node`]        | opens the disk of a log-node, and serves its port            |
 //! | [`audit`]           | the audit log                                                |
 //! | [`transport`]       | connections with and without TLS                             |
 //! | [`timekeeping`]     | the time of this process, whatever the machine's clock does  |
@@ -15,6 +16,7 @@
 pub mod audit;
 mod connection_age;
 pub mod http;
+pub mod log_node;
 pub mod process_metrics;
 pub mod public_routes;
 mod shortcut;

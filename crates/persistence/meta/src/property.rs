@@ -30,6 +30,8 @@ pub const GENERATED_KEYS_END: i64 = 1 << 53;
 pub const QUERY_MODE: &str = "query_mode";
 /// The only value of [`QUERY_MODE`].
 pub const LARGE_TOP_K: &str = "large_topk";
+/// Of a collection: in filters, a missing JSON key differs from every value, instead of being unknown.
+pub const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
 /// Of a collection: the recall target of searches that name none.
 pub const RECALL: &str = "search.recall";
 /// Of a collection: the time to live of all rows, in seconds.
@@ -85,6 +87,14 @@ impl CollectionMeta {
     pub fn zone(&self) -> Zone {
         let named = self.properties.get(TIMEZONE).map(|name| Zone::named(name));
         named.and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// Whether [`MISSING_KEYS_DIFFER`] is on.
+    #[must_use]
+    pub fn missing_keys_differ(&self) -> bool {
+        self.properties
+            .get(MISSING_KEYS_DIFFER)
+            .is_some_and(|it| is_on(it))
     }
 
     /// The time to live of all rows, if they have one.

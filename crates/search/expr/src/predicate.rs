@@ -11,6 +11,7 @@ mod elements;
 mod function;
 mod in_list;
 mod like;
+mod missing_keys;
 mod number;
 mod plan;
 mod regex;

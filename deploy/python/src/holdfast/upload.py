@@ -24,6 +24,7 @@ class ImportOptions(TypedDict, total=False):
     analyzer: str
     embed: list[str]
     model_server: str
+    model_params: dict[str, str]
     model: str
     types: dict[str, str]
     rename: dict[str, str]

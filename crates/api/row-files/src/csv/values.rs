@@ -79,7 +79,11 @@ fn other_spelling(field: &FieldSchema, text: &str) -> Option<String> {
     match field.data_type.vector()? {
         VectorType::Sparse => sparsevec_as_json(text),
         VectorType::Float if !text.starts_with('[') => vector_as_json(text),
-        _ => None,
+        VectorType::Float
+        | VectorType::Float16
+        | VectorType::BFloat16
+        | VectorType::Binary
+        | VectorType::Int8 => None,
     }
 }
 

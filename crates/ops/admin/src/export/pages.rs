@@ -8,13 +8,14 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, bail, ensure};
+use holdfast_client::described::{EXPORTED_INDEXES, NO_INDEX};
 use holdfast_proto::{
     kv,
     milvus::{
         common::{ConsistencyLevel, Status},
         milvus::{
-            DescribeCollectionRequest, QueryRequest, QueryResults, ShowPartitionsRequest,
-            milvus_service_client::MilvusServiceClient,
+            DescribeCollectionRequest, DescribeIndexRequest, QueryRequest, QueryResults,
+            ShowPartitionsRequest, milvus_service_client::MilvusServiceClient,
         },
         schema::{
             self as wire, FieldData, TemplateValue, field_data::Field, scalar_field::Data,
@@ -119,7 +120,7 @@ where
 
         let described = answer(client.describe_collection(DescribeCollectionRequest {
             db_name: export.database.clone(),
-            collection_name: name,
+            collection_name: name.clone(),
             ..DescribeCollectionRequest::default()
         }));
         let described = described.await?;
@@ -132,6 +133,30 @@ where
         schema
             .properties
             .retain(|property| ["timezone", "ttl_field"].contains(&&*property.key));
+        // A user may read rows without the right to see indexes. The import of such a file says that it has none.
+        let indexes = answer(client.describe_index(DescribeIndexRequest {
+            db_name: export.database.clone(),
+            collection_name: name,
+            ..DescribeIndexRequest::default()
+        }));
+        if let Ok(indexes) = indexes.await
+            && indexes
+                .status
+                .is_none_or(|it| [0, NO_INDEX].contains(&it.code))
+        {
+            let listed = indexes.index_descriptions.into_iter().map(|index| {
+                let params = index.params.into_iter().filter(|it| it.key != "served_by");
+                (
+                    index.index_name,
+                    index.field_name,
+                    Vec::from_iter(params.map(|it| (it.key, it.value))),
+                )
+            });
+            schema.properties.push(kv::pair(
+                EXPORTED_INDEXES,
+                serde_json::to_string(&Vec::from_iter(listed))?,
+            ));
+        }
         let (mut fields, mut left_out) = (Vec::new(), Vec::new());
         for field in &schema.fields {
             match field.is_function_output {

@@ -52,7 +52,7 @@ const OPTIONS = [
   ["null", "Text for null in CSV", "An empty cell"],
   ["timezone", "Time zone", "UTC"],
   ["analyzer", "Analyzer", "standard"],
-  ["model_server", "Model server", "openai or tei"],
+  ["model_server", "Model server", "openai, tei or local"],
   ["model", "Embedding model", ""],
 ];
 

@@ -1,4 +1,4 @@
-// One row: shows its values, and edits them. Only the values that were changed are sent.
+// One row: shows its values, edits them, or inserts a new row. Only the values that were changed are sent.
 
 import { rest, restAnswer } from "../lib/api.js";
 import { ask, inform, toast } from "../lib/dialogs.js";
@@ -89,6 +89,38 @@ function editRow(target, about, key, values) {
       // During an upgrade, the primary site may not know `updateOnly`.
       if (upsertIds[0] === key) toast(`Saved row ${key}.`);
       else toast(`Saved row ${key}, but the server gave it the new key ${upsertIds[0]}.`, "bad");
+      reloadContent();
+    },
+  });
+}
+
+/**
+ * Asks for the values of a new row. A value that is left alone gets its default.
+ * @param {Target} target
+ * @param {Description} about
+ */
+export function insertRow(target, about) {
+  const given = about.fields.filter((it) => !it.isFunctionOutput && !it.autoId);
+  const editors = given.map((field) => editor({ name: field.name, json: "null", field }));
+  const more = textarea("{}", {});
+  ask({
+    title: "Insert a row",
+    content: [
+      editors.map((it) => it.element),
+      labelled("Further values, as a JSON object", more),
+      given.some((it) => it.primaryKey) && muted("A row that has the same key is replaced."),
+    ],
+    action: "Insert",
+    run: async () => {
+      if (!more.value.trimStart().startsWith("{")) throw new Error('Further values: write them as {"name": 7}.');
+      const row = members(checked("Further values", more.value));
+      for (const { name, change } of editors) {
+        const json = change();
+        if (json !== undefined) row.set(name, json);
+      }
+      const request = members(JSON.stringify(target)).set("data", `[${objectOf(row)}]`);
+      const { insertIds } = await rest("entities/insert", objectOf(request));
+      toast(`Inserted row ${insertIds[0]}.`);
       reloadContent();
     },
   });

@@ -9,7 +9,7 @@ import { hrefOf, refresh, remember } from "../lib/route.js";
 import { button, card, code, empty, input, labelled, muted, pager, submit, table, toolbar } from "../lib/widgets.js";
 import { download } from "./download.js";
 import { byRows, countRows, isVector, keyOf, readableVectors, scalarOutputs } from "./fields.js";
-import { showRow } from "./row.js";
+import { insertRow, showRow } from "./row.js";
 
 const PAGE_ROWS = 20;
 /** Further dynamic keys are only in the details of a row. */
@@ -172,10 +172,11 @@ export function rowsTab(target, about, query) {
     show();
   };
   show();
+  const insert = button("Insert a row", () => insertRow(target, about));
   const save = button("Download", () => attempt(() => download(target, about, byRows(filter.value.trim()))));
   const remove = button("Delete rows", () => attempt(() => deleteRows(target, filter.value.trim())), "danger");
   return card("", [
-    toolbar(apply, h("div", { class: "grow" }, labelled("Filter", filter)), submit("Apply"), save, remove),
+    toolbar(apply, h("div", { class: "grow" }, labelled("Filter", filter)), submit("Apply"), insert, save, remove),
     pages,
   ]);
 }

@@ -18,9 +18,14 @@ import {
   toolbar,
 } from "../lib/widgets.js";
 import { allFields, isVector, keyOf, readableVectors, scalarOutputs, typeName } from "./fields.js";
+import { passageColumns } from "./passages.js";
 import { filterInput, rowColumns, similarColumn, textOf } from "./rows.js";
 
 const EXPLAIN = "$explain";
+/** Stands for all fields that take a text. */
+const HYBRID = "All (hybrid)";
+/** With fewer hits of each field, the limit would change which row is best. */
+const FUSED_HITS_MIN = 100;
 
 /**
  * The part of the request that says what to search for.
@@ -58,16 +63,18 @@ function explained(explanation) {
 /**
  * @param {Target} target
  * @param {Description} about
- * @param {{hits: Row[], took: number, metric: string}} result
+ * @param {{hits: Row[], took: number, metric: string, passages: import("../lib/widgets.js").Column<Row>[]}} result
  */
-function hitCards(target, about, { hits, took, metric }) {
+function hitCards(target, about, { hits, took, metric, passages }) {
   if (!hits.length) return card("", empty("search", "No hits", "Loosen the filter, or search for something else."));
   const largest = Math.max(...hits.map((hit) => Math.abs(hit.distance))) || 1;
   const score = (/** @type {Row} */ { distance }) => [
     h("span", { class: "bar" }, h("i", { style: { width: `${(100 * Math.abs(distance)) / largest}%` } })),
     Number(distance).toFixed(4),
   ];
-  const columns = rowColumns(target, about, hits, ["distance", EXPLAIN]);
+  const columns = rowColumns(target, about, hits, ["distance", EXPLAIN]).map(
+    (column) => passages.find((it) => it[0] === column[0]) ?? column,
+  );
   const hitTable = pagedTable(hits, [[metric, score, "score"], ...columns, similarColumn(target, about)]);
   return [
     card("Hits", hitTable, muted(`${count(hits.length, "hit")} in ${duration(took)}`)),
@@ -96,7 +103,9 @@ export function searchTab(target, about, query) {
     card("", empty("search", "Find the nearest rows", "Enter what to search for, and press Search.")),
   );
   const adapt = () => {
-    fill(field, [...select(fieldsBy[by.value].map((it) => it.name)).options]);
+    const names = fieldsBy[by.value].map((it) => it.name);
+    if (by.value === "Text" && names.length > 1) names.unshift(HYBRID);
+    fill(field, [...select(names).options]);
     field.selectedIndex = 0;
     showHint();
   };
@@ -105,25 +114,47 @@ export function searchTab(target, about, query) {
     /** @type {Record<string, string>} */
     const hints = {
       Row: `The ${keyOf(about).name} of a row`,
-      Vector: `${example} for ${typeName(fieldsBy[by.value][field.selectedIndex])}`,
+      Vector: `${example} for ${by.value === "Vector" && typeName(fieldsBy.Vector[field.selectedIndex])}`,
       Text: "Some words",
     };
+    explain.disabled = field.value === HYBRID;
     text.placeholder = hints[by.value];
   };
   const search = async () => {
-    const metric = metricOfField();
-    const began = performance.now();
-    const hits = await rest("entities/search", {
+    const isHybrid = field.value === HYBRID;
+    const metric = isHybrid ? "RRF" : metricOfField();
+    const words = by.value === "Text" && text.value;
+    const asked = { ...wanted(by.value, text.value), filter: filter.value };
+    const shared = {
       ...target,
-      ...wanted(by.value, text.value),
-      annsField: field.value,
-      filter: filter.value,
       limit: limit.valueAsNumber,
       outputFields: scalarOutputs(about),
-      searchParams: { params: explain.checked ? { explain: true } : {} },
       consistencyLevel: "Strong",
-    });
-    return { hits, took: performance.now() - began, metric };
+    };
+    const began = performance.now();
+    const hits = isHybrid
+      ? await rest("entities/hybrid_search", {
+          ...shared,
+          search: computed.map((it) => ({
+            ...asked,
+            annsField: it.name,
+            limit: Math.max(shared.limit, FUSED_HITS_MIN),
+          })),
+          rerank: { strategy: "rrf", params: { k: 60 } },
+        })
+      : await rest("entities/search", {
+          ...shared,
+          ...asked,
+          annsField: field.value,
+          searchParams: { params: explain.checked ? { explain: true } : {} },
+        });
+    const took = performance.now() - began;
+    return {
+      hits,
+      took,
+      metric,
+      passages: words && hits.length ? await passageColumns(target, about, hits, words) : [],
+    };
   };
   const run = () =>
     fill(

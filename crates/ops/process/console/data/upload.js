@@ -33,7 +33,10 @@ async function send(files, options, signal, onProgress) {
     request.addEventListener("progress", () => {
       const state = request.status === 200 && lastLine(request.responseText).progress;
       if (state)
-        onProgress(`${state.stage}: ${count(state.rows, "row")}`, state.total ? (100 * state.rows) / state.total : 0);
+        onProgress(
+          `${state.stage}: ${count(state.rows, state.stage === "downloading" ? "byte" : "row")}`,
+          state.total ? (100 * state.rows) / state.total : 0,
+        );
     });
   });
   return Object.assign({}, ...lines(answer).map((line) => JSON.parse(line)));

@@ -14,9 +14,8 @@ use super::renamed;
 
 /// Prefix of environment variables.
 pub(super) const ENVIRONMENT: &str = "HOLDFAST_";
-/// A variable with this prefix that is not a setting: `HOLDFAST_SERVER` tells `backup` and
-/// `restore` which server to ask.
-const NO_SETTING: &str = "server";
+/// The variables with this prefix that are no settings: they tell commands which server to ask, and how to log in.
+const NO_SETTINGS: [&str; 3] = ["server", "token_file", "ca_file"];
 
 /// TOML files. Figment's own provider needs an older version of the parser.
 pub(super) struct Toml;
@@ -99,7 +98,7 @@ pub(super) struct Environment<'d> {
 impl<'d> Environment<'d> {
     pub(super) fn new(defaults: &'d Dict) -> Self {
         Self {
-            variables: Env::prefixed(ENVIRONMENT).ignore(&[NO_SETTING]).split("__"),
+            variables: Env::prefixed(ENVIRONMENT).ignore(&NO_SETTINGS).split("__"),
             defaults,
         }
     }

@@ -109,7 +109,10 @@ impl RestoreService {
         let (past, _) = self.collection_at(&name, *at).await?;
         let then = past.only()?;
         let filter = self.parts.store.keys().decrypt_text(filter).await?;
-        let filter = parse(&filter, &then.meta.schema, &then.meta.zone())?;
+        let mut filter = parse(&filter, &then.meta.schema, &then.meta.zone())?;
+        if then.meta.missing_keys_differ() {
+            filter = Arc::new(Arc::unwrap_or_clone(filter).with_missing_keys_different());
+        }
         let present = self.present_state(&scopes).await?;
         let now = present.only()?;
         if now.meta.id != target {

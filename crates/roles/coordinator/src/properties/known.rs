@@ -9,7 +9,8 @@ use holdfast_meta::keyring::{CIPHER_ENABLED, CIPHER_KEY};
 use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
 use holdfast_meta::property::{
     COLLECTIONS_MAX, DYNAMIC, HIGH_KEYS, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K,
-    QUERY_MODE, RECALL, SKIP_LOAD, parse_high_keys, parse_key_floor, parse_recall,
+    MISSING_KEYS_DIFFER, QUERY_MODE, RECALL, SKIP_LOAD, parse_high_keys, parse_key_floor,
+    parse_recall,
 };
 use holdfast_restore::{WINDOW, parse_window};
 use holdfast_types::{Code, Failure, Zone};
@@ -67,6 +68,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (CONSISTENCY, Applied(ValueKind::Consistency)),
     (DESCRIPTION, Applied(ValueKind::Any)),
     (ISOLATION, Applied(ValueKind::Bool)),
+    (MISSING_KEYS_DIFFER, Applied(ValueKind::Bool)),
     (DYNAMIC, Applied(ValueKind::Bool)),
     (INSERTED_KEYS, Applied(ValueKind::Bool)),
     (KEY_FLOOR, Applied(ValueKind::KeyFloor)),

@@ -134,7 +134,7 @@ async fn create_with(
     }
     let properties = Params::new("properties", &request.properties)?;
     let calls = !properties.boolean(NO_FUNCTION_CHECK)?.unwrap_or(false);
-    let create = CreateCollection {
+    let mut create = CreateCollection {
         name,
         shards: shards(request.shards_num)?,
         consistency,
@@ -148,7 +148,7 @@ async fn create_with(
         collection,
     } = &create.name;
     let exists = proxy.snapshot().resolve(database, collection).is_ok();
-    embedding::check(proxy, &create.schema, calls && !exists).await?;
+    embedding::check(proxy, &mut create.schema, calls && !exists).await?;
     proxy.coordinator.create_collection(create).await?;
     Ok(status::ok())
 }

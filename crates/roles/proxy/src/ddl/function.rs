@@ -47,8 +47,8 @@ pub(crate) async fn add(
             function.name
         )));
     }
-    let function = schema::function_to_attach(&function, &meta.schema, None)?;
-    check_model(proxy, &meta, &function).await?;
+    let mut function = schema::function_to_attach(&function, &meta.schema, None)?;
+    check_model(proxy, &meta, &mut function).await?;
     let change = FunctionChange::Attach(function);
     proxy.coordinator.change_functions(&target, change).await?;
     Ok(status::ok())
@@ -86,8 +86,8 @@ pub(crate) async fn alter(
             function.name
         )));
     }
-    let function = schema::function_to_attach(&function, &meta.schema, Some(name))?;
-    check_model(proxy, &meta, &function).await?;
+    let mut function = schema::function_to_attach(&function, &meta.schema, Some(name))?;
+    check_model(proxy, &meta, &mut function).await?;
     let change = FunctionChange::Replace(function);
     proxy.coordinator.change_functions(&target, change).await?;
     Ok(status::ok())
@@ -154,7 +154,7 @@ fn find<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s FunctionSche
 async fn check_model(
     proxy: &Proxy,
     meta: &CollectionMeta,
-    function: &FunctionSchema,
+    function: &mut FunctionSchema,
 ) -> Result<(), Failure> {
     let skips = meta.properties.get(NO_FUNCTION_CHECK);
     let calls = !skips.is_some_and(|value| is_on(value));

@@ -10,10 +10,11 @@ use std::{
 };
 
 use holdfast_expr::Predicate;
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Hit, QuerySpec};
-use holdfast_types::{CollectionSchema, Failure, Metric, Pk, PkList, Zone, columns};
+use holdfast_types::{Failure, Metric, Pk, PkList, Zone, columns};
 use serde::Deserialize;
 
 use crate::{
@@ -103,7 +104,7 @@ impl Boosts {
     pub(crate) fn of(
         boosts: &[Params],
         all: &Params,
-        schema: &CollectionSchema,
+        meta: &CollectionMeta,
         zone: &Zone,
         memory: &mut ReadMemory,
     ) -> Result<Option<Self>, Failure> {
@@ -115,7 +116,7 @@ impl Boosts {
         }
         let read = boosts
             .iter()
-            .map(|params| Boost::of(params, schema, zone, memory));
+            .map(|params| Boost::of(params, meta, zone, memory));
         let boosts: Vec<Boost> = read.collect::<Result<_, _>>()?;
         let (function_mode, boost_mode) = (
             Mode::of(all, "function_mode")?,
@@ -314,14 +315,14 @@ impl Boosts {
 impl Boost {
     fn of(
         params: &Params,
-        schema: &CollectionSchema,
+        meta: &CollectionMeta,
         zone: &Zone,
         memory: &mut ReadMemory,
     ) -> Result<Self, Failure> {
         let weight = params.number::<f32>("weight")?;
         let weight = weight.ok_or_else(|| params.invalid("weight", "a boost needs it"))?;
         let text = params.text("filter").unwrap_or("");
-        let filter = filter::parse(text, HashMap::new(), schema, zone, memory)
+        let filter = filter::parse(text, HashMap::new(), meta, zone, memory)
             .map_err(|f| f.within("function_score.filter"))?;
         if filter
             .as_ref()
@@ -335,7 +336,7 @@ impl Boost {
             Some(text) => {
                 let random: RandomScore =
                     serde_json::from_str(text).map_err(|e| params.invalid("random_score", e))?;
-                let key = &schema.primary().name;
+                let key = &meta.schema.primary().name;
                 if random.field.is_some_and(|field| field != *key) {
                     return Err(unsupported(&format!(
                         "function_score.random_score.field: a field other than the primary key {key}"

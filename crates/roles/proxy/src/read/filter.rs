@@ -3,12 +3,13 @@
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_expr::{Blobs, ExprError, Predicate, Sample};
+use holdfast_meta::CollectionMeta;
 use holdfast_proto::{
     milvus::schema::{TemplateValue, template_value::Val},
     template,
 };
 use holdfast_runtime::blocking::run_in_place;
-use holdfast_types::{CollectionSchema, Failure, Zone};
+use holdfast_types::{Failure, Zone};
 use prost::Message;
 
 use crate::read::memory::ReadMemory;
@@ -27,7 +28,7 @@ const SHORT_TEXT: usize = 4 << 10;
 pub(crate) fn parse(
     text: &str,
     mut templates: HashMap<String, TemplateValue>,
-    schema: &CollectionSchema,
+    meta: &CollectionMeta,
     zone: &Zone,
     memory: &mut ReadMemory,
 ) -> Result<Option<Arc<Predicate>>, Failure> {
@@ -38,8 +39,11 @@ pub(crate) fn parse(
         memory.reserve(template::domain_bytes(&templates), REMEDY)?;
         let params = template::to_domain(templates)?;
         memory.reserve(holdfast_expr::parse_bytes(text, &params), REMEDY)?;
-        let predicate = holdfast_expr::parse_in(text, schema, &params, &blobs, zone)
+        let mut predicate = holdfast_expr::parse_in(text, &meta.schema, &params, &blobs, zone)
             .map_err(|e| refused(text, &e))?;
+        if meta.missing_keys_differ() {
+            predicate = predicate.with_missing_keys_different();
+        }
         Ok((!predicate.is_always_true()).then(|| Arc::new(seeded(predicate))))
     })
 }

@@ -14,7 +14,7 @@ use holdfast_ranking::{
     rank::{Ranked, Ranker},
 };
 use holdfast_segment::Hit;
-use holdfast_types::{CollectionSchema, Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
+use holdfast_types::{Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
     Proxy,
@@ -98,7 +98,7 @@ async fn hybrid_search_once(
         }
     }
     let rerank = match request.function_score.filter(|s| !s.functions.is_empty()) {
-        Some(functions) => reranker(&functions, &meta.schema, searches.len(), &mut parsed)?,
+        Some(functions) => reranker(&functions, &meta, searches.len(), &mut parsed)?,
         None => Rerank::Scores {
             ranker: Ranker::of(&params, searches.len())?,
             decay: None,
@@ -284,12 +284,12 @@ fn has_inner_offset(request: &milvus::SearchRequest) -> bool {
 /// The function that ranks the hits of all searches.
 fn reranker(
     functions: &schema::FunctionScore,
-    schema: &CollectionSchema,
+    meta: &CollectionMeta,
     searches: usize,
     memory: &mut ReadMemory,
 ) -> Result<Rerank, Failure> {
     // Only boosts have filters, and they are refused here.
-    match Functions::of(functions, schema, &Zone::UTC, searches, memory)? {
+    match Functions::of(functions, meta, &Zone::UTC, searches, memory)? {
         Functions {
             rerank: Some(rerank),
             boosts: None,

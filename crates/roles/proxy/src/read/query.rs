@@ -112,13 +112,7 @@ async fn query_once(
     let mut memory = ReadMemory::new(&proxy.budget);
     let templates = request.expr_template_values;
     let times = super::times::format(&meta, &params)?;
-    let filter = filter::parse(
-        &request.expr,
-        templates,
-        &meta.schema,
-        &times.zone,
-        &mut memory,
-    )?;
+    let filter = filter::parse(&request.expr, templates, &meta, &times.zone, &mut memory)?;
     let names = &request.output_fields;
     let wanted = match Aggregation::of(&meta.schema, &params, names, &times)? {
         // Segments count their rows without reading any.

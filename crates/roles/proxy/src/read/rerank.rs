@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use holdfast_meta::CollectionMeta;
 use holdfast_proto::{
     kv::{self, Params},
     milvus::{common::KeyValuePair, schema},
@@ -59,11 +60,12 @@ impl Functions {
     /// times in filters.
     pub(crate) fn of(
         functions: &schema::FunctionScore,
-        schema: &CollectionSchema,
+        meta: &CollectionMeta,
         zone: &Zone,
         searches: usize,
         memory: &mut ReadMemory,
     ) -> Result<Self, Failure> {
+        let schema = &*meta.schema;
         let (mut rerank, mut boosts) = (None, Vec::new());
         for function in &functions.functions {
             if function.r#type != RERANK {
@@ -117,7 +119,7 @@ impl Functions {
         let params = ranker_params("function_score", &functions.params)?;
         Ok(Self {
             rerank,
-            boosts: Boosts::of(&boosts, &params, schema, zone, memory)?,
+            boosts: Boosts::of(&boosts, &params, meta, zone, memory)?,
         })
     }
 }

@@ -287,7 +287,7 @@ pub(super) fn plan(
         }
     };
     let templates = std::mem::take(&mut request.expr_template_values);
-    let filter = filter::parse(&request.dsl, templates, &meta.schema, &zone, memory)?;
+    let filter = filter::parse(&request.dsl, templates, meta, &zone, memory)?;
     vector_arrays::check_filter(&plan, filter.as_deref())?;
     isolation::check(meta, filter.as_deref())?;
     Ok(Planned { plan, zone, filter })
@@ -304,7 +304,7 @@ fn functions(
     match (score, request.function_chains.as_slice()) {
         (Some(score), []) => {
             let zone = super::times::format_of_search(meta, &request.search_params)?.zone;
-            Ok((Functions::of(score, &meta.schema, &zone, 1, memory)?, None))
+            Ok((Functions::of(score, meta, &zone, 1, memory)?, None))
         }
         (Some(_), _) => Err(Failure::invalid(
             "function_score and function_chains cannot be used together",

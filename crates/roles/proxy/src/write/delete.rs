@@ -72,7 +72,7 @@ pub(crate) async fn delete(
     let filter = filter::parse(
         &request.expr,
         request.expr_template_values,
-        &meta.schema,
+        &meta,
         &meta.zone(),
         &mut memory,
     );

@@ -102,18 +102,24 @@ impl Paid {
 }
 
 /// Asks the model of each function for a vector, so that wrong parameters and dimensions are noticed
-/// before there is a row. Without `calls`, only the parameters are checked.
+/// before there is a row. Without `calls`, only the parameters are checked. A function with a
+/// local model always gets the name and the hash of that model.
 ///
 /// # Errors
 /// Those of the model server; `InvalidArgument` and `Unsupported`, with the function.
 pub(crate) async fn check(
     proxy: &Proxy,
-    schema: &CollectionSchema,
+    schema: &mut CollectionSchema,
     calls: bool,
 ) -> Result<(), Failure> {
-    for function in schema.functions_of(FunctionKind::TextEmbedding) {
+    let mut functions = schema.functions.clone();
+    for function in functions
+        .iter_mut()
+        .filter(|it| it.kind == FunctionKind::TextEmbedding)
+    {
         check_function(proxy, schema, function, calls).await?;
     }
+    schema.functions = functions;
     Ok(())
 }
 
@@ -124,10 +130,15 @@ pub(crate) async fn check(
 pub(crate) async fn check_function(
     proxy: &Proxy,
     schema: &CollectionSchema,
-    function: &FunctionSchema,
+    function: &mut FunctionSchema,
     calls: bool,
 ) -> Result<(), Failure> {
     let model = model(schema, function)?;
+    proxy
+        .models
+        .record_identity(&model, &mut function.params)
+        .await
+        .map_err(|failure| within(function, failure))?;
     if calls {
         let _waiting = admit(proxy, function, MemoryKind::Incoming)?;
         let text = vec!["check".to_owned()];

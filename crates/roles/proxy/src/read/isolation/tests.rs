@@ -29,7 +29,7 @@ fn check_filter(meta: &CollectionMeta, text: &str) -> Result<(), Failure> {
     let filter = filter::parse(
         text,
         HashMap::new(),
-        &meta.schema,
+        meta,
         &meta.zone(),
         &mut crate::read::memory::ReadMemory::unlimited(),
     )

@@ -150,7 +150,7 @@ async fn many_rows_are_deleted_in_batches() {
     let filter = filter::parse(
         "n >= 300",
         HashMap::new(),
-        &world.meta.schema,
+        &world.meta,
         &world.meta.zone(),
         &mut crate::read::memory::ReadMemory::unlimited(),
     )
@@ -246,7 +246,7 @@ async fn a_failure_says_how_many_rows_were_deleted() {
     let filter = filter::parse(
         "n >= 0",
         HashMap::new(),
-        &world.meta.schema,
+        &world.meta,
         &world.meta.zone(),
         &mut crate::read::memory::ReadMemory::unlimited(),
     )

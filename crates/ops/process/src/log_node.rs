@@ -37,7 +37,7 @@ const CONFIRM_TIMEOUT_OF_NEW_NODE: Duration = Duration::from_secs(10);
 const BUCKET_RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// A log-node that runs but does not answer requests yet.
-pub(super) struct Opened {
+pub struct Opened {
     service: Service,
     node: LogNode,
     /// Keeps its registration up to date.
@@ -48,7 +48,7 @@ pub(super) struct Opened {
 }
 
 /// Serves the log-node until shutdown or until one of its tasks fails.
-pub(super) fn serve(
+pub fn serve(
     opened: Opened,
     listener: Listener,
     shutdown: &Shutdown,
@@ -177,16 +177,22 @@ fn check_reachable(advertised: &str) -> anyhow::Result<()> {
 
 /// Where a log-node is in the network.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'p> {
+pub struct Place<'p> {
+    /// The version of the program, which the node reports.
+    pub version: &'static str,
     /// `host:port` under which others reach it.
-    pub(super) advertised: &'p str,
-    pub(super) listener: &'p TcpListener,
+    pub advertised: &'p str,
+    /// The port on which it will serve.
+    pub listener: &'p TcpListener,
     /// Opens connections to other processes.
-    pub(super) connector: &'p Connector,
+    pub connector: &'p Connector,
 }
 
 /// Opens the journal, registers the disk with the cluster, and starts the node.
-pub(super) async fn open(
+///
+/// # Errors
+/// The disk, the address or the bucket does not fit the cluster, or etcd fails.
+pub async fn open(
     etcd: Arc<EtcdStore>,
     cluster: ClusterId,
     config: &Config,
@@ -306,7 +312,7 @@ pub(super) async fn open(
         shutdown.clone(),
     ));
     Ok(Opened {
-        service: Service::new(node.clone(), zone, device).of_version(crate::VERSION),
+        service: Service::new(node.clone(), zone, device).of_version(place.version),
         node,
         registering,
         maintenance,

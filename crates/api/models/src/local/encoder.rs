@@ -1,0 +1,124 @@
+//! Runs a sentence model in ONNX format: a text becomes tokens, and their states one vector of length 1.
+
+use std::{error::Error, sync::Arc};
+
+use rten::{ModelOptions, RunOptions, ThreadPool, Value};
+use serde_json::Value as Json;
+use tokenizers::{EncodeOptions, Override, Tokenizer, TruncationParams};
+
+/// How many tokens of a text are read if the model does not say.
+const TOKENS_DEFAULT: usize = 256;
+/// The memory of a run grows with the square of its tokens, so no model reads more than these.
+const TOKENS_MAX: usize = 512;
+/// Only the start of a text is split into tokens.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+/// How the states of a text's tokens become one vector.
+#[derive(Clone, Copy)]
+enum Pooling {
+    Mean,
+    FirstToken,
+}
+
+impl Pooling {
+    fn from_config(config: &[u8]) -> Result<Self> {
+        if config.is_empty() {
+            return Ok(Self::Mean);
+        }
+        let config: serde_json::Map<String, Json> = serde_json::from_slice(config)?;
+        let modes: Vec<&str> = config
+            .iter()
+            .filter(|(_, value)| **value == true)
+            .filter_map(|(key, _)| key.strip_prefix("pooling_mode_"))
+            .collect();
+        match modes[..] {
+            ["mean_tokens"] => Ok(Self::Mean),
+            ["cls_token"] => Ok(Self::FirstToken),
+            _ => Err(format!(
+                "its pooling is {modes:?}, and only mean_tokens and cls_token are built"
+            )
+            .into()),
+        }
+    }
+}
+
+/// A model in memory.
+pub(super) struct Encoder {
+    graph: rten::Model,
+    tokenizer: Tokenizer,
+    tokenizing: EncodeOptions,
+    pooling: Pooling,
+}
+
+impl Encoder {
+    /// Takes the contents of the model's files. An optional file that the model lacks is empty.
+    pub(super) fn new([tokenizer, pooling, limits, modules, graph]: [Vec<u8>; 5]) -> Result<Self> {
+        if String::from_utf8_lossy(&modules).contains("Dense") {
+            return Err("it has a dense layer after the pooling, which is not built".into());
+        }
+        let mut tokens = TOKENS_DEFAULT;
+        if !limits.is_empty()
+            && let Some(limit) = serde_json::from_slice::<Json>(&limits)?["max_seq_length"].as_u64()
+        {
+            tokens = usize::try_from(limit)?.min(TOKENS_MAX);
+        }
+        let mut tokenizing = EncodeOptions::default();
+        tokenizing.padding = Override::Off;
+        tokenizing.truncation = TruncationParams::new(tokens).into();
+        Ok(Self {
+            pooling: Pooling::from_config(&pooling)?,
+            tokenizer: tokenizers::from_bytes(&tokenizer)?,
+            tokenizing,
+            graph: ModelOptions::with_all_ops()
+                .prepack_weights(true)
+                .load(graph)?,
+        })
+    }
+
+    /// The vector of a text. Texts run one by one, so that a vector does not depend on the other texts of a request.
+    pub(super) fn encode(&self, text: &str) -> Result<Vec<f32>> {
+        let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+        let encodings = self.tokenizer.encode(text, &self.tokenizing).wait()?;
+        let tokens: Vec<i32> = encodings
+            .iter()
+            .flat_map(tokenizers::Encoding::ids)
+            .map(|id| id.cast_signed())
+            .collect();
+        let count = tokens.len();
+        let mut inputs = Vec::new();
+        for (name, values) in [
+            ("input_ids", tokens),
+            ("attention_mask", vec![1; count]),
+            ("token_type_ids", vec![0; count]),
+        ] {
+            if let Some(node) = self.graph.find_node(name) {
+                inputs.push((node, Value::from_shape([1, count], values)?.into()));
+            }
+        }
+        // The library computes only on threads of its own. One new thread stands in for the caller's, and inherits the
+        // priority that the CPU pool has given to it.
+        let options =
+            RunOptions::default().with_thread_pool(Some(Arc::new(ThreadPool::with_num_threads(1))));
+        let output = *self.graph.output_ids().first().ok_or("it has no output")?;
+        let [states] = self.graph.run_n(inputs, [output], Some(options))?;
+        let ([_, _, dim], states) = states.into_shape_vec::<f32, 3>()?;
+
+        let pooled_tokens = match self.pooling {
+            Pooling::Mean => count,
+            Pooling::FirstToken => 1,
+        };
+        let mut vector = vec![0.0_f32; dim];
+        for state in states.chunks(dim.max(1)).take(pooled_tokens) {
+            for (sum, value) in vector.iter_mut().zip(state) {
+                *sum += value;
+            }
+        }
+        let length = vector.iter().map(|it| it * it).sum::<f32>().sqrt();
+        if !length.is_normal() {
+            return Err("it gives no usable vector for a text".into());
+        }
+        Ok(vector.into_iter().map(|it| it / length).collect())
+    }
+}

@@ -1,0 +1,104 @@
+//! The files of a local model, and their download from a model hub.
+
+use std::{
+    error::Error,
+    io,
+    path::Path,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use reqwest::{Client, StatusCode};
+use tokio::{fs, io::AsyncWriteExt};
+
+/// The file with the graph and its weights.
+pub(super) const GRAPH: &str = "onnx/model.onnx";
+/// The paths of a model's files, as sentence-transformers names them, and whether each is required. Collections store a
+/// hash of these files in this order, so the list must not change.
+const FILES: [(&str, bool); 5] = [
+    ("tokenizer.json", true),
+    ("1_Pooling/config.json", false),
+    ("sentence_bert_config.json", false),
+    ("modules.json", false),
+    (GRAPH, true),
+];
+/// An ONNX file can't be larger.
+const FILE_BYTES_MAX: u64 = 2 << 30;
+
+/// How far the download of the graph is, in bytes. The other files are small.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) received: AtomicU64,
+    pub(super) total: AtomicU64,
+}
+
+/// The contents of a model's files, and their hash.
+pub(super) fn read(folder: &Path) -> Result<([Vec<u8>; 5], String), String> {
+    let mut contents = <[Vec<u8>; 5]>::default();
+    let mut hasher = blake3::Hasher::new();
+    for (content, (name, is_required)) in contents.iter_mut().zip(FILES) {
+        match std::fs::read(folder.join(name)) {
+            Ok(bytes) => *content = bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {}
+            Err(error) => return Err(format!("{name}: {error}")),
+        }
+        hasher
+            .update(&(content.len() as u64).to_le_bytes())
+            .update(content);
+    }
+    Ok((contents, hasher.finalize().to_string()))
+}
+
+/// Downloads the model at `url` into `folder`, which appears only when it is complete.
+pub(super) async fn download(
+    url: &str,
+    folder: &Path,
+    timeout: Duration,
+    progress: &Progress,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    // Fails if a provider is installed already, which then stays.
+    drop(rustls::crypto::ring::default_provider().install_default());
+    // Hubs redirect to the hosts of large files. No key and no user's text is sent, so redirects and proxies are safe.
+    let client = Client::builder()
+        .connect_timeout(timeout)
+        .read_timeout(timeout)
+        .build()?;
+    let parent = folder.parent().unwrap_or(folder);
+    fs::create_dir_all(parent).await?;
+    let partial = tempfile::Builder::new()
+        .prefix(".download-")
+        .tempdir_in(parent)?;
+    for (name, is_required) in FILES {
+        let answer = client
+            .get(format!("{url}/resolve/main/{name}"))
+            .send()
+            .await?;
+        if answer.status() == StatusCode::NOT_FOUND && !is_required {
+            continue;
+        }
+        let mut answer = answer.error_for_status()?;
+        let path = partial.path().join(name);
+        fs::create_dir_all(path.parent().unwrap_or(partial.path())).await?;
+        let mut file = fs::File::create(path).await?;
+        let total = answer.content_length().unwrap_or(0);
+        let mut received = 0;
+        while let Some(chunk) = answer.chunk().await? {
+            received += chunk.len() as u64;
+            if received > FILE_BYTES_MAX {
+                return Err(format!("{name} has more than 2 GiB").into());
+            }
+            file.write_all(&chunk).await?;
+            if name == GRAPH {
+                progress.total.store(total.max(received), Relaxed);
+                progress.received.store(received, Relaxed);
+            }
+        }
+        file.flush().await?;
+        file.sync_all().await?;
+    }
+    match fs::rename(partial.path(), folder).await {
+        // Another process that shares the folder was faster.
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
+        renamed => Ok(renamed?),
+    }
+}

@@ -1,0 +1,150 @@
+"""Embedding models that run in the server. The model here only looks up a vector for each word."""
+
+import functools
+import json
+import shutil
+import threading
+from contextlib import closing
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import numpy as np
+import pytest
+from embedding_server import create, embedding
+from pymilvus import MilvusClient, MilvusException
+from server import run_holdfast
+from shell import Shell
+from shell import write as write
+
+pytestmark = pytest.mark.process
+
+MODEL = "tests/words"
+WORDS = {"[UNK]": [0, 0, 1], "cat": [3, 0, 0], "kitten": [3, 1, 0], "car": [0, 4, 0]}
+
+
+def message(*fields) -> bytes:
+    """A protobuf message of field numbers with small integers or short bytes."""
+    encoded = b""
+    for number, value in fields:
+        is_number = isinstance(value, int)
+        size = value if is_number else len(value)
+        encoded += bytes([number << 3 | (0 if is_number else 2), size & 127 | 128, size >> 7])
+        encoded += b"" if is_number else value
+    return encoded
+
+
+def write_model(folder, words=WORDS):
+    table = message((1, len(words)), (1, 3), (2, 1), (8, b"table"), (9, np.float32([*words.values()]).tobytes()))
+    node = message((1, b"table"), (1, b"input_ids"), (2, b"states"), (4, b"Gather"))
+    graph = message((1, node), (5, table), (11, message((1, b"input_ids"))), (12, message((1, b"states"))))
+    (folder / "onnx").mkdir(parents=True, exist_ok=True)
+    (folder / "onnx/model.onnx").write_bytes(message((1, 8), (7, graph), (8, message((2, 13)))))
+    model = {
+        "type": "WordPiece",
+        "unk_token": "[UNK]",
+        "continuing_subword_prefix": "##",
+        "max_input_chars_per_word": 100,
+        "vocab": {word: n for n, word in enumerate(words)},
+    }
+    tokenizer = {"version": "1.0", "added_tokens": [], "pre_tokenizer": {"type": "BertPreTokenizer"}, "model": model}
+    (folder / "tokenizer.json").write_text(json.dumps(tokenizer))
+
+
+class Hub(SimpleHTTPRequestHandler):
+    def do_GET(self):
+        self.server.asked.append(self.path)
+        self.server.answers.wait(120)
+        super().do_GET()
+
+
+@pytest.fixture
+def hub(tmp_path):
+    with ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Hub, directory=tmp_path / "hub")) as hub:
+        hub.asked = []
+        hub.answers = threading.Event()
+        hub.answers.set()
+        hub.folder = tmp_path / "hub" / MODEL / "resolve/main"
+        hub.env = {
+            "HOLDFAST_MODELS__HUB_URL": f"http://127.0.0.1:{hub.server_port}",
+            "HOLDFAST_MODELS__LOCAL": f'["{MODEL}"]',
+        }
+        write_model(hub.folder)
+        threading.Thread(target=hub.serve_forever, daemon=True).start()
+        yield hub
+        hub.shutdown()
+
+
+def local(model_name=MODEL, **params):
+    return embedding(provider="local", model_name=model_name, **params)
+
+
+def test_an_import_downloads_the_model_once(start_server, hub, write, name):
+    shell = Shell(start_server(env=hub.env))
+    shell("import", write("id,text\n1,cat\n2,car\n3,cat car\n"), "--embed", "text")
+    hub.asked.clear()
+    shell.server.restart()
+    assert [hit["id"] for hit in shell("search", name, "kitten")] == [1, 3, 2]
+    assert shell("query", name, "--fields", "text_embedding")[2]["text_embedding"] == pytest.approx([0.6, 0.8, 0])
+    assert hub.asked == []
+
+
+def test_a_restored_server_gives_the_same_vectors_or_refuses(start_server, hub, write, name, tmp_path):
+    first = Shell(start_server(env=hub.env))
+    first("import", write("id,text\n1,cat\n2,car\n"), "--embed", "text")
+    first("backup", "create", tmp_path / "backups/all")
+    write_model(hub.folder, WORDS | {"kitten": [0, 1, 0]})
+    second = Shell(start_server(env=hub.env, data_dir=tmp_path / "second"))
+    second("restore", "cluster", "--from", tmp_path / "backups/all")
+    assert "the vectors would differ" in second.refused("search", name, "kitten")
+    shutil.copytree(first.server.data_dir / "models", second.server.data_dir / "models", dirs_exist_ok=True)
+    second.server.restart()
+    assert second("search", name, "kitten") == first("search", name, "kitten")
+
+
+def test_a_client_gets_only_allowed_models_and_learns_what_is_wrong(start_server, hub):
+    with closing(MilvusClient(start_server(env=hub.env).uri)) as client:
+
+        def refusal(function, dim=3) -> str:
+            with pytest.raises(MilvusException) as refused:
+                create(client, "notes", function, dim)
+            return refused.value.message
+
+        for other in ("tests/other", f"{MODEL}/../other"):
+            assert "models.local" in refusal(local(other))
+        assert "endpoint" in refusal(local(endpoint=hub.env["HOLDFAST_MODELS__HUB_URL"]))
+        assert hub.asked == []
+
+        hub.answers.clear()
+        assert "downloaded bytes: 0" in refusal(local(wait="false"))
+        (hub.folder / "onnx/model.onnx").unlink()
+        hub.answers.set()
+        assert "can't be downloaded" in refusal(local())
+        write_model(hub.folder)
+        assert "vectors of 3 dimensions" in refusal(local(), dim=4)
+        for _ in range(2):
+            create(client, "notes", local(), 3)
+        assert len(client.describe_collection("notes")["functions"][1]["params"]["model_hash"]) == 64
+
+
+@pytest.mark.parametrize(
+    ("file", "config", "expect"),
+    [
+        ("1_Pooling/config.json", {"pooling_mode_cls_token": True}, [0, 1, 0]),
+        ("sentence_bert_config.json", {"max_seq_length": 2}, [0.6, 0.8, 0]),
+    ],
+)
+def test_a_model_in_a_folder_follows_its_configuration(start_server, hub, tmp_path, file, config, expect):
+    write_model(folder := tmp_path / "mine" / MODEL)
+    (folder / file).parent.mkdir(exist_ok=True)
+    (folder / file).write_text(json.dumps(config))
+    with closing(
+        MilvusClient(start_server(env=hub.env | {"HOLDFAST_MODELS__DIR": str(tmp_path / "mine")}).uri)
+    ) as client:
+        create(client, "notes", local(ingestion_prompt="car "), 3)
+        client.insert("notes", {"id": 1, "text": "cat cat cat"})
+        assert client.get("notes", 1, ["vector"])[0]["vector"] == pytest.approx(expect)
+    assert hub.asked == []
+
+
+def test_the_name_of_a_model_is_no_path():
+    done = run_holdfast("config", "check", env={"HOLDFAST_MODELS__LOCAL": '["../model"]'})
+    assert "owner/model" in done.stderr
