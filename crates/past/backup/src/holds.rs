@@ -50,7 +50,10 @@ impl Location {
                     tracing::warn!(%error, "the hold on a backup could not be renewed; it is tried again");
                 }
             }
-            if let Err(error) = location.remove(&file).await {
+            // Credentials for backups often may write but not delete. Only an empty file is a hold.
+            if location.remove(&file).await.is_err()
+                && let Err(error) = location.put(&file, Bytes::from_static(b"released")).await
+            {
                 tracing::debug!(%error, "the hold on a backup stays until it expires");
             }
         });
@@ -65,6 +68,7 @@ impl Location {
         let holds = self.holds(backup).await?;
         Ok(holds
             .iter()
+            .filter(|hold| hold.size == 0)
             .any(|hold| hold.last_modified.timestamp_millis() + LIFETIME_MS > now_ms.cast_signed()))
     }
 
