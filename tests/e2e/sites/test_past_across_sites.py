@@ -211,6 +211,8 @@ def test_a_scrub_repairs_history_and_archive_from_another_site(regions):
         assert code == 0, findings
         assert repairs >= {(it, f"copied from site {other.name}") for it in ("archive", "history")}
     check_undone(west, "books", before)
+    # Replication is asynchronous, and the next check needs the names that this one has freed.
+    caught_up(east)
     west.kill9()
     east.region("failover", "--assume-dead")
     check_undone(east, "books", before)
