@@ -32,7 +32,7 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// All commands, with their examples.
+/// The parser of the command line, with examples in the help of each command.
 pub(crate) fn command() -> clap::Command {
     help::with_examples(Cli::command(), "")
 }

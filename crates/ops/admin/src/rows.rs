@@ -85,7 +85,7 @@ pub async fn count(at: Collection<'_>, filter: &str) -> anyhow::Result<u64> {
 /// Drops a collection.
 ///
 /// # Errors
-/// It does not exist, or the server refuses the call.
+/// The collection does not exist, or the server refuses the call.
 pub async fn drop_collection(at: Collection<'_>) -> anyhow::Result<()> {
     // The call itself succeeds for a mistyped name.
     schema(at).await?;

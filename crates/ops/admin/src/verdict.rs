@@ -31,7 +31,7 @@ const SALVAGES_MAX: Duration = Duration::from_secs(5);
 /// After this long without all facts, the verdict is unknown.
 const ASSESSMENT_MAX: Duration = Duration::from_secs(25);
 
-/// From the best to the worst.
+/// Whether the data would survive the loss of this site, ordered from the best state to the worst.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]

@@ -36,7 +36,7 @@ const OF_TARGET: [&str; 6] = [
 /// The numbers that the protocol keeps for vector types.
 const VECTOR_TYPES: Range<i32> = 100..200;
 /// The `code` and the older `error_code` for a collection without indexes.
-const NO_INDEX: (i32, i32) = (700, 25);
+const NO_INDEX: (i32, i32) = (holdfast_client::described::NO_INDEX, 25);
 
 /// A collection of the source, without the fields that are left out.
 pub(crate) struct Definition {

@@ -28,7 +28,7 @@ const DATASET_NOTES: [&str; 3] = ["dataset_dict.json", "dataset_info.json", "sta
 /// A file to import.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// One of this machine.
+    /// A file on the machine that runs the import.
     Local(LocalFile),
     /// One that was uploaded.
     Uploaded(Source),

@@ -90,7 +90,7 @@ impl Location {
     }
 
     /// Checks that every object of a copied backup is there, and that no verification has found one damaged.
-    /// It reads only the manifests.
+    /// The check lists the objects, and reads only the manifests.
     ///
     /// # Errors
     /// `Corrupt` with the first object that fails; or the location is unreachable.

@@ -21,7 +21,7 @@ pub struct SalvageList {
 /// A fenced site that may have writes which no salvage lists yet.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UnsavedSalvage {
-    /// Its name.
+    /// The name of the site.
     pub site: String,
     /// The databases that it can't unlock, each with the reason. It may need them to save the salvage.
     pub key_problems: Vec<String>,
@@ -61,7 +61,7 @@ impl Conflicts {
 /// What one site had of one term, and its successor lacks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Salvage {
-    /// Its name in commands.
+    /// The name by which commands refer to the salvage.
     pub id: String,
     /// The site that keeps it.
     pub site: String,
@@ -87,9 +87,9 @@ pub struct Salvage {
 /// The salvaged writes to one collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SalvagedCollection {
-    /// Its database.
+    /// The name of the collection's database.
     pub database: String,
-    /// Its name.
+    /// The name of the collection.
     pub collection: String,
     /// Rows that were inserted or upserted.
     pub rows: u64,
@@ -106,7 +106,7 @@ pub struct Applied {
     pub id: String,
     /// The database of the collection.
     pub database: String,
-    /// Its name.
+    /// The name of the collection.
     pub collection: String,
     /// Keys whose rows were written.
     pub rows: u64,
