@@ -27,7 +27,8 @@ pub fn index(bytes: &mut Vec<u8>) {
         let count = word(bytes, 24)? as usize;
         let table_end = 64 + count.checked_mul(24)?;
         for entry in (64..table_end).step_by(24) {
-            let (at, len) = (long(bytes, entry + 8)?, long(bytes, entry + 16)?);
+            let at = long(bytes, entry + 8)?;
+            let len = long(bytes, entry + 16)?;
             if let Some(section) = bytes.get(at..at.checked_add(len)?) {
                 let crc = crc32c::crc32c(section);
                 put(bytes, entry + 4, &crc.to_le_bytes())?;
@@ -49,7 +50,10 @@ pub fn ivf(bytes: &mut Vec<u8>) {
             let end = at.checked_add(long(bytes, entry + 16)?)?;
             (end <= bytes.len()).then_some(at..end)
         };
-        let (meta, lists, refined, blocks) = (section(1)?, section(5)?, section(7)?, section(8)?);
+        let meta = section(1)?;
+        let lists = section(5)?;
+        let refined = section(7)?;
+        let blocks = section(8)?;
         let bits = word(bytes, meta.start + 16)? as usize;
         let parts = [(blocks, 4 * (bits + 96), 8), (refined, 32 * (bits + 8), 12)];
         for list in lists.step_by(36) {
@@ -146,7 +150,8 @@ pub fn log_file(bytes: &mut Vec<u8>) {
 fn batch(bytes: &mut [u8], at: usize, seed: u32) -> Option<()> {
     let mut lsn = long(bytes, at + 8)? as u64;
     let epoch = long(bytes, at + 16)? as u64;
-    let (body, count) = (word(bytes, at + 24)? as usize, word(bytes, at + 28)?);
+    let body = word(bytes, at + 24)? as usize;
+    let count = word(bytes, at + 28)?;
     let crc = crc32c::crc32c_append(seed, &(at as u64).to_le_bytes());
     let crc = crc32c::crc32c_append(crc, bytes.get(at + 8..at + 32)?);
     put(bytes, at + 4, &crc.to_le_bytes())?;

@@ -101,7 +101,8 @@ fn read_file(name: &str, content: &[u8]) {
         return;
     };
     let mut memory = Memory::new(&MemoryBudget::new(256 << 20));
-    let (options, mut next) = (CsvOptions::default(), 0);
+    let options = CsvOptions::default();
+    let mut next = 0;
     let rows = read(
         &[source],
         &options,

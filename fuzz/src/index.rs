@@ -51,7 +51,8 @@ static HNSW: LazyLock<[Vec<u8>; 4]> = LazyLock::new(|| {
     };
     let all = build(Metric::L2, None);
     let some = build(Metric::Cosine, Some(&spread));
-    let (fast_all, fast_some) = (fast(&all), fast(&some));
+    let fast_all = fast(&all);
+    let fast_some = fast(&some);
     [all, some, fast_all, fast_some]
 });
 
@@ -99,7 +100,8 @@ static IVF: LazyLock<(Vec<f32>, [Vec<u8>; 2])> = LazyLock::new(|| {
     };
     let files = [(Metric::L2, false), (Metric::Ip, true)].map(|(metric, refine)| {
         let nlist = Some(2);
-        let (progress, cancel) = (BuildProgress::new(), Cancel::new());
+        let progress = BuildProgress::new();
+        let cancel = Cancel::new();
         build_ivf(
             &data,
             metric,
@@ -172,7 +174,8 @@ fn search_lists(index: &IvfIndex, values: &[f32]) {
 const SPARSE_ROWS: u32 = 1400;
 
 static PAIRS: LazyLock<(Vec<i32>, Vec<u8>)> = LazyLock::new(|| {
-    let (mut offsets, mut bytes) = (vec![0], Vec::new());
+    let mut offsets = vec![0];
+    let mut bytes = Vec::new();
     for row in 0..SPARSE_ROWS {
         for (dim, every) in [(0, 2), (3, 9), (9, 600), (10, 700)] {
             if row % every == 0 {

@@ -150,7 +150,8 @@ fn column(field: &FieldSchema, count: i64) -> ArrayRef {
                 (k % 6 != 0).then(|| {
                     (0..k % 5)
                         .flat_map(|i| {
-                            let (dim, value) = (i as u32 * 3, i as f32 + 0.5);
+                            let dim = i as u32 * 3;
+                            let value = i as f32 + 0.5;
                             [dim.to_le_bytes(), value.to_le_bytes()].concat()
                         })
                         .collect::<Vec<u8>>()

@@ -107,7 +107,9 @@ fn open(
 
 /// Opens these files in place of those of `valid`, by ranges and without indexes.
 fn open_by_ranges(valid: &Valid, files: &[SegmentFile]) -> Option<SealedSegment> {
-    let (mut columns, mut vectors, mut whole) = (None, Vec::new(), Vec::new());
+    let mut columns = None;
+    let mut vectors = Vec::new();
+    let mut whole = Vec::new();
     for file in files {
         match file.role {
             FileRole::Columns => columns = Some(ranged::file(&file.bytes)),
@@ -120,7 +122,9 @@ fn open_by_ranges(valid: &Valid, files: &[SegmentFile]) -> Option<SealedSegment>
         vectors,
         indexes: Vec::new(),
     };
-    let (id, partition, schema) = (SegmentId(1), PartitionId(1), Arc::clone(&valid.schema));
+    let id = SegmentId(1);
+    let partition = PartitionId(1);
+    let schema = Arc::clone(&valid.schema);
     let heads = ranged.heads(&schema, valid.stats.rows as usize).ok()?;
     let heads = (heads, valid.stats.clone());
     SealedSegment::open_by_ranges(id, partition, schema, whole, Vec::new(), heads).ok()
@@ -194,7 +198,8 @@ fn open_with(input: &[u8], part: impl Fn(&Valid, u8) -> usize) {
         return;
     };
     let valid = &VALID[usize::from(which & 1)];
-    let (mut files, mut indexes) = (valid.files.clone(), valid.indexes.clone());
+    let mut files = valid.files.clone();
+    let mut indexes = valid.indexes.clone();
     let part = part(valid, which >> 1);
     if let Some(file) = files.get_mut(part) {
         let repair = match file.role {

@@ -316,9 +316,10 @@ pub fn catalog(input: &[u8]) {
         let store = Arc::new(MemoryStore::new());
         let mut txn = Txn::new();
         for (i, (key, payload)) in CATALOG.iter().enumerate() {
-            let payload = match i == changed {
-                true => edits::file(payload, input, |_| {}),
-                false => payload.clone(),
+            let payload = if i == changed {
+                edits::file(payload, input, |_| {})
+            } else {
+                payload.clone()
             };
             txn = txn.put(key, envelope::seal(key, &payload));
         }

@@ -34,7 +34,8 @@ impl Zipf {
 /// `count` texts with `median` words in the median.
 pub fn generated(count: usize, median: f64, seed: u64) -> Vec<String> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (all, subject) = (Zipf::new(WORDS), Zipf::new(WORDS_OF_A_SUBJECT));
+    let all = Zipf::new(WORDS);
+let subject = Zipf::new(WORDS_OF_A_SUBJECT);
     let mut texts = Vec::with_capacity(count);
     for _ in 0..count {
         let about = rng.random_range(0..SUBJECTS);

@@ -32,7 +32,8 @@ fn term_id(word: &str) -> u32 {
 
 impl Holdfast {
     pub fn build(texts: &[String]) -> anyhow::Result<Self> {
-        let (mut offsets, mut pairs) = (vec![0], Vec::new());
+        let mut offsets = vec![0];
+let mut pairs = Vec::new();
         let mut terms: Vec<u32> = Vec::new();
         for text in texts {
             terms.clear();

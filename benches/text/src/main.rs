@@ -78,11 +78,13 @@ fn main() -> anyhow::Result<()> {
         tantivy_build,
         holdfast_build / tantivy_build,
     );
-    let (ours, theirs) = (mib(holdfast.bytes()), mib(tantivy.bytes()?));
+    let ours = mib(holdfast.bytes());
+let theirs = mib(tantivy.bytes()?);
     row("index, MiB", ours, theirs, ours / theirs);
     for words in [2, 5] {
         let queries = corpus::queries(&texts, options.queries, words, words as u64);
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+let mut theirs = Vec::new();
         for _ in 0..options.rounds {
             for query in &queries {
                 let (a, took) = timed(|| holdfast.search(query, options.top));
@@ -99,13 +101,12 @@ fn main() -> anyhow::Result<()> {
         }
         let per_second =
             |times: &[Duration]| times.len() as f64 / times.iter().sum::<Duration>().as_secs_f64();
-        let (a, b) = (per_second(&ours), per_second(&theirs));
+        let a = per_second(&ours);
+let b = per_second(&theirs);
         row(&format!("{words} words, queries/s"), a, b, a / b);
         for percent in [50, 99] {
-            let (a, b) = (
-                percentile(&mut ours, percent),
-                percentile(&mut theirs, percent),
-            );
+            let a = percentile(&mut ours, percent);
+let b = percentile(&mut theirs, percent);
             row(&format!("{words} words, p{percent}, us"), a, b, a / b);
         }
     }

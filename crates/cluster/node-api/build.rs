@@ -14,7 +14,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let protos = folder("CARGO_MANIFEST_DIR")?.join("../../../proto/internal");
     println!("cargo::rerun-if-changed={}", protos.display());
     let services = model::read(&protos)?;
-    let (mut calls, mut traits, mut fakes) = (String::new(), String::new(), String::new());
+    let mut calls = String::new();
+    let mut traits = String::new();
+    let mut fakes = String::new();
     let out = folder("OUT_DIR")?;
     for service in &services {
         calls += &call_types(service);
@@ -46,7 +48,8 @@ fn each<'m>(
 
 /// A type for each call, which implements `Call`.
 fn call_types(service: &Service) -> String {
-    let (name, module) = (&service.name, service.name.to_snake_case());
+    let name = &service.name;
+    let module = service.name.to_snake_case();
     let types = each(&service.methods, |m| {
         format!("{}pub enum {} {{}}\n", m.docs, m.rpc)
     });
@@ -166,7 +169,8 @@ fn dispatch(service: &Service) -> String {
 /// A macro that implements the trait by inherent methods. The trait is not in scope in its module,
 /// so a missing method is an error, rather than infinite recursion.
 fn impl_macro(service: &Service) -> String {
-    let (name, module) = (&service.name, service.name.to_snake_case());
+    let name = &service.name;
+    let module = service.name.to_snake_case();
     format!(
         "/// Implements [`{name}`] for a type that has a method with the name of each call.
         #[macro_export]
@@ -182,7 +186,8 @@ fn impl_macro(service: &Service) -> String {
 
 /// A trait for fakes: a test implements only the calls that it expects.
 fn fake(service: &Service) -> String {
-    let (name, function) = (&service.name, service.name.to_snake_case());
+    let name = &service.name;
+    let function = service.name.to_snake_case();
     let extends = service.plain_supertrait.as_deref().unwrap_or("Send + Sync");
     let methods = each(service.all_methods(), |m| {
         format!(

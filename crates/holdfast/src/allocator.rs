@@ -40,7 +40,8 @@ pub(crate) fn configure() {
 pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
     let mut files = budget.charge(MemoryKind::Sealed, 0);
     let mut trimming = Trimming::default();
-    let (mut periods, mut before) = (1, 0);
+    let mut periods = 1;
+    let mut before = 0;
     loop {
         tokio::time::sleep(PERIOD * periods).await;
         trimming.periods = trimming.periods.saturating_add(periods - 1);

@@ -61,10 +61,13 @@ pub(crate) async fn backup(
         }
         BackupCommand::Verify {
             backup, restore, ..
-        } => match restore {
-            true => BackupTask::VerifyByRestore(backup.resolve()?),
-            false => BackupTask::Verify(backup.resolve()?),
-        },
+        } => {
+            if restore {
+                BackupTask::VerifyByRestore(backup.resolve()?)
+            } else {
+                BackupTask::Verify(backup.resolve()?)
+            }
+        }
         BackupCommand::Delete { backup } => BackupTask::Delete(backup.resolve()?),
     };
     run(host, flags, local.as_ref(), task).await
@@ -291,9 +294,10 @@ async fn run(
         0 => Ok(()),
         found => Err(anyhow::anyhow!("{found} problems were found")),
     };
-    let text = match flags.json {
-        true => shown::json(&report, &progress),
-        false => shown::text(&task, &report, &progress),
+    let text = if flags.json {
+        shown::json(&report, &progress)
+    } else {
+        shown::text(&task, &report, &progress)
     };
     Ok((text, complete))
 }

@@ -79,14 +79,16 @@ fn reach(ties: &Ties, config: &Config, intent: Intent) -> String {
     };
     let mut lines = vec![format!("it will write its objects to {store}")];
     for (name, location) in &ties.schedules {
-        lines.push(match intent.is_isolated {
-            true => format!("schedule {name} is removed, and {location} is only read"),
-            false => format!(
+        lines.push(if intent.is_isolated {
+format!("schedule {name} is removed, and {location} is only read")
+} else {
+format!(
                 "schedule {name} continues: it will write backups to {location}, and delete expired ones there; for a rehearsal, use --isolated"
-            ),
-        });
+            )
+});
     }
-    let (sites, primary) = (ties.sites.join(", "), &config.region.standby_of);
+    let sites = ties.sites.join(", ");
+    let primary = &config.region.standby_of;
     if intent.is_isolated {
         lines.push("it is isolated from the backup locations, the second bucket and the other sites of its source".to_owned());
     } else {
@@ -148,7 +150,8 @@ fn from_store(summary: &Summary, config: &Config, reach: &str) -> String {
 }
 
 fn from_backup(done: &FromBackup, config: &Config, reach: &str) -> String {
-    let (backup, shown) = (&done.backup, config.data_dir.display());
+    let backup = &done.backup;
+    let shown = config.data_dir.display();
     let mut text = format!(
         "{shown} has {} collections with {} rows, as they were at {}\n",
         backup.collections.len(),
@@ -162,9 +165,10 @@ fn from_backup(done: &FromBackup, config: &Config, reach: &str) -> String {
     {
         text += &format!("warning: {warning}\n");
     }
-    let settings = match config.store.is_separate() || config.auth.enabled {
-        true => "start it with the same settings",
-        false => "start it with",
+    let settings = if config.store.is_separate() || config.auth.enabled {
+        "start it with the same settings"
+    } else {
+        "start it with"
     };
     format!("{text}{reach}{settings}: holdfast standalone --data-dir {shown}\n")
 }

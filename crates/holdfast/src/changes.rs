@@ -66,7 +66,8 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
         bytes_max: flags.batch_bytes,
     };
     let client = server.connect().await?;
-    let (mut answered, mut printed) = (None::<Instant>, Instant::now());
+    let mut answered = None::<Instant>;
+    let mut printed = Instant::now();
     loop {
         let answer =
             tokio::time::timeout(PATIENCE, client.try_call(CHANGES_READ, request.clone())).await;
@@ -131,7 +132,8 @@ fn print_change(out: &mut impl Write, change: &Change) -> io::Result<()> {
         }
     };
     // The timestamp is a string, because many readers of JSON round large numbers.
-    let (ts, time) = (change.timestamp, Timestamp(change.timestamp).to_utc());
+    let ts = change.timestamp;
+    let time = Timestamp(change.timestamp).to_utc();
     write!(out, r#"{{"op":"{op}","time":"{time}","timestamp":"{ts}""#)?;
     if has_shard {
         write!(out, r#","shard":{}"#, change.shard)?;

@@ -79,9 +79,10 @@ pub(crate) async fn run(
     let report = holdfast_copy::run(&source, &target, &options, &mut show).await;
     line.clear();
     let report = report?;
-    let output = match server.json {
-        true => serde_json::to_string_pretty(&report)? + "\n",
-        false => report.to_string(),
+    let output = if server.json {
+        serde_json::to_string_pretty(&report)? + "\n"
+    } else {
+        report.to_string()
     };
     Ok((output, report.outcome()))
 }

@@ -101,7 +101,8 @@ pub(crate) async fn run(
             Answer { json, text }
         }
         CtlCommand::Channels { count } => {
-            let (grow, wanted) = (method::CLUSTER_GROW_CHANNELS, pb::ChannelCount { count });
+            let grow = method::CLUSTER_GROW_CHANNELS;
+            let wanted = pb::ChannelCount { count };
             match flags.connect().await? {
                 Some(server) => server.call(grow, wanted).await.map(drop)?,
                 None => flags.call_by_etcd(grow.path, wanted).await.map(drop)?,
@@ -206,9 +207,10 @@ pub(crate) struct Answer {
 
 impl Answer {
     fn shown(self, json: bool) -> String {
-        match json {
-            true => format!("{:#}\n", self.json),
-            false => self.text,
+        if json {
+            format!("{:#}\n", self.json)
+        } else {
+            self.text
         }
     }
 }

@@ -58,7 +58,8 @@ pub(crate) async fn run(
         format: flags.format.as_deref().and_then(Format::of_extension),
         overwrite: flags.overwrite,
     };
-    let (client, began) = (server.connect().await?, Instant::now());
+    let client = server.connect().await?;
+    let began = Instant::now();
     let mut line = remote::ProgressLine::default();
     let show = |p: Progress| line.show_text(&rows_progress(p.rows, p.rows_done, began.elapsed()));
     let done = tokio::select! {
@@ -85,7 +86,9 @@ fn check_complete(done: &Exported) -> anyhow::Result<()> {
 }
 
 fn report(done: &Exported, as_json: bool) -> String {
-    let (file, at, rows) = (done.file.display().to_string(), done.at.to_utc(), done.rows);
+    let file = done.file.display().to_string();
+    let at = done.at.to_utc();
+    let rows = done.rows;
     if as_json {
         let report = serde_json::json!({
             "file": file, "at": at, "rows": rows, "bytes": done.bytes,

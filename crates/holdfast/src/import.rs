@@ -150,7 +150,8 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
     };
     // It is drawn on standard error, if that is a terminal.
     let bar = ProgressBar::no_length();
-    let (current, notes_shown) = (Cell::new(None), Cell::new(0));
+    let current = Cell::new(None);
+    let notes_shown = Cell::new(0);
     let budget = MemoryBudget::new(MEMORY_BUDGET);
     let report = holdfast_import::run(server, &inputs, &options, &budget, &|event| {
         match event {
@@ -178,9 +179,10 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
     bar.finish_and_clear();
     let mut report = report?;
     report.plan.notes.extend(left_out);
-    Ok(match as_json {
-        true => serde_json::to_string_pretty(&report)? + "\n",
-        false => notes(&report.plan.notes[notes_shown.get()..]) + &outcome(&report),
+    Ok(if as_json {
+        serde_json::to_string_pretty(&report)? + "\n"
+    } else {
+        notes(&report.plan.notes[notes_shown.get()..]) + &outcome(&report)
     })
 }
 

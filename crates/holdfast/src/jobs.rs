@@ -42,12 +42,13 @@ pub(crate) async fn run(flags: &RemoteFlags, command: JobsCommand) -> anyhow::Re
     let job = match command {
         JobsCommand::List => {
             let jobs = client.call(method::JOBS_LIST, ListJobs {}).await?.jobs;
-            return Ok(match flags.json {
-                true => format!(
+            return Ok(if flags.json {
+                format!(
                     "{:#}\n",
                     json!({"jobs": jobs.iter().map(to_json).collect::<Vec<_>>()})
-                ),
-                false => table(&jobs),
+                )
+            } else {
+                table(&jobs)
             });
         }
         JobsCommand::Show { id } => client.call(method::JOBS_GET, JobId { id }).await?,
@@ -97,7 +98,8 @@ fn table(jobs: &[JobInfo]) -> String {
 
 /// One job, with the report that `holdfast backup` or `holdfast restore` prints for it.
 fn show(mut job: JobInfo, as_json: bool) -> anyhow::Result<String> {
-    let (mut text, mut json) = (table(std::slice::from_ref(&job)), to_json(&job));
+    let mut text = table(std::slice::from_ref(&job));
+    let mut json = to_json(&job);
     let mut detail = one_line(&job.detail).into_owned();
     if let (Some(task), Some(state)) = (job.task.take(), job.backup.take()) {
         let state = backup::job_from_wire(state);

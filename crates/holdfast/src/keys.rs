@@ -85,7 +85,8 @@ pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Re
                 .await?
         }
     };
-    let (id, mut line) = (started.job.unsigned_abs(), ProgressLine::default());
+    let id = started.job.unsigned_abs();
+    let mut line = ProgressLine::default();
     let job = loop {
         let job = client.call(method::JOBS_GET, pb::JobId { id }).await;
         let job = job.with_context(|| format!("the job goes on: see `holdfast jobs show {id}`"))?;
@@ -133,7 +134,8 @@ fn as_text(status: &pb::KeyStatus) -> String {
             0 => String::new(),
             number => format!("{number}, since {}", utc(it.data_key_created_ms)),
         };
-        let (state, problem) = (it.state.clone(), it.problem.clone());
+        let state = it.state.clone();
+        let problem = it.problem.clone();
         keys.row([name, state, it.root_keys.join(","), key, problem]);
     }
     let mut text = String::new();

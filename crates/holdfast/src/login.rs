@@ -71,7 +71,8 @@ mod tests {
             enabled: true,
             ..Options::default()
         };
-        let (local, any) = (([127, 0, 0, 1], 1).into(), ([0, 0, 0, 0], 1).into());
+        let local = ([127, 0, 0, 1], 1).into();
+        let any = ([0, 0, 0, 0], 1).into();
         assert_eq!(open_to_all(&off, local), None);
         assert_eq!(open_to_all(&off, any), Some(any));
         assert_eq!(open_to_all(&on, any), None);

@@ -301,16 +301,17 @@ fn cells(site: &str, group: &GroupStatus) -> [String; 5] {
         .last_partner
         .as_ref()
         .is_some_and(|it| it.site.as_deref() == Some(site));
-    let mode = match is_paired && group.protection.is_synchronous {
-        true => "synchronous",
-        false if was_partner && group.protection.state == "unknown" => {
-            "synchronous when last heard"
-        }
-        false => "asynchronous",
+    let mode = if is_paired && group.protection.is_synchronous {
+        "synchronous"
+    } else if was_partner && group.protection.state == "unknown" {
+        "synchronous when last heard"
+    } else {
+        "asynchronous"
     };
-    let protection = match is_paired && group.protection.automatic_failover {
-        true => format!("{mode}, automatic failover"),
-        false => mode.to_owned(),
+    let protection = if is_paired && group.protection.automatic_failover {
+        format!("{mode}, automatic failover")
+    } else {
+        mode.to_owned()
     };
     [
         group.group.clone(),
@@ -322,7 +323,9 @@ fn cells(site: &str, group: &GroupStatus) -> [String; 5] {
 }
 
 fn role_change(change: &RoleChange) -> String {
-    let (primary, previous, term) = (&change.primary, &change.previous, change.term);
+    let primary = &change.primary;
+    let previous = &change.previous;
+    let term = change.term;
     if primary == previous {
         return format!("{primary} is the primary already, in term {term}\n");
     }

@@ -116,7 +116,8 @@ impl Process<'_> {
         catalog: &Arc<Catalog>,
         store: &Store,
     ) -> anyhow::Result<()> {
-        let (options, clock) = (&self.config.encryption, self.clock.clone());
+        let options = &self.config.encryption;
+        let clock = self.clock.clone();
         let keys = KeyService::attach(options, store.keys(), catalog, clock, self.shutdown)?;
         keys.follow(catalog).await;
         Ok(())
@@ -149,7 +150,9 @@ impl Process<'_> {
         backends: Backends,
         cluster: Option<&Cluster>,
     ) -> anyhow::Result<Roles> {
-        let (config, shutdown, meta) = (self.config, self.shutdown, &self.meta);
+        let config = self.config;
+        let shutdown = self.shutdown;
+        let meta = &self.meta;
         let Backends {
             catalog,
             store,
@@ -179,7 +182,8 @@ impl Process<'_> {
             pool: Some(Arc::clone(&pool)),
             ..Services::default()
         };
-        let (mut streams, mut queries) = (None, None);
+        let mut streams = None;
+        let mut queries = None;
 
         let components = holdfast_stream_node::Components {
             dead_rows_retention: coordinates.then_some(config.coordinator.dead_rows_retention),
@@ -192,7 +196,8 @@ impl Process<'_> {
             pool: Arc::clone(&pool),
             budget: Arc::clone(&budget),
         };
-        let (name, options) = (config.name(), &config.stream_node);
+        let name = config.name();
+        let options = &config.stream_node;
         let is_replica = cluster.is_some() && config.has(ConfiguredRole::QueryNode);
         let follower = || {
             StreamNodeService::new(name, options, &components, shutdown).with_replica(is_replica)
@@ -249,7 +254,8 @@ impl Process<'_> {
             let service = Arc::new(match cluster {
                 None => QueryNodeService::new(options, components, shutdown.clone()),
                 Some(cluster) => {
-                    let (members, me) = (cluster.members.clone(), cluster.me.clone());
+                    let members = cluster.members.clone();
+                    let me = cluster.me.clone();
                     QueryNodeService::join(
                         options,
                         components,
@@ -439,7 +445,8 @@ impl Process<'_> {
             Some(_) | None => {}
         }
         if cluster.is_some() && config.has(ConfiguredRole::Proxy) {
-            let (region, node) = (region.clone(), config.node.clone());
+            let region = region.clone();
+            let node = config.node.clone();
             let reporting = async move { region.report_holding(&node).await };
             drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(reporting)));
         }

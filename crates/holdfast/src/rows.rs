@@ -114,13 +114,11 @@ impl RowFlags {
 
 pub(crate) async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow::Result<String> {
     let (server, name) = flags.rows.connect(remote).await?;
-    let (at, selection) = (
-        Collection {
-            server: &server,
-            name,
-        },
-        flags.rows.selection(flags.limit),
-    );
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let selection = flags.rows.selection(flags.limit);
     let hits = Box::pin(rows::search(at, &flags.query, &flags.within, &selection)).await?;
     if remote.json {
         return Ok(serde_json::to_string_pretty(&hits)? + "\n");
@@ -131,13 +129,11 @@ pub(crate) async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow:
 
 pub(crate) async fn query(remote: &RemoteFlags, flags: &QueryFlags) -> anyhow::Result<String> {
     let (server, name) = flags.rows.connect(remote).await?;
-    let (at, selection) = (
-        Collection {
-            server: &server,
-            name,
-        },
-        flags.rows.selection(flags.limit),
-    );
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let selection = flags.rows.selection(flags.limit);
     if flags.count {
         return Ok(format!("{}\n", rows::count(at, &selection.filter).await?));
     }
@@ -171,10 +167,11 @@ pub(crate) async fn drop_collection(
         name,
     })
     .await?;
-    Ok(match remote.json {
-        true => format!("{:#}\n", json!({ "dropped": collection })),
-        false => format!(
+    Ok(if remote.json {
+        format!("{:#}\n", json!({ "dropped": collection }))
+    } else {
+        format!(
             "Dropped {collection}. Within the recovery window, this brings it back: holdfast restore dropped {collection}\n"
-        ),
+        )
     })
 }

@@ -86,9 +86,12 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
         config.data_dir.display()
     );
     let http = bind(config.http_address, "http_address").await?;
-    let listen = async |is_needed, address, key| match is_needed {
-        true => bind(address, key).await.map(Some),
-        false => Ok(None),
+    let listen = async |is_needed, address, key| {
+        if is_needed {
+            bind(address, key).await.map(Some)
+        } else {
+            Ok(None)
+        }
     };
     let has_logs = config.has(ConfiguredRole::LogNode);
     let log_node = listen(has_logs, config.log_node_address, "log_node_address").await?;

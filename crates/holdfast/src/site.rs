@@ -85,7 +85,8 @@ impl Process<'_> {
         wal: &dyn Wal,
         sessions: Option<Arc<dyn Sessions>>,
     ) -> anyhow::Result<()> {
-        let (config, starting) = (self.config, &self.endpoints.starting);
+        let config = self.config;
+        let starting = &self.endpoints.starting;
         self.migrate(catalog).await?;
         let seeder = Seeder {
             options: &config.region,

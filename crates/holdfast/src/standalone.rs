@@ -62,9 +62,10 @@ pub(crate) async fn run(host: &dyn Host, config: Config, stop_at_eof: bool) -> a
     process_metrics::create_counters(&config);
     let shutdown = Shutdown::new();
     let signal = host.stop_signal()?;
-    let input = match stop_at_eof {
-        true => Some(end_of_input()?),
-        false => None,
+    let input = if stop_at_eof {
+        Some(end_of_input()?)
+    } else {
+        None
     };
     let mut stop = std::pin::pin!(async {
         tokio::select! {
@@ -164,13 +165,16 @@ async fn open(
         shutdown,
     };
     let budget = process.memory_budget();
-    let (dir, options) = (data.wal(), config.wal.clone());
+    let dir = data.wal();
+    let options = config.wal.clone();
     let wal = Arc::new(tokio::task::spawn_blocking(move || LocalWal::open(dir, options)).await??);
     let catalog = process.open_catalog().await?;
     process.open_keys(&catalog, &store).await?;
     process.seed(&catalog, &store, &*wal, None).await?;
     add_wanted_channels(&*process.meta, config.channels).await?;
-    let (log, options, total) = (Arc::clone(&wal), config.wal.clone(), budget.total());
+    let log = Arc::clone(&wal);
+    let options = config.wal.clone();
+    let total = budget.total();
     let size = move |count: u32| size_log_buffers(&log, &options, total / u64::from(count));
     let channels = process.reserve_log_memory(&budget, size).await?;
     check_enough_channels(&catalog, channels.count())?;

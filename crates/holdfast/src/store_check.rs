@@ -8,9 +8,10 @@ use crate::cli::StoreFlags;
 pub(crate) async fn run(flags: &StoreFlags) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let store = holdfast_settings::load_store(flags.config.as_deref())?;
     let (bucket, report) = store.check(flags.place.as_deref()).await?;
-    let verdict = match report.is_sufficient() {
-        true => Ok(()),
-        false => Err(anyhow::anyhow!("the bucket lacks a required feature")),
+    let verdict = if report.is_sufficient() {
+        Ok(())
+    } else {
+        Err(anyhow::anyhow!("the bucket lacks a required feature"))
     };
     Ok((shown(&report, &bucket, flags.json), verdict))
 }
@@ -51,9 +52,10 @@ fn shown(report: &Report, location: &str, json: bool) -> String {
             );
         }
     }
-    out += match report.is_sufficient() {
-        true => "\nHoldfast can use this bucket.\n",
-        false => "\nHoldfast cannot use this bucket.\n",
+    out += if report.is_sufficient() {
+        "\nHoldfast can use this bucket.\n"
+    } else {
+        "\nHoldfast cannot use this bucket.\n"
     };
     out
 }

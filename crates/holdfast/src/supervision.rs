@@ -33,10 +33,7 @@ pub(crate) fn console_url(config: &Config, mut address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    let scheme = match config.tls.is_on() {
-        true => "https",
-        false => "http",
-    };
+    let scheme = if config.tls.is_on() { "https" } else { "http" };
     format!("{scheme}://{address}/ui/")
 }
 

@@ -56,7 +56,8 @@ async fn run(flags: &RemoteFlags, what: What, only_dropped: bool) -> anyhow::Res
         What::KeepMs(_) => "the",
         What::Purge(_) => "its",
     };
-    let (client, what) = (flags.connect().await?, Some(what));
+    let client = flags.connect().await?;
+    let what = Some(what);
     let trim = Trim { what, only_dropped };
     let done = client.call(BACKUPS_TRIM_HISTORY, trim).await?;
     let begin = (done.begin > 0).then(|| Timestamp(done.begin).to_utc());

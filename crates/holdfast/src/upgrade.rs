@@ -16,9 +16,10 @@ pub(crate) async fn run(flags: &RemoteFlags, command: UpgradeCommand) -> anyhow:
     };
     let client = flags.connect().await?;
     let status = client.call(method, UpgradeRequest {}).await?;
-    Ok(match flags.json {
-        true => as_json(&status),
-        false => as_text(&status),
+    Ok(if flags.json {
+        as_json(&status)
+    } else {
+        as_text(&status)
     })
 }
 
@@ -36,12 +37,12 @@ fn as_json(status: &UpgradeStatus) -> String {
 }
 
 fn as_text(status: &UpgradeStatus) -> String {
-    let (level, newest) = (status.level, status.newest_level);
-    let mut text = match level < newest {
-        true => {
-            format!("format level {level} of {newest}: the release before can be started again\n")
-        }
-        false => format!("format level {level}, the newest that this server knows\n"),
+    let level = status.level;
+    let newest = status.newest_level;
+    let mut text = if level < newest {
+        format!("format level {level} of {newest}: the release before can be started again\n")
+    } else {
+        format!("format level {level}, the newest that this server knows\n")
     };
     if !status.processes.is_empty() {
         let mut table = Table::new(&["NODE", "KNOWS LEVEL"]);

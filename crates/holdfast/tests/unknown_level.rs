@@ -25,7 +25,8 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Option<(SystemTime, Vec<u8>)>> {
             all.insert(path, None);
             continue;
         }
-        let (file, mut bytes) = (File::open(&path).expect("it can be opened"), Vec::new());
+        let file = File::open(&path).expect("it can be opened");
+        let mut bytes = Vec::new();
         let modified = file.metadata().and_then(|found| found.modified());
         let read = file.take(4 << 20).read_to_end(&mut bytes);
         all.insert(path, Some((read.and(modified).expect("it is read"), bytes)));

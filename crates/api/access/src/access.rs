@@ -136,7 +136,8 @@ impl Access {
     /// Stores the first of these values, as many as one transaction takes, unless one of their keys
     /// exists. Returns how many were stored.
     async fn create_some(&self, values: &[(String, Bytes)]) -> Result<usize, Failure> {
-        let (mut txn, mut bytes) = (Txn::new(), 0);
+        let mut txn = Txn::new();
+        let mut bytes = 0;
         // Each takes a compare and a put.
         for (key, value) in values.iter().take(MAX_TXN_OPERATIONS / 2) {
             bytes += 2 * key.len() + value.len();

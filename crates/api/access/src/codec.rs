@@ -50,9 +50,10 @@ pub(crate) fn decode<T: Stored>(key: &str, value: &Bytes) -> Result<T, MetaError
     let wire = T::Wire::decode(envelope::open(key, value)?)
         .map_err(|e| damaged(key, format!("not a valid message: {e}")))?;
     let value = T::from_wire(wire).map_err(|problem| damaged(key, problem))?;
-    match T::key(value.name()) == key {
-        true => Ok(value),
-        false => Err(damaged(key, "holds another name")),
+    if T::key(value.name()) == key {
+        Ok(value)
+    } else {
+        Err(damaged(key, "holds another name"))
     }
 }
 

@@ -196,7 +196,8 @@ impl Directory {
             directory.roles.insert(role.name.clone(), Arc::new(role));
         }
         for item in &range.items {
-            let (key, value) = (&*item.key, &item.value);
+            let key = &*item.key;
+            let value = &item.value;
             let read = if key.starts_with(User::KEYS) {
                 codec::decode(key, value).map(|user: User| {
                     users.insert(user.name.clone(), user);

@@ -412,7 +412,8 @@ impl Gate {
         let verifying = Arc::clone(&self.verifying).acquire_owned().await;
         let account = self.access.directory().account(user).cloned();
         let hash = account.as_ref().map(|a| a.user.password_hash.clone());
-        let (compared, clock) = (hash.clone(), Arc::clone(&self.clock));
+        let compared = hash.clone();
+        let clock = Arc::clone(&self.clock);
         // A job that has started runs to completion even if the client disconnects. So the job
         // itself holds the turn and records a wrong password, or disconnecting would avoid both.
         let verify = move || {

@@ -58,7 +58,8 @@ impl Provider {
 
     /// Who a token stands for. It waits for the provider only if no known key has signed it.
     pub(crate) async fn verify(&self, token: &Secret) -> Result<Arc<Identity>, TokenError> {
-        let (token, options) = (token.reveal(), &self.options);
+        let token = token.reveal();
+        let options = &self.options;
         let known = self.refresher.current();
         let identity = match known.map(|known| known.keys.verify(token, options)) {
             None | Some(Err(TokenError::Signature)) => {

@@ -22,7 +22,8 @@ impl Admission {
         let caller = caller.await?;
         if !caller.is_admin() {
             let event = self.event(call, class, &caller, Names::default);
-            let (user, role) = (caller.principal().name(), holdfast_access::model::ADMIN);
+            let user = caller.principal().name();
+            let role = holdfast_access::model::ADMIN;
             let why = format!("{call}: {user} does not have the role {role}");
             return Err(self.deny(call, event, Status::permission_denied(why)));
         }

@@ -78,9 +78,10 @@ pub(crate) fn group(request: &milvus::OperatePrivilegeGroupRequest, _: &Caller) 
 }
 
 pub(crate) fn credential(request: &milvus::UpdateCredentialRequest, _: &Caller) -> Details {
-    let changed = match request.new_password.is_empty() {
-        true => "description",
-        false => "password",
+    let changed = if request.new_password.is_empty() {
+        "description"
+    } else {
+        "password"
     };
     of(&[("changed", changed)])
 }
@@ -95,7 +96,8 @@ pub(crate) fn restored_access(request: &milvus::RestoreRbacMetaRequest, _: &Call
             .map(move |role| format!("{:.256}:{:.256}", user.user, role.name))
     });
     let grants = all.grants.iter().map(|it| {
-        let (role, privilege) = (role(it.role.as_ref()), privilege(it.grantor.as_ref()));
+        let role = role(it.role.as_ref());
+        let privilege = privilege(it.grantor.as_ref());
         format!("{role}:{privilege}:{}.{}", it.db_name, it.object_name)
     });
     vec![
@@ -113,9 +115,10 @@ fn properties(set: &[KeyValuePair], removed: &[String]) -> Details {
             .any(|start| key.starts_with(start));
         let is_plain =
             value.parse::<f64>().is_ok() || value.to_ascii_lowercase().parse::<bool>().is_ok();
-        match is_known && is_plain || key == holdfast_meta::property::WINDOW {
-            true => format!("{key}={value}"),
-            false => key.clone(),
+        if is_known && is_plain || key == holdfast_meta::property::WINDOW {
+            format!("{key}={value}")
+        } else {
+            key.clone()
         }
     });
     vec![

@@ -12,12 +12,13 @@ impl Admission {
     /// # Errors
     /// `InvalidArgument`, which names the privilege.
     pub fn check_history(&self, caller: &Caller, meta: &CollectionMeta) -> Result<(), Failure> {
-        match self
+        if self
             .gate
             .allows_history(caller.principal(), place_of(&self.snapshot(), meta))
         {
-            true => Ok(()),
-            false => Err(denied(caller, "for the past of this collection")),
+            Ok(())
+        } else {
+            Err(denied(caller, "for the past of this collection"))
         }
     }
 
@@ -31,9 +32,10 @@ impl Admission {
         today: &CollectionMeta,
         then: &CollectionMeta,
     ) -> Result<(), Failure> {
-        match then.database == today.database {
-            true => Ok(()),
-            false => self.check_history_elsewhere(caller, place_of(&self.snapshot(), then)),
+        if then.database == today.database {
+            Ok(())
+        } else {
+            self.check_history_elsewhere(caller, place_of(&self.snapshot(), then))
         }
     }
 
@@ -46,15 +48,16 @@ impl Admission {
         caller: &Caller,
         place: Place<'_>,
     ) -> Result<(), Failure> {
-        match self
+        if self
             .gate
             .allows_history_elsewhere(caller.principal(), place)
         {
-            true => Ok(()),
-            false => Err(denied(
+            Ok(())
+        } else {
+            Err(denied(
                 caller,
                 "in the database that the collection was in then: choose a time after it was moved",
-            )),
+            ))
         }
     }
 

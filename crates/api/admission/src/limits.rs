@@ -198,7 +198,8 @@ impl Limiter {
         let rules: Vec<Rule> = tenant.rules(Limit::BulkLoad).collect();
         tenant.check_not_zero(&rules)?;
         // One process admits the rows of all imports, so it has the whole rate.
-        let (buckets, now) = (&self.buckets, self.parts.clock.monotonic());
+        let buckets = &self.buckets;
+        let now = self.parts.clock.monotonic();
         Ok(rules.is_empty() || buckets.take(&rules, 1.0, bytes / MIB, now).is_ok())
     }
 }
@@ -216,7 +217,8 @@ impl<'p> Tenant<'p> {
 
     /// The limits of this kind that the database and the collection have.
     fn rules(&self, limit: Limit) -> impl Iterator<Item = Rule> + use<> {
-        let (database, collection) = (&self.database, self.collection);
+        let database = &self.database;
+        let collection = self.collection;
         let defaults = self.limiter.options.get();
         let rule = |scope, own: Option<f64>, defaults: &DefaultLimits| {
             Some(Rule {
@@ -245,7 +247,8 @@ impl<'p> Tenant<'p> {
             return Ok(());
         }
         self.check_not_zero(&rules)?;
-        let (limiter, now) = (self.limiter, self.limiter.parts.clock.monotonic());
+        let limiter = self.limiter;
+        let now = self.limiter.parts.clock.monotonic();
         let share = 1.0 / limiter.proxies() as f64;
         let taken = limiter.buckets.take(&rules, share, amount(), now);
         taken.map_err(|rule| {

@@ -35,7 +35,8 @@ impl Admission {
         names: fn(&T) -> (&str, &str),
     ) -> Result<(CollectionReader, T), Status> {
         let caller = self.caller(call, request.metadata(), request.extensions());
-        let (caller, request) = (caller.await?, request.into_inner());
+        let caller = caller.await?;
+        let request = request.into_inner();
         let (database, collection) = names(&request);
         let names = || Target::collection(database, collection).names(&caller);
         let event = self.event(call, Class::Read, &caller, names);
@@ -107,7 +108,8 @@ impl CollectionReader {
         today: &CollectionMeta,
         then: &CollectionMeta,
     ) -> Result<(), Status> {
-        let (admission, caller) = (&self.admission, &self.caller);
+        let admission = &self.admission;
+        let caller = &self.caller;
         admission
             .check_history(caller, today)
             .and_then(|()| admission.check_earlier(caller, today, then))

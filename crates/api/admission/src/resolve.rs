@@ -52,8 +52,9 @@ pub fn collection(
         return Err(database_not_found(&database));
     }
     let found = snapshot.resolve(&database, &collection)?;
-    match caller.sees(&database, found) {
-        true => Ok(Arc::clone(found)),
-        false => Err(collection_name_not_found(&database, &collection)),
+    if caller.sees(&database, found) {
+        Ok(Arc::clone(found))
+    } else {
+        Err(collection_name_not_found(&database, &collection))
     }
 }

@@ -19,7 +19,8 @@ pub(crate) fn divide(
     texts: impl Iterator<Item = (usize, usize)>,
     texts_max: usize,
 ) -> VecDeque<Vec<usize>> {
-    let (mut batches, mut bytes) = (VecDeque::<Vec<usize>>::new(), 0);
+    let mut batches = VecDeque::<Vec<usize>>::new();
+    let mut bytes = 0;
     for (number, size) in texts {
         bytes += size;
         match batches.back_mut() {

@@ -120,13 +120,12 @@ impl EmbeddingModel {
             }
         };
         if let Some((key, _)) = left.first() {
-            return Err(match KEYS.contains(&key.as_str()) {
-                true => Failure::invalid(format!(
+            return Err(if KEYS.contains(&key.as_str()) {
+                Failure::invalid(format!(
                     "{key}: leave it out, the key comes from the environment of the server"
-                )),
-                false => {
-                    Failure::invalid(format!("{key}: the provider {provider} does not have it"))
-                }
+                ))
+            } else {
+                Failure::invalid(format!("{key}: the provider {provider} does not have it"))
             });
         }
         Ok(Self {

@@ -175,9 +175,12 @@ pub(crate) fn vectors(
 
 /// The parser also refuses a number that is too large for its type.
 fn read<'a, T: Deserialize<'a>>(answer: &'a [u8]) -> Result<T, String> {
-    serde_json::from_slice(answer).map_err(|e| match e.is_data() {
-        true => format!("unexpected answer: {e}"),
-        false => format!("its answer can't be read as JSON: {e}"),
+    serde_json::from_slice(answer).map_err(|e| {
+        if e.is_data() {
+            format!("unexpected answer: {e}")
+        } else {
+            format!("its answer can't be read as JSON: {e}")
+        }
     })
 }
 

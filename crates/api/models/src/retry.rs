@@ -115,7 +115,8 @@ impl Attempts {
                     .map(|end| end.saturating_duration_since(now));
                 if waited.saturating_add(pause) > wait_max || left.is_some_and(|left| pause > left)
                 {
-                    let (waited, pause) = (waited.as_secs(), pause.as_secs_f32());
+                    let waited = waited.as_secs();
+                    let pause = pause.as_secs_f32();
                     let problem = format!(
                         "{}. After {waited} s, another {pause:.1} s is too long to wait: try again later, or raise the rate limit there",
                         failure.message
@@ -167,7 +168,8 @@ mod tests {
             deadline: deadline.map(|seconds| began + seconds * SECOND),
         };
         let mut attempts = Attempts::new(patience, texts, began);
-        let (mut now, mut pauses) = (began, Vec::new());
+        let mut now = began;
+        let mut pauses = Vec::new();
         loop {
             let failure = Failure::new(Code::Unavailable, "no");
             match attempts.after(Refusal { failure, cause }, began, now) {
@@ -186,7 +188,8 @@ mod tests {
     #[test]
     fn each_cause_has_its_pauses() {
         let limit = |seconds| Cause::RateLimit(Some(seconds * SECOND));
-        let (limited, busy) = (Some(Code::RateLimited), Some(Code::Unavailable));
+        let limited = Some(Code::RateLimited);
+        let busy = Some(Code::Unavailable);
         assert_eq!(pauses(limit(50), 1, None), (vec![50_000; 2], limited));
         assert_eq!(pauses(limit(50), 1, Some(60)), (vec![50_000], limited));
         assert_eq!(pauses(limit(u32::MAX), 1, None), (vec![], limited));

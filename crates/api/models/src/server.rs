@@ -78,13 +78,15 @@ impl Server {
         }
         let unreachable = |error: reqwest::Error| {
             tracing::warn!(%error, "a model server does not answer");
-            self.wrong(match error.is_timeout() {
-                true => "it did not answer in time",
-                false => "it can't be reached",
+            self.wrong(if error.is_timeout() {
+                "it did not answer in time"
+            } else {
+                "it can't be reached"
             })
         };
         let mut answer = call.send().await.map_err(unreachable)?;
-        let (status, pause) = (answer.status(), asked_pause(answer.headers()));
+        let status = answer.status();
+        let pause = asked_pause(answer.headers());
         let mut body = Vec::new();
         while let Some(piece) = answer.chunk().await.map_err(unreachable)? {
             body.extend_from_slice(&piece);
@@ -104,9 +106,10 @@ impl Server {
 
     fn refused(&self, status: StatusCode, body: &[u8]) -> Failure {
         let busy = status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
-        let code = match busy {
-            true => Code::Unavailable,
-            false => Code::InvalidArgument,
+        let code = if busy {
+            Code::Unavailable
+        } else {
+            Code::InvalidArgument
         };
         // Some servers echo the key in their error text.
         let is_secret = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);

@@ -259,11 +259,12 @@ fn not_configured(setting: &str) -> Failure {
 }
 
 fn check_is_at(server: &Server, named: &str) -> Result<(), Failure> {
-    match server.is_at(named) {
-        true => Ok(()),
-        false => Err(Failure::invalid(
+    if server.is_at(named) {
+        Ok(())
+    } else {
+        Err(Failure::invalid(
             "endpoint: only the server that the operator configured is called; leave the address out",
-        )),
+        ))
     }
 }
 

@@ -311,12 +311,14 @@ async fn vectors_that_have_arrived_are_not_asked_for_again() {
         },
     )
     .await;
-    let (pool, model) = (CpuPool::new(1).unwrap(), embedding(&[("provider", "tei")]));
+    let pool = CpuPool::new(1).unwrap();
+    let model = embedding(&[("provider", "tei")]);
     let patience = Patience {
         wait_max: Duration::from_secs(60),
         deadline: None,
     };
-    let (texts, mut vectors) = (texts(8), vec![None; 8]);
+    let texts = texts(8);
+    let mut vectors = vec![None; 8];
     for (path, expect) in [("first", Err(Code::RateLimited)), ("second", Ok(()))] {
         let servers = servers("", &format!("{url}/{path}"));
         let call = servers.embed_missing(

@@ -96,7 +96,8 @@ pub(crate) async fn run(
             "text: the texts have {bytes} bytes, but {TEXTS_BYTES_MAX} are allowed: send fewer at a time"
         ))));
     }
-    let (with_detail, with_hash) = (request.with_detail, request.with_hash);
+    let with_detail = request.with_detail;
+    let with_hash = request.with_hash;
     let found = call.grpc(milvus::RunAnalyzerRequest {
         base: None,
         analyzer_params: request.analyzer_params,

@@ -37,7 +37,8 @@ impl Call {
         if self.text.trim_ascii().is_empty() {
             return parser::parse("{}");
         }
-        let (text, memory) = (self.text.clone(), Arc::clone(&self.memory));
+        let text = self.text.clone();
+        let memory = Arc::clone(&self.memory);
         self.compute(text.len(), move || {
             let text = json::text(&text)?;
             memory.cover(text.len() + json::parsed_bytes(text)?)?;

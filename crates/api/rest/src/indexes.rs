@@ -120,7 +120,8 @@ pub(crate) struct Create {
 
 /// Creates indexes. If one is refused, those before it are dropped again.
 pub(crate) async fn create(call: Call, request: Create) -> Result<Done<Nothing>, Refusal> {
-    let (database, collection) = (&request.db_name, &request.collection_name);
+    let database = &request.db_name;
+    let collection = &request.collection_name;
     let before = match request.index_params.len() {
         0 | 1 => None,
         _ => all(&call, database, collection).await.ok(),
@@ -136,9 +137,10 @@ pub(crate) async fn create(call: Call, request: Create) -> Result<Done<Nothing>,
             Some(before) => undo(&call, &request, i, before).await.is_ok(),
             None => false,
         };
-        return Err(match is_undone {
-            true => refusal,
-            false => refusal.within(format_args!("the first {i} indexes were created")),
+        return Err(if is_undone {
+            refusal
+        } else {
+            refusal.within(format_args!("the first {i} indexes were created"))
         });
     }
     Ok(Done::nothing())

@@ -77,7 +77,9 @@ pub(crate) fn parsed_bytes(request: &str) -> Result<usize, Refusal> {
 /// The maximum memory that a value takes if its parts are short: `1,` may become a `String` in a
 /// list that is half empty, and lists and tables begin with room for four.
 fn tree_bytes(value: &str) -> usize {
-    let (mut bytes, mut is_quoted, mut is_escaped) = (0, false, false);
+    let mut bytes = 0;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for byte in value.bytes() {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -141,7 +141,8 @@ fn is_similar(known: &[u8], key: &[u8]) -> bool {
         return known == key;
     }
     let start = known.iter().zip(key).take_while(|(a, b)| a == b).count();
-    let (known, key) = (&known[start..], &key[start..]);
+    let known = &known[start..];
+    let key = &key[start..];
     let backwards = known.iter().rev().zip(key.iter().rev());
     let end = backwards.take_while(|(a, b)| a == b).count();
     match (&known[..known.len() - end], &key[..key.len() - end]) {

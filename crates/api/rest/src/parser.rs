@@ -102,7 +102,8 @@ struct Members<'de> {
 impl<'de> Members<'de> {
     /// The members of an object that are among these fields.
     fn of_struct(text: &'de str, fields: &'static [&'static str]) -> Result<Self, Refusal> {
-        let (mut members, mut count) = (Vec::<(Cow<'de, str>, &'de str)>::new(), 0);
+        let mut members = Vec::<(Cow<'de, str>, &'de str)>::new();
+        let mut count = 0;
         json::each_member(text, |key, value| {
             count += 1;
             if count > KEYS_MAX {
@@ -224,7 +225,8 @@ mod tests {
     fn damaged_requests_are_refused_or_read() {
         let text = r#"{"CollectionName":"é\n","partitionNames":["p"],"search":[{"limit":-1},{"x":[null]}],"params":{"a":{}}}"#;
         for (at, old) in text.char_indices() {
-            let (before, after) = (&text[..at], &text[at + old.len_utf8()..]);
+            let before = &text[..at];
+            let after = &text[at + old.len_utf8()..];
             assert!(parse::<Outer>(before).is_err(), "{before}");
             for new in "{}[]\",:\\ 0e-nſ\0".chars() {
                 for damaged in [

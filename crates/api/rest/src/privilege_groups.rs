@@ -82,10 +82,8 @@ pub(crate) async fn list(call: Call, _: Empty) -> Result<Done<PrivilegeGroups>, 
 
 /// Creates a group with its privileges. If they are refused, a group that was new is dropped again.
 pub(crate) async fn create(call: Call, request: PrivilegeGroup) -> Result<Done<Nothing>, Refusal> {
-    let (name, privileges) = (
-        request.privilege_group_name,
-        request.privileges.into_names(),
-    );
+    let name = request.privilege_group_name;
+    let privileges = request.privileges.into_names();
     let create = milvus::CreatePrivilegeGroupRequest {
         group_name: name.clone(),
         ..Default::default()
@@ -105,9 +103,10 @@ pub(crate) async fn create(call: Call, request: PrivilegeGroup) -> Result<Done<N
     let Err(refusal) = operate(&call, group(privileges), change).await else {
         return Ok(Done::nothing());
     };
-    match is_new && drop(call, group(Vec::new())).await.is_ok() {
-        true => Err(refusal),
-        false => Err(refusal.within("the group exists, without these privileges")),
+    if is_new && drop(call, group(Vec::new())).await.is_ok() {
+        Err(refusal)
+    } else {
+        Err(refusal.within("the group exists, without these privileges"))
     }
 }
 

@@ -113,9 +113,10 @@ async fn answer(server: Arc<Shared>, request: Request) -> Result<Response, Refus
         let message = format!("{PREFIX}{path} is called with POST");
         return Err(Refusal::http(StatusCode::METHOD_NOT_ALLOWED, message));
     }
-    let kind = match routes::WRITES.contains(&path) {
-        true => MemoryKind::Incoming,
-        false => MemoryKind::Query,
+    let kind = if routes::WRITES.contains(&path) {
+        MemoryKind::Incoming
+    } else {
+        MemoryKind::Query
     };
     let memory = Memory::new(&server.budget, kind, server.memory_wait_max);
     let headers = parts.headers.clone();

@@ -80,9 +80,10 @@ pub(crate) fn read(
     };
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     let targets = names::targets(source, &mut names, schema, str::is_empty).map_err(|problem| {
-        let advice = match names.iter().any(|name| is_field(name, schema)) {
-            true => "",
-            false => HEADER_ADVICE,
+        let advice = if names.iter().any(|name| is_field(name, schema)) {
+            ""
+        } else {
+            HEADER_ADVICE
         };
         wrong(source, lines.header_line, &format!("{problem}{advice}"))
     })?;
@@ -93,7 +94,8 @@ pub(crate) fn read(
 
     let wire = to_wire(schema, "");
     let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
-    let (null, mut row) = (lines.null, String::new());
+    let null = lines.null;
+    let mut row = String::new();
     lines.each(skips_blank, &mut |line, cells| {
         if rows.skip() {
             return Ok(());
@@ -132,12 +134,14 @@ pub(crate) fn survey(
     let Some((lines, names)) = Lines::open(source, options, None, memory)? else {
         return Ok(0);
     };
-    let (null, mut row) = (lines.null, 0);
+    let null = lines.null;
+    let mut row = 0;
     lines.each(true, &mut |line, cells| {
         for (name, cell) in names.iter().zip(cells) {
-            let cell = match null.is(*cell) || source.field_for(name).is_none() {
-                true => crate::Cell::Null,
-                false => crate::Cell::Untyped(cell.text),
+            let cell = if null.is(*cell) || source.field_for(name).is_none() {
+                crate::Cell::Null
+            } else {
+                crate::Cell::Untyped(cell.text)
             };
             visit(
                 Position {
@@ -185,7 +189,8 @@ impl<'a> Lines<'a> {
             key,
             quotes_make_text: has_bare_nulls(begin, separator, key).unwrap_or(false),
         };
-        let (mut records, mut first) = (Records::new(stream, separator), Record::default());
+        let mut records = Records::new(stream, separator);
+        let mut first = Record::default();
         if !records.read(&mut first).map_err(unreadable)? {
             return Ok(None);
         }
@@ -214,7 +219,8 @@ impl<'a> Lines<'a> {
     /// Reads all rows. With `skips_blank`, a line without any value is none.
     fn each(mut self, skips_blank: bool, each: EachLine<'_>) -> Result<(), Failure> {
         let unreadable = |error: io::Error| place::failure(self.source.name(), &error);
-        let (mut record, mut advice) = (Record::default(), HEADER_ADVICE);
+        let mut record = Record::default();
+        let mut advice = HEADER_ADVICE;
         while self.records.read(&mut record).map_err(unreadable)? {
             self.end.reached();
             let cells = record.cells().map_err(unreadable)?;
@@ -259,13 +265,14 @@ fn needs_value(target: Target<'_>) -> bool {
 /// A column without a name is left out if nothing is lost by that: it is empty, or it comes first
 /// and numbers the rows, as pandas and R write it.
 fn check_unnamed(text: &str, column: usize, is_first: bool) -> Result<(), String> {
-    match text.is_empty() || (is_first && text.parse::<u64>().is_ok()) {
-        true => Ok(()),
-        false => Err(format!(
+    if text.is_empty() || (is_first && text.parse::<u64>().is_ok()) {
+        Ok(())
+    } else {
+        Err(format!(
             "column {} has no name, but the value {}. Name it, or write the file without it: in pandas, index=False",
             column + 1,
             shown(text)
-        )),
+        ))
     }
 }
 
@@ -318,7 +325,8 @@ fn has_bare_nulls(begin: &[u8], separator: u8, key: &str) -> io::Result<bool> {
     // The last line may be incomplete.
     let end = begin.iter().rposition(|byte| b"\r\n".contains(byte));
     let mut records = Records::new(&begin[..end.unwrap_or(0)], separator);
-    let (mut first, mut record) = (Record::default(), Record::default());
+    let mut first = Record::default();
+    let mut record = Record::default();
     records.read(&mut first)?;
     let header = first.cells()?;
     // Alone in a line an empty value needs quotes, and so does a key with these characters.

@@ -56,9 +56,10 @@ pub(crate) fn read(
         if !row.is_doubtful || source.columns().is_some() {
             return rows.add(&members::for_fields(source, schema, row.text));
         }
-        let added = match names_a_field(row.text, schema) {
-            true => rows.add(row.text),
-            false => Err(rows.wrong(0, "it names no field of the collection")),
+        let added = if names_a_field(row.text, schema) {
+            rows.add(row.text)
+        } else {
+            Err(rows.wrong(0, "it names no field of the collection"))
         };
         added.map_err(|failure| {
             Failure::new(failure.code, format!("{}. {LAYOUTS}", failure.message))
@@ -91,7 +92,8 @@ pub(crate) fn each_row(
     let has_features =
         form == Form::Json && (name.ends_with(".geojson") || features::is_collection(begin));
     let has_lines = !has_features && has_lines(begin, form);
-    let (mut refused, ends) = (None, Cell::new(0));
+    let mut refused = None;
+    let ends = Cell::new(0);
     let text = BufReader::new(Converted::new(stream, nan_as_null()));
     let mut reader = serde_json::Deserializer::from_reader(lines::Counted { text, ends: &ends });
     let mut is_doubtful = has_lines && form == Form::Json;
@@ -118,9 +120,10 @@ pub(crate) fn each_row(
             add: &mut add,
             refused: &mut refused,
         };
-        let done = match has_features {
-            true => features::read(&mut reader, list),
-            false => reader.deserialize_any(list),
+        let done = if has_features {
+            features::read(&mut reader, list)
+        } else {
+            reader.deserialize_any(list)
         };
         done.and_then(|()| reader.end())
     };
@@ -398,9 +401,10 @@ impl<'de> Visitor<'de> for List<'_> {
                 refused: &mut *refused,
             })?;
         }
-        match is_found {
-            true => Ok(()),
-            false => Err(A::Error::missing_field("rows")),
+        if is_found {
+            Ok(())
+        } else {
+            Err(A::Error::missing_field("rows"))
         }
     }
 }

@@ -108,23 +108,21 @@ pub(crate) fn read(
 /// Some rows of a file.
 fn column(source: &Source, header: &Header, rows: Range<u64>) -> io::Result<ArrayRef> {
     let count = usize::try_from(rows.end - rows.start).expect("a batch has few rows");
-    let (size, width) = (header.element_bytes, header.width() as usize);
-    let mut bytes = match header.is_by_column {
-        false => {
-            let start = header.start + rows.start * header.row_bytes();
-            Vec::from(source.read_at(start, count * width * size)?)
-        }
-        true => {
-            let mut bytes = vec![0; count * width * size];
-            for column in 0..width {
-                let first = column as u64 * header.rows + rows.start;
-                let read = source.read_at(header.start + first * size as u64, count * size)?;
-                for (row, element) in read.chunks_exact(size).enumerate() {
-                    bytes[(row * width + column) * size..][..size].copy_from_slice(element);
-                }
+    let size = header.element_bytes;
+    let width = header.width() as usize;
+    let mut bytes = if header.is_by_column {
+        let mut bytes = vec![0; count * width * size];
+        for column in 0..width {
+            let first = column as u64 * header.rows + rows.start;
+            let read = source.read_at(header.start + first * size as u64, count * size)?;
+            for (row, element) in read.chunks_exact(size).enumerate() {
+                bytes[(row * width + column) * size..][..size].copy_from_slice(element);
             }
-            bytes
         }
+        bytes
+    } else {
+        let start = header.start + rows.start * header.row_bytes();
+        Vec::from(source.read_at(start, count * width * size)?)
     };
     if header.is_big_endian != cfg!(target_endian = "big") {
         let unit = match header.element {

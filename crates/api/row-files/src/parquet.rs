@@ -142,7 +142,8 @@ pub(crate) fn read(
             }
             let mut selected = selection.next_rows(next);
             while selected.start < end {
-                let (first, end) = (selected.start, selected.end.min(end));
+                let first = selected.start;
+                let end = selected.end.min(end);
                 let batch = batch.slice((first - next) as usize, (end - first) as usize);
                 let values = logical::with_uuids_as_text(batch.columns(), described);
                 let mut values = values.map_err(|error| damaged(&error))?;
@@ -188,7 +189,8 @@ pub fn exported_schema(
 
 /// The row groups that are read together, with their rows. Small ones are joined to fill a batch.
 fn spans(metadata: &ParquetMetaData) -> Vec<(Range<usize>, Range<u64>)> {
-    let (mut spans, mut start) = (Vec::<(Range<usize>, Range<u64>)>::new(), 0);
+    let mut spans = Vec::<(Range<usize>, Range<u64>)>::new();
+    let mut start = 0;
     for (at, group) in metadata.row_groups().iter().enumerate() {
         let end = start + group.num_rows().unsigned_abs();
         match spans.last_mut() {

@@ -123,7 +123,8 @@ pub fn groups(names: &[&str]) -> Vec<Range<usize>> {
     let mut at = 0;
     for run in names.chunk_by(|a, b| is_column(a) && is_column(b)) {
         let all: HashSet<&str> = run.iter().map(|name| numpy::field_name(name)).collect();
-        let (mut fields, mut last_folder) = (HashSet::new(), "");
+        let mut fields = HashSet::new();
+        let mut last_folder = "";
         for name in run {
             let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
             let field = numpy::field_name(name);

@@ -83,14 +83,15 @@ pub(crate) fn failure(name: &str, error: &io::Error) -> Failure {
 /// Opens a file below a folder. No `..` and no symbolic link leads out of it.
 fn open_file(folder: &Path, name: &str, within: Option<&str>) -> io::Result<Source> {
     let path = Path::new(name);
-    let path = match path.is_absolute() {
-        true => path.strip_prefix(folder).map_err(|_| {
+    let path = if path.is_absolute() {
+        path.strip_prefix(folder).map_err(|_| {
             let folder = folder.display();
             io::Error::other(format!(
                 "it is not in {folder}, the only folder that files may be imported from"
             ))
-        })?,
-        false => path,
+        })?
+    } else {
+        path
     };
     let mut folder = open(folder, beneath::FOLDER, Mode::empty())?;
     let mut path = path.strip_prefix(".").unwrap_or(path);
@@ -119,12 +120,12 @@ fn in_bucket(
 ) -> Result<Location, Failure> {
     let refused = |problem: String| Failure::invalid(format!("file {name}: {problem}"));
     let bucket = url.rsplit('/').next().unwrap_or(url);
-    let key = match name.contains("://") {
-        false => name.trim_start_matches('/'),
-        true => name
-            .strip_prefix(url)
+    let key = if name.contains("://") {
+        name.strip_prefix(url)
             .and_then(|rest| rest.strip_prefix('/'))
-            .ok_or_else(|| refused(format!("it is not in the bucket {bucket}")))?,
+            .ok_or_else(|| refused(format!("it is not in the bucket {bucket}")))?
+    } else {
+        name.trim_start_matches('/')
     };
     let below = match prefix {
         "" => Some(key),
@@ -173,7 +174,8 @@ mod tests {
         ] {
             assert_eq!(place.open(name, None).unwrap().bytes(), 2, "{name}");
         }
-        let (secret, long) = (root.join("secret"), "x".repeat(300));
+        let secret = root.join("secret");
+        let long = "x".repeat(300);
         for name in [
             "../secret",
             "a/../../secret",

@@ -45,11 +45,9 @@ impl Selection {
     /// From the first selected row at or after `row` to the end of its stripe.
     #[must_use]
     pub fn next_rows(&self, row: u64) -> Range<u64> {
-        let (row, size, readers) = (
-            row.max(self.from),
-            self.stripe_rows.max(1),
-            self.readers.max(1),
-        );
+        let row = row.max(self.from);
+        let size = self.stripe_rows.max(1);
+        let readers = self.readers.max(1);
         let stripe = row / size;
         let own = stripe + (self.reader + readers - stripe % readers) % readers;
         let start = own.saturating_mul(size);

@@ -24,9 +24,10 @@ pub fn vector_as_json(text: &str) -> Option<String> {
                 .unwrap_or(text)
                 .trim();
             // Commas are between all numbers or between none, so `0,5 1,5` is not four numbers.
-            let words: Vec<&str> = match inner.contains(',') {
-                true => inner.split_terminator(',').collect(),
-                false => inner.split_whitespace().collect(),
+            let words: Vec<&str> = if inner.contains(',') {
+                inner.split_terminator(',').collect()
+            } else {
+                inner.split_whitespace().collect()
             };
             words
                 .iter()

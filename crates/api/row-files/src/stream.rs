@@ -63,9 +63,12 @@ impl<'m> Stream<'m> {
         }
         let reading = self.text.memory_bytes + CHUNK_BYTES;
         let covered = self.memory.cover(reading + ROW_COPIES * unfinished);
-        covered.map_err(|error| match unfinished > LONG_ROW_BYTES {
-            true => io::Error::other(format!("a row has more than {unfinished} bytes: {error}")),
-            false => error,
+        covered.map_err(|error| {
+            if unfinished > LONG_ROW_BYTES {
+                io::Error::other(format!("a row has more than {unfinished} bytes: {error}"))
+            } else {
+                error
+            }
         })?;
         self.chunk.clear();
         self.used = 0;

@@ -91,7 +91,8 @@ impl<'s> Table<'s> {
         let key_bytes: usize = keys.map(|(column, _)| column.name.len()).sum();
         let mut begin = 0;
         while begin < rows {
-            let (mut end, mut bytes) = (begin, 0);
+            let mut end = begin;
+            let mut bytes = 0;
             while end < rows && bytes < PIECE_BYTES && end - begin < self.rows_max {
                 let values = used.iter().map(|(_, values)| as_json::bytes(values, end));
                 bytes += key_bytes + values.sum::<usize>();
@@ -154,7 +155,8 @@ impl<'s> Table<'s> {
         rows: usize,
     ) -> Result<Vec<FieldData>, Failure> {
         let has_keys = piece.iter().any(|(c, _)| c.target == Target::DynamicKey);
-        let (mut columns, mut others) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut others = Vec::new();
         for (column, values) in piece {
             let wrong = |WrongValue { row, problem }| {
                 self.wrong(

@@ -70,7 +70,8 @@ pub(crate) fn read_files(
     });
     let group: Vec<_> = group.collect();
     let budget = MemoryBudget::new(1 << 30);
-    let (mut memory, mut pieces) = (Memory::new(&budget), Vec::new());
+    let mut memory = Memory::new(&budget);
+    let mut pieces = Vec::new();
     let all = crate::Selection::starting_at(from);
     let rows = read(&group, options, schema, all, &mut memory, &mut |piece| {
         // So that the pieces of different formats can be compared.

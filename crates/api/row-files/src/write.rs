@@ -190,7 +190,8 @@ pub fn answer_rows(
 }
 
 fn as_lines(fields: &[FieldSchema], plain: &[ArrayRef]) -> io::Result<Vec<String>> {
-    let (mut text, rows) = (Vec::new(), plain.first().map_or(0, |column| column.len()));
+    let mut text = Vec::new();
+    let rows = plain.first().map_or(0, |column| column.len());
     lines::write(&mut text, fields, plain, rows)?;
     let text = String::from_utf8(text).map_err(io::Error::other)?;
     Ok(text.lines().map(str::to_owned).collect())

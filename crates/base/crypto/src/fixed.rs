@@ -67,9 +67,10 @@ impl KeySource for FixedKeys {
     }
 
     fn check(&self, _: Owner) -> Result<(), Locked> {
-        match self.locked.borrow().is_empty() {
-            true => Ok(()),
-            false => Err(Locked("the database is locked".to_owned())),
+        if self.locked.borrow().is_empty() {
+            Ok(())
+        } else {
+            Err(Locked("the database is locked".to_owned()))
         }
     }
 

@@ -185,14 +185,17 @@ impl DataKey {
     /// than the cipher. The bytes begin with the header.
     #[must_use]
     pub fn encrypt_object(&self, mut bytes: Vec<u8>) -> (Header, Vec<u8>) {
-        let (header, size) = (Header::random(self.id()), bytes.len());
-        let (key, chunks) = (self.derive(&header, PURPOSE), chunks_of(size as u64));
+        let header = Header::random(self.id());
+        let size = bytes.len();
+        let key = self.derive(&header, PURPOSE);
+        let chunks = chunks_of(size as u64);
         let stored_size = encrypted_size(size as u64) as usize;
         bytes.reserve_exact(stored_size - size);
         bytes.resize(stored_size, 0);
         // From the end, because each chunk moves into the place of later ones.
         for number in (0..chunks).rev() {
-            let (from, to) = (number as usize * CHUNK_BYTES, offset_of(number) as usize);
+            let from = number as usize * CHUNK_BYTES;
+            let to = offset_of(number) as usize;
             let len = CHUNK_BYTES.min(size - from);
             bytes.copy_within(from..from + len, to);
             let (chunk, tag) = bytes[to..to + len + TAG_BYTES].split_at_mut(len);

@@ -36,7 +36,8 @@ fn objects_of_any_size_are_read_whole_and_by_ranges() {
     ] {
         let plain = sample(size);
         let (header, stored) = key.encrypt_object(plain.clone());
-        let (mut encryptor, mut streamed) = (Encryptor::repeat(&key, header), Vec::new());
+        let mut encryptor = Encryptor::repeat(&key, header);
+        let mut streamed = Vec::new();
         encryptor.update(&plain, &mut streamed);
         encryptor.finish(&mut streamed);
         assert_eq!(streamed, stored);

@@ -43,9 +43,10 @@ impl Geometry {
 /// Its coordinates are not known to be longitude and latitude.
 pub fn check_crs(name: &str) -> Result<(), GeometryError> {
     let code = name.rsplit([':', '/']).next().unwrap_or(name);
-    match LONGITUDE_LATITUDE.contains(&code.trim()) {
-        true => Ok(()),
-        false => Err(GeometryError::Crs(quoted(name))),
+    if LONGITUDE_LATITUDE.contains(&code.trim()) {
+        Ok(())
+    } else {
+        Err(GeometryError::Crs(quoted(name)))
     }
 }
 

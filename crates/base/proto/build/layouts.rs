@@ -77,7 +77,9 @@ pub(crate) fn of_services(set: &FileDescriptorSet) -> String {
         }
     }
     let sent = tables.waiting.len();
-    let (mut rows, mut most, mut at) = (String::new(), 0, 0);
+    let mut rows = String::new();
+    let mut most = 0;
+    let mut at = 0;
     while let Some(name) = tables.waiting.get(at).cloned() {
         let fields = tables.fields(&name);
         most = most.max(fields.len());
@@ -236,7 +238,8 @@ impl<'s> Tables<'s> {
     /// Whether a message can contain another one, or itself, without a list between them. prost puts
     /// such fields on the heap.
     fn contains(&self, outer: &str, inner: &str) -> bool {
-        let (mut found, mut at) = (vec![outer], 0);
+        let mut found = vec![outer];
+        let mut at = 0;
         while let Some(name) = found.get(at).copied() {
             if name == inner {
                 return true;

@@ -160,9 +160,10 @@ impl MessageType {
         // Whatever ends it early also ends the decoding.
         drop(walk.message(self.number, &mut Wire::new(pieces), 0, DEPTH_MAX));
         // The lists of messages that are merged can be as large as if each had doubled once more.
-        let bytes = match walk.has_merged {
-            true => walk.bytes.saturating_mul(2),
-            false => walk.bytes,
+        let bytes = if walk.has_merged {
+            walk.bytes.saturating_mul(2)
+        } else {
+            walk.bytes
         };
         (bytes, walk.unknown)
     }
@@ -222,9 +223,10 @@ impl Walk {
             *count = count.saturating_add(more);
             self.add(field.holder.growth(before, *count))?;
         }
-        match wire.left() == end {
-            true => Ok(()),
-            false => Err(Ended),
+        if wire.left() == end {
+            Ok(())
+        } else {
+            Err(Ended)
         }
     }
 
@@ -273,9 +275,10 @@ impl Walk {
 
     fn add(&mut self, bytes: u64) -> Result<(), Ended> {
         self.bytes = self.bytes.saturating_add(bytes);
-        match self.bytes > self.bytes_max {
-            true => Err(Ended),
-            false => Ok(()),
+        if self.bytes > self.bytes_max {
+            Err(Ended)
+        } else {
+            Ok(())
         }
     }
 }

@@ -43,9 +43,10 @@ pub fn to_domain(ids: IDs, primary: &FieldSchema) -> Result<PkList, Failure> {
 }
 
 fn no_keys(primary: &FieldSchema) -> PkList {
-    match primary.data_type.is_text() {
-        true => PkList::Str(Vec::new()),
-        false => PkList::Int(Vec::new()),
+    if primary.data_type.is_text() {
+        PkList::Str(Vec::new())
+    } else {
+        PkList::Int(Vec::new())
     }
 }
 

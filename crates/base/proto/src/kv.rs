@@ -33,7 +33,8 @@ impl Params {
         let params = Self::first_wins(path, pairs)?;
         for KeyValuePair { key, value } in pairs {
             if let Some(first) = params.values.get(key).filter(|first| *first != value) {
-                let (first, second) = (quoted(first), quoted(value));
+                let first = quoted(first);
+                let second = quoted(value);
                 return Err(params.invalid(key, format!("given twice, as {first} and as {second}")));
             }
         }
@@ -77,7 +78,8 @@ impl Params {
         if text.trim().is_empty() {
             return Ok(self);
         }
-        let (mut members, mut count) = (BTreeMap::new(), self.values.len());
+        let mut members = BTreeMap::new();
+        let mut count = self.values.len();
         let read = read::each_member::<Problem>(&text, |name, value| {
             count += 1;
             if count > SETTINGS_MAX {
@@ -88,9 +90,12 @@ impl Params {
             }
             Ok(())
         });
-        read.map_err(|Problem(problem)| match count > SETTINGS_MAX {
-            true => self.invalid(key, problem),
-            false => self.invalid(key, format_args!("not a JSON object: {problem}")),
+        read.map_err(|Problem(problem)| {
+            if count > SETTINGS_MAX {
+                self.invalid(key, problem)
+            } else {
+                self.invalid(key, format_args!("not a JSON object: {problem}"))
+            }
         })?;
         members.append(&mut self.values);
         self.values = members;
@@ -149,7 +154,8 @@ impl Params {
         let Some(text) = self.text(key) else {
             return Ok(None);
         };
-        let (mut list, mut count) = (Vec::new(), 0);
+        let mut list = Vec::new();
+        let mut count = 0;
         let read = read::each_item::<serde_json::Error>(text, |_, item| {
             count += 1;
             if count <= items_max {

@@ -164,9 +164,10 @@ pub fn texts(bytes: &[u8], field: &FieldSchema) -> Result<Vec<String>, Failure> 
     let (number, values) = queries(bytes)?;
     if PlaceholderType::try_from(number) != Ok(PlaceholderType::VarChar) {
         let given = vector_type(number, field)?;
-        let kind = match field.data_type.vector() == Some(VectorType::Binary) {
-            true => "MinHash",
-            false => "BM25",
+        let kind = if field.data_type.vector() == Some(VectorType::Binary) {
+            "MinHash"
+        } else {
+            "BM25"
         };
         return Err(Failure::invalid(format!(
             "please provide text for a search of field {}, the output of a {kind} function, not a {given} (please provide varchar/text for {kind} Function based search)",

@@ -98,9 +98,10 @@ impl<'s> Writer<'s> {
                 continue;
             }
             let most = if is_message { 9 } else { 70 };
-            let count = match field.label() == Label::Repeated {
-                true => self.random.random_range(0..most),
-                false => 1,
+            let count = if field.label() == Label::Repeated {
+                self.random.random_range(0..most)
+            } else {
+                1
             };
             self.values(field, count, depth, &mut bytes);
         }

@@ -13,8 +13,9 @@ pub fn run_in_place<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
         Handle::try_current()
             .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
     };
-    match is_long && has_other_threads() {
-        true => tokio::task::block_in_place(work),
-        false => work(),
+    if is_long && has_other_threads() {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }

@@ -222,9 +222,10 @@ impl CpuPool {
         bytes: u64,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Cancelled> {
-        match bytes <= SHORT_BYTES_MAX {
-            true => self.run_short(job).await,
-            false => self.run(job).await,
+        if bytes <= SHORT_BYTES_MAX {
+            self.run_short(job).await
+        } else {
+            self.run(job).await
         }
     }
 

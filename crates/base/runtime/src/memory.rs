@@ -288,7 +288,8 @@ impl MemoryBudget {
 
     fn take(self: &Arc<Self>, kind: MemoryKind, bytes: u64) -> Result<Reservation, OverBudget> {
         let mut used = self.lock();
-        let (own, available) = (used[kind.index()], self.available_beside(kind, &used));
+        let own = used[kind.index()];
+        let available = self.available_beside(kind, &used);
         if own.checked_add(bytes).is_none_or(|sum| sum > available) {
             return Err(OverBudget {
                 kind,

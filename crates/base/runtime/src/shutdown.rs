@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn a_child_stops_with_its_parent_but_not_the_other_way_round() {
         let parent = Shutdown::new();
-        let (a, b) = (parent.child(), parent.child());
+        let a = parent.child();
+        let b = parent.child();
         a.trigger();
         assert!(a.is_triggered() && !b.is_triggered() && !parent.is_triggered());
         parent.trigger();

@@ -174,7 +174,8 @@ impl SteadyClock {
     #[must_use]
     pub fn reading(&self) -> Reading {
         let mut state = self.state();
-        let (now, machine) = (self.now(), self.machine_offset());
+        let now = self.now();
+        let machine = self.machine_offset();
         let jumped = state.watch_machine(machine, now);
         Reading {
             unix_ms: unsigned(now + self.offset()),
@@ -189,7 +190,8 @@ impl SteadyClock {
     /// the answers that came when `asked` other processes were asked.
     pub fn adjust(&self, me: &str, peers: &[PeerReading], asked: usize) {
         let mut state = self.state();
-        let (now, machine) = (self.now(), self.machine_offset());
+        let now = self.now();
+        let machine = self.machine_offset();
         let mut offset = self.offset();
         let leader = leader(me, state.kept_since, peers);
         if let Some(leader) = leader {
@@ -285,18 +287,21 @@ impl Clock for SteadyClock {
 
     fn earliest_ms(&self) -> u64 {
         let state = self.state();
-        match state.is_proven(PROVEN_AFTER, self.now()) {
-            true => self.unix_ms(),
-            false => unsigned(self.earliest(&state)),
+        if state.is_proven(PROVEN_AFTER, self.now()) {
+            self.unix_ms()
+        } else {
+            unsigned(self.earliest(&state))
         }
     }
 
     fn unix_ms_ago(&self, age: Duration) -> u64 {
-        let (state, now) = (self.state(), self.now());
+        let state = self.state();
+        let now = self.now();
         let mut then = now + self.offset() - ms(age);
-        let mut lowest = match state.is_proven(age, now) {
-            true => then,
-            false => self.earliest(&state) - ms(age),
+        let mut lowest = if state.is_proven(age, now) {
+            then
+        } else {
+            self.earliest(&state) - ms(age)
         };
         for step in state.steps.iter().rev() {
             if then >= signed(step.to_ms) + STEP_SPREAD_MS {

@@ -103,11 +103,9 @@ async fn a_collector_sees_the_spans_of_a_call_with_their_parents() {
         "the call without headers is not exported"
     );
     let find = |name: &str| seen.iter().find(|span| span.name == name).expect(name);
-    let (buy, ask, take) = (
-        find("shop.Front/Buy"),
-        find("ask the store"),
-        find("shop.Store/Take"),
-    );
+    let buy = find("shop.Front/Buy");
+    let ask = find("ask the store");
+    let take = find("shop.Store/Take");
     let trace = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c_u128.to_be_bytes();
     assert!(seen.iter().all(|span| span.trace_id == trace));
     assert_eq!(buy.parent_span_id, 0xb7ad_6b71_6920_3331_u64.to_be_bytes());

@@ -62,10 +62,8 @@ enum Use {
 
 impl Use {
     fn purposes(self) -> Vec<ExtendedKeyUsagePurpose> {
-        let (server, client) = (
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        );
+        let server = ExtendedKeyUsagePurpose::ServerAuth;
+        let client = ExtendedKeyUsagePurpose::ClientAuth;
         match self {
             Self::Server => vec![server],
             Self::Client => vec![client],

@@ -88,9 +88,10 @@ impl Acceptor {
 
 impl TlsPort {
     fn config(&self) -> Arc<ServerConfig> {
-        match self.checks_clients {
-            true => self.certificates.server(),
-            false => self.certificates.server_for_anybody(),
+        if self.checks_clients {
+            self.certificates.server()
+        } else {
+            self.certificates.server_for_anybody()
         }
     }
 

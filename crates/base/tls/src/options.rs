@@ -121,9 +121,10 @@ fn check_pair(cert: &Path, key: &Path) -> Result<(), String> {
 }
 
 fn needs_certificate(is_on: bool, key: &str, file: &Path) -> Result<(), String> {
-    match is_set(file) && !is_on {
-        true => Err(format!("{key}: has no effect without cert_file")),
-        false => Ok(()),
+    if is_set(file) && !is_on {
+        Err(format!("{key}: has no effect without cert_file"))
+    } else {
+        Ok(())
     }
 }
 

@@ -98,9 +98,10 @@ impl ServerCertVerifier for AcceptsAll {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match certificate.is_empty() {
-            true => Err(InvalidCertificate::BadEncoding.into()),
-            false => Ok(ServerCertVerified::assertion()),
+        if certificate.is_empty() {
+            Err(InvalidCertificate::BadEncoding.into())
+        } else {
+            Ok(ServerCertVerified::assertion())
         }
     }
 

@@ -103,7 +103,8 @@ async fn meet(
 
 #[tokio::test]
 async fn processes_accept_only_certificates_of_their_ca() {
-    let (dir, other) = (new_set(), new_set());
+    let dir = new_set();
+    let other = new_set();
     let (mut listener, address) = peer_port(dir.path(), PeerMode::Require).await;
     let member = connector(dir.path(), PeerMode::Require);
     let (mut mine, mut theirs) = meet(&member, &mut listener, &address).await.unwrap();

@@ -136,13 +136,17 @@ impl DataType {
     #[must_use]
     pub fn from_wire(number: i32, element: i32) -> Option<Self> {
         let found = Self::find(number)?;
-        let fits = |element: &Self| match found.is_vector_array() {
-            true => element.is_dense_vector(),
-            false => element.is_primitive(),
+        let fits = |element: &Self| {
+            if found.is_vector_array() {
+                element.is_dense_vector()
+            } else {
+                element.is_primitive()
+            }
         };
-        match found.is_array() {
-            true => Self::find(element).filter(fits).map(Self::array),
-            false => Some(found),
+        if found.is_array() {
+            Self::find(element).filter(fits).map(Self::array)
+        } else {
+            Some(found)
         }
     }
 

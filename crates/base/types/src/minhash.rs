@@ -45,7 +45,8 @@ impl MinHashFunction {
     /// # Errors
     /// Which parameter is wrong, or does not fit the field.
     pub fn of(params: &[(String, String)], output: &FieldSchema) -> Result<Self, String> {
-        let (name, dim) = (&output.name, output.dim.unwrap_or(0));
+        let name = &output.name;
+        let dim = output.dim.unwrap_or(0);
         let mut function = Self {
             hashes: (dim / Self::VALUE_BITS) as usize,
             shingle_size: 3,
@@ -93,11 +94,12 @@ impl MinHashFunction {
                 _ => {}
             }
         }
-        match dim > 0 && dim.is_multiple_of(Self::VALUE_BITS) {
-            true => Ok(function),
-            false => Err(format!(
+        if dim > 0 && dim.is_multiple_of(Self::VALUE_BITS) {
+            Ok(function)
+        } else {
+            Err(format!(
                 "minhash function output field '{name}' dim {dim} is not multiple of 32 (one minhash signature size)"
-            )),
+            ))
         }
     }
 }
@@ -118,7 +120,8 @@ impl MinHashParams {
     /// # Errors
     /// Which parameter does not fit such signatures.
     pub fn band_bytes(self, dim: usize) -> Result<usize, String> {
-        let (bits, bands) = (self.element_bits as usize, self.bands as usize);
+        let bits = self.element_bits as usize;
+        let bands = self.bands as usize;
         if !matches!(bits, 8 | 16 | 32 | 64) || !dim.is_multiple_of(bits) {
             return Err(format!(
                 "mh_element_bit_width: {bits} must be 8, 16, 32 or 64, and divide the dimension, {dim}"

@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn a_row_is_visible_from_its_insert_until_just_before_its_delete() {
-        let (insert, delete) = (Timestamp(10), Some(Timestamp(20)));
+        let insert = Timestamp(10);
+        let delete = Some(Timestamp(20));
         let seen: Vec<bool> = [9, 10, 19, 20, 21]
             .map(|at| visible(insert, delete, Timestamp(at)))
             .into();

@@ -125,9 +125,10 @@ impl Zone {
             .offset
             .unwrap_or_else(|| self.offset(written.seconds - self.offset(written.seconds)));
         let micros = (written.seconds - offset) * MICROS + written.micros;
-        match RANGE.contains(&micros) {
-            true => Ok(micros),
-            false => Err(TimeError::Range),
+        if RANGE.contains(&micros) {
+            Ok(micros)
+        } else {
+            Err(TimeError::Range)
         }
     }
 
@@ -149,10 +150,11 @@ impl Zone {
 
     /// How many seconds clocks are ahead of UTC at this second since the Unix epoch.
     fn offset(&self, seconds: i64) -> i64 {
-        let seconds = match seconds >= LAST_CYCLE_SECONDS {
-            true => LAST_CYCLE_SECONDS + seconds % CYCLE_SECONDS,
+        let seconds = if seconds >= LAST_CYCLE_SECONDS {
+            LAST_CYCLE_SECONDS + seconds % CYCLE_SECONDS
+        } else {
             // No zone had changed its clocks yet.
-            false => seconds.max(-LAST_CYCLE_SECONDS),
+            seconds.max(-LAST_CYCLE_SECONDS)
         };
         let time = jiff::Timestamp::from_second(seconds).expect("it is in the years -4830 to 9170");
         self.0.to_offset(time).seconds().into()

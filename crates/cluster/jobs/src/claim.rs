@@ -122,9 +122,10 @@ impl Claim {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        match self.is_resumed() {
-            true => self.retry(work).await,
-            false => work(self.job.clone()).await,
+        if self.is_resumed() {
+            self.retry(work).await
+        } else {
+            work(self.job.clone()).await
         }
     }
 
@@ -136,7 +137,8 @@ impl Claim {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let (mut job, mut failures) = (self.job.clone(), 0);
+        let mut job = self.job.clone();
+        let mut failures = 0;
         loop {
             let failure = match work(job.clone()).await {
                 Err(failure) if is_temporary(failure.code) && failures < FAILURES_MAX => failure,
@@ -152,9 +154,10 @@ impl Claim {
             }
             let now = self.save_patiently(|_| {}).await?;
             // Only progress that lasts resets `starts`.
-            failures = match now.starts == 0 && now.work != job.work {
-                true => 0,
-                false => failures + 1,
+            failures = if now.starts == 0 && now.work != job.work {
+                0
+            } else {
+                failures + 1
             };
             job = now;
         }
@@ -198,9 +201,10 @@ impl Claim {
         executor: &dyn Executor,
         failure: Failure,
     ) -> Result<(), Failure> {
-        match self.take().await? {
-            true => self.end(executor, Err(failure)).await,
-            false => Ok(()),
+        if self.take().await? {
+            self.end(executor, Err(failure)).await
+        } else {
+            Ok(())
         }
     }
 
@@ -274,7 +278,8 @@ impl Claim {
             }
         });
         let job = ended.await?;
-        let (kind, state) = (job.work.kind(), job.state_name());
+        let kind = job.work.kind();
+        let state = job.state_name();
         let took = Duration::from_millis(now_ms.saturating_sub(job.created_ms));
         metrics::counter!("holdfast_jobs_ended_total", "kind" => kind, "state" => state)
             .increment(1);
@@ -319,8 +324,9 @@ pub fn is_temporary(code: Code) -> bool {
 /// model server's error text may too. Only users who may read the job's state see those.
 #[must_use]
 pub fn logged(failure: &Failure) -> &str {
-    match is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {
-        true => failure.message.split('"').next().unwrap_or_default(),
-        false => failure.code.name(),
+    if is_temporary(failure.code) || [Code::Internal, Code::Corrupt].contains(&failure.code) {
+        failure.message.split('"').next().unwrap_or_default()
+    } else {
+        failure.code.name()
     }
 }

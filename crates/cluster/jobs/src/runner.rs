@@ -161,7 +161,8 @@ impl Runner {
 
     /// The jobs of the same kind and database that have started.
     fn beside<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Running> {
-        let (kind, database) = (job.work.kind(), job.work.database());
+        let kind = job.work.kind();
+        let database = job.work.database();
         let running = self.running.values();
         running.filter(move |it| it.kind == kind && it.database.as_deref() == database)
     }
@@ -220,9 +221,10 @@ impl Runner {
                 job.ended_ms < Some(self.clock.unix_ms_ago(keep)) && self.clock.is_proven(keep)
             });
             let kept = kept.entry(job.work.kind()).or_default();
-            match is_old || *kept == ENDED_MAX {
-                true => self.catalog.forget_job(job).await?,
-                false => *kept += 1,
+            if is_old || *kept == ENDED_MAX {
+                self.catalog.forget_job(job).await?
+            } else {
+                *kept += 1;
             }
         }
         Ok(())

@@ -63,7 +63,8 @@ struct Process {
 impl World {
     async fn with_jobs(count: i64) -> Self {
         let catalog = Catalog::open(Arc::new(MemoryStore::new()), Timestamp(1));
-        let (catalog, clock) = (catalog.await.unwrap(), ManualClock::new(1 << 40));
+        let catalog = catalog.await.unwrap();
+        let clock = ManualClock::new(1 << 40);
         for id in 1..=count {
             let work = Work::Compaction(Compaction {
                 database: format!("tenant{id}"),
@@ -87,8 +88,10 @@ impl World {
             begun: Mutex::default(),
             given_up: Mutex::default(),
         });
-        let (catalog, clock) = (Arc::clone(&self.catalog), Arc::new(self.clock.clone()));
-        let (executors, shutdown) = (vec![Arc::clone(&executor) as _], Shutdown::new());
+        let catalog = Arc::clone(&self.catalog);
+        let clock = Arc::new(self.clock.clone());
+        let executors = vec![Arc::clone(&executor) as _];
+        let shutdown = Shutdown::new();
         let stop = shutdown.clone();
         let task = tokio::spawn(async move { crate::run(catalog, clock, executors, &stop).await });
         settle().await;
@@ -147,7 +150,8 @@ async fn four_jobs_of_a_kind_run_and_any_job_can_be_cancelled() {
     assert_eq!(*process.executor.given_up.lock(), [6, 1]);
     process.allow(4).await;
     world.catalog.cancel_job(&world.job(2).await).await.unwrap();
-    let (done, cancelled) = ("completed", "cancelled");
+    let done = "completed";
+    let cancelled = "cancelled";
     assert_eq!(
         world.states().await,
         [cancelled, done, done, done, done, cancelled]
@@ -187,7 +191,8 @@ async fn a_job_fails_after_three_crashes_and_takes_no_other_with_it() {
 #[tokio::test(start_paused = true)]
 async fn a_process_that_has_lost_a_job_neither_ends_it_nor_cleans_up() {
     let world = World::with_jobs(1).await;
-    let (old, new) = (world.start().await, world.start().await);
+    let old = world.start().await;
+    let new = world.start().await;
     old.executor.failures.lock().push(Code::InvalidArgument);
     new.allow(1).await;
     old.allow(1).await;

@@ -86,11 +86,9 @@ mod tests {
     #[tokio::test]
     async fn a_process_recognises_itself_another_process_and_a_free_address() {
         let listen = || TcpListener::bind(("127.0.0.1", 0));
-        let (mine, other, gone) = (
-            listen().await.unwrap(),
-            listen().await.unwrap(),
-            listen().await.unwrap(),
-        );
+        let mine = listen().await.unwrap();
+        let other = listen().await.unwrap();
+        let gone = listen().await.unwrap();
         let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
         // Another client connects at the same time.
         let _caller = TcpStream::connect(address(&mine)).await.unwrap();

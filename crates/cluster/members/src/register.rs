@@ -296,7 +296,8 @@ mod tests {
             .unwrap();
         let list = members.clone();
         let join = |n, replaces| {
-            let (store, list) = (Arc::clone(&store), list.clone());
+            let store = Arc::clone(&store);
+            let list = list.clone();
             Registration::new(store, list, example("a", n), replaces, TTL, &shutdown)
         };
         let killed = join(1, None).await.unwrap();
@@ -319,7 +320,8 @@ mod tests {
             .unwrap();
         let list = members.clone();
         let join = |n| {
-            let (store, list) = (Arc::clone(&store), list.clone());
+            let store = Arc::clone(&store);
+            let list = list.clone();
             Registration::new(store, list, example("a", n), None, TTL, &shutdown)
         };
         let first = join(1).await.unwrap();

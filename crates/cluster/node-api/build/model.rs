@@ -103,7 +103,8 @@ impl Service {
 
 impl Method {
     fn read(method: &MethodDescriptor) -> Result<Self> {
-        let (rpc, options) = (method.name(), method.options());
+        let rpc = method.name();
+        let options = method.options();
         let level = options.get_field_by_name("idempotency_level");
         let once = text_option(&options, "once");
         let idempotency = match level.and_then(|level| level.as_enum_number()) {

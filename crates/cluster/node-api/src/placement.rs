@@ -179,10 +179,12 @@ impl NodePlacement<'_> {
             let holders = self.prepared.holders(segment);
             return holders.iter().take(limit).position(|holder| *holder == own);
         }
-        let (node, item) = (&placement.candidates[own], segment.0.cast_unsigned());
+        let node = &placement.candidates[own];
+        let item = segment.0.cast_unsigned();
         let own_score = score(node.weight, hashes[own], item);
         // Of the nodes with a better score: their number, and their zones.
-        let (mut better, mut zones) = (0, Vec::new());
+        let mut better = 0;
+        let mut zones = Vec::new();
         let mut rank = 0;
         for (at, other) in placement.candidates.iter().enumerate() {
             if at == own {
@@ -197,9 +199,10 @@ impl NodePlacement<'_> {
                 zones.push(&other.zone);
             }
             // The best node of each zone comes first, and then all others. So the rank never falls.
-            rank = match zones.contains(&&node.zone) {
-                false => zones.len(),
-                true => self.zones + better - zones.len(),
+            rank = if zones.contains(&&node.zone) {
+                self.zones + better - zones.len()
+            } else {
+                zones.len()
             };
             if rank >= limit {
                 return None;
@@ -446,7 +449,8 @@ mod tests {
         let all = placement(&["a", "b", "c"], 2);
         let rest = without(&all, "query-2");
         for segment in (1..500).map(SegmentId) {
-            let (before, after) = (names(&all, segment), names(&rest, segment));
+            let before = names(&all, segment);
+            let after = names(&rest, segment);
             let kept: Vec<_> = before.into_iter().filter(|n| *n != "query-2").collect();
             assert_eq!(after[..kept.len()], kept);
         }

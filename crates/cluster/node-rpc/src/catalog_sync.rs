@@ -58,10 +58,7 @@ impl CatalogSync {
     pub(crate) async fn wait_for(&self, revision: u64) -> Result<(), Failure> {
         // Applies to later changes too: without etcd, none of them arrives.
         let moves = self.catalog.snapshot().revision() >= self.given_up.load(Ordering::Relaxed);
-        let wait = match moves {
-            true => WAIT_MAX,
-            false => Duration::ZERO,
-        };
+        let wait = if moves { WAIT_MAX } else { Duration::ZERO };
         let Ok(reached) = timeout(wait, self.catalog.wait_for_revision(revision)).await else {
             self.given_up.fetch_max(revision, Ordering::Relaxed);
             let own = self.catalog.snapshot().revision();

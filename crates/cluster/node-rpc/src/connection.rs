@@ -105,7 +105,8 @@ impl Connection {
         }
         // In a task of its own: while the caller's task computes, the time limit would run out although
         // the node answers.
-        let (connector, address) = (self.connector.clone(), Arc::clone(&self.address));
+        let connector = self.connector.clone();
+        let address = Arc::clone(&self.address);
         let connecting =
             tokio::spawn(async move { timeout(CONNECT_MAX, connect(&connector, &address)).await });
         match connecting.await {

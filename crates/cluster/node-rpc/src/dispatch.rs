@@ -42,7 +42,8 @@ where
             let message: C::WireRequest = decode_bounded(bytes)?;
             Ok(Box::new(move || {
                 let question = C::Request::from_wire(message)?;
-                let (only, explanation) = (question.only_collection(), question.explanation());
+                let only = question.only_collection();
+                let explanation = question.explanation();
                 let answer = async move {
                     let answer = S::handle(&service, question).await?;
                     Ok(Outgoing::new(answer.into_answer(explanation.as_ref())?))
@@ -104,10 +105,12 @@ impl<S: ?Sized + Send + Sync + 'static> tower::Service<http::Request<Body>> for 
             let unknown = Status::unimplemented(format!("its release has no call {name}"));
             return std::future::ready(Ok(unknown.into_http())).boxed();
         };
-        let (service, gate) = (Arc::clone(&self.service), Arc::clone(&self.gate));
+        let service = Arc::clone(&self.service);
+        let gate = Arc::clone(&self.gate);
         let method = tower::service_fn(move |request: Request<Bytes>| {
             let (metadata, _, bytes) = request.into_parts();
-            let (begin, gate) = (handler(Arc::clone(&service), bytes), Arc::clone(&gate));
+            let begin = handler(Arc::clone(&service), bytes);
+            let gate = Arc::clone(&gate);
             async move { gate.answer(&metadata, begin?).await }.boxed()
         });
         let mut grpc = Grpc::new(AnyCodec::default())

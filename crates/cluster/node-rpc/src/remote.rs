@@ -213,14 +213,16 @@ impl Peer {
         A: WireMessage<Wire: Measured + 'static>,
     {
         let only_reads = idempotency == Idempotency::NoSideEffects;
-        let (only, explanation) = (question.only_collection(), question.explanation());
+        let only = question.only_collection();
+        let explanation = question.explanation();
         let message = Outgoing::new(question.into_wire()?);
         let answer = self.exchange(path, idempotency, only, message).await?;
         let answer = decode_bounded(answer).map_err(|status| self.broken(!only_reads, &status))?;
         A::from_answer(answer, explanation.as_ref()).map_err(|malformed| {
-            let code = match only_reads {
-                true => Code::Internal,
-                false => Code::OutcomeUnknown,
+            let code = if only_reads {
+                Code::Internal
+            } else {
+                Code::OutcomeUnknown
             };
             self.failure(code, format_args!("its answer is malformed: {malformed}"))
         })
@@ -257,9 +259,10 @@ impl Peer {
         if bytes > SHORT_MESSAGE_BYTES_MAX {
             large_calls::mark(request.metadata_mut());
         }
-        let connection = match bytes > SMALL_BYTES_MAX {
-            true => &self.large,
-            false => &self.small,
+        let connection = if bytes > SMALL_BYTES_MAX {
+            &self.large
+        } else {
+            &self.small
         };
         let call = CallConnection::new(connection);
         let sent = call.sent();
@@ -277,9 +280,10 @@ impl Peer {
             // A read that follows an outdated definition may leave out a partition, and a write may
             // have gone to a collection that has lost its name.
             if only.is_some() && answer.is_ok() {
-                return Err(match only_reads {
-                    true => behind,
-                    false => Failure::new(Code::OutcomeUnknown, behind.message),
+                return Err(if only_reads {
+                    behind
+                } else {
+                    Failure::new(Code::OutcomeUnknown, behind.message)
                 });
             }
             // Any other call was executed, so its answer counts.
@@ -308,9 +312,10 @@ impl Peer {
 
     /// The failure of a call whose answer did not arrive.
     fn broken(&self, may_have_effect: bool, status: &Status) -> Failure {
-        let code = match may_have_effect {
-            true => Code::OutcomeUnknown,
-            false => Code::Unavailable,
+        let code = if may_have_effect {
+            Code::OutcomeUnknown
+        } else {
+            Code::Unavailable
         };
         self.failure(code, format_args!("{}", status.message()))
     }

@@ -108,7 +108,8 @@ where
 {
     async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
         let mut retries = Retries::new(self.retry_timeout);
-        let (mut members, mut active) = (self.members.clone(), self.active.clone());
+        let mut members = self.members.clone();
+        let mut active = self.active.clone();
         // The coordinator that failed the last attempt although it was reachable, and when its
         // first attempt began.
         let mut refusing = None;
@@ -116,7 +117,8 @@ where
         loop {
             members.mark_seen();
             active.mark_seen();
-            let (asked, began) = (self.active.now(), Instant::now());
+            let asked = self.active.now();
+            let began = Instant::now();
             let answer = match self.active_coordinator() {
                 // That coordinator neither leaves a receipt nor looks for one, so the change could be made twice.
                 Ok((coordinator, false)) if C::IDEMPOTENCY == Idempotency::ByRequestId => {

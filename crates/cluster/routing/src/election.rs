@@ -173,7 +173,9 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
     /// Removes an active coordinator that does not answer, before its session expires. Never
     /// returns.
     async fn replace_unresponsive<T>(&self) -> T {
-        let (mut misses, mut pause, mut answered) = (0, CHECK_EVERY, None);
+        let mut misses = 0;
+        let mut pause = CHECK_EVERY;
+        let mut answered = None;
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, CHECK_EVERY)).await;
             let Some(active) = self.active.now().filter(|active| *active != self.me) else {

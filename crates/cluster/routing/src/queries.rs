@@ -98,7 +98,8 @@ impl QueryRouter {
             turn: AtomicU32::new(0),
             searches: AtomicU32::new(0),
         });
-        let (polling, stopping) = (Arc::clone(&state), shutdown.clone());
+        let polling = Arc::clone(&state);
+        let stopping = shutdown.clone();
         drop(shutdown.spawn(async move {
             tokio::select! {
                 () = stopping.triggered() => {}
@@ -404,7 +405,9 @@ impl QueryNode for QueryRouter {
             loaded: 0,
             total: 0,
         };
-        let (mut answered, mut unavailable, mut unaware) = (0, None, None);
+        let mut answered = 0;
+        let mut unavailable = None;
+        let mut unaware = None;
         for answer in join_all(answers).await {
             match answer {
                 Ok(LoadProgress { loaded, total }) => {
@@ -441,7 +444,8 @@ impl QueryNode for QueryRouter {
             let answer = timeout(NODE_TIMEOUT, service.prewarm(collection, fields, until)).await;
             answer.unwrap_or_else(|_| Err(node_timed_out(node)))
         });
-        let (mut loaded, mut total) = (0, 0);
+        let mut loaded = 0;
+        let mut total = 0;
         for answer in join_all(answers).await {
             let progress = answer?;
             loaded += progress.loaded;
@@ -503,7 +507,8 @@ impl QueryNode for QueryRouter {
             Ok(segments)
         });
         let mut all: BTreeMap<SegmentId, LoadedSegment> = BTreeMap::new();
-        let (mut answered, mut failures) = (0, Vec::new());
+        let mut answered = 0;
+        let mut failures = Vec::new();
         for answer in join_all(answers).await {
             match answer {
                 Err(failure) => failures.push(failure),

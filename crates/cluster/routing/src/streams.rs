@@ -122,7 +122,8 @@ impl StreamRouter {
     /// Returns once one of the channels has an owner other than the node at this address, and that
     /// node has had time to answer earlier calls.
     async fn taken_over(&self, channels: &[ChannelId], address: &str) {
-        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
+        let mut members = self.members.clone();
+        let mut owners = self.owners.clone();
         loop {
             members.mark_seen();
             owners.mark_seen();
@@ -169,7 +170,8 @@ impl StreamRouter {
         let mut retries = Retries::new(self.retry_timeout);
         let mut left = shards;
         let mut answers = Vec::new();
-        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
+        let mut members = self.members.clone();
+        let mut owners = self.owners.clone();
         loop {
             // Marked as seen before they are read, so that no change is missed.
             members.mark_seen();
@@ -261,7 +263,8 @@ impl StreamRouter {
         call: impl Fn(Arc<dyn StreamNode>) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
     ) -> Result<T, Failure> {
         let mut retries = Retries::new(self.retry_timeout);
-        let (mut members, mut owners) = (self.members.clone(), self.owners.clone());
+        let mut members = self.members.clone();
+        let mut owners = self.owners.clone();
         loop {
             members.mark_seen();
             owners.mark_seen();
@@ -397,7 +400,8 @@ impl StreamNode for StreamRouter {
         let Some(shard) = request.parts.first().map(|part| part.shard) else {
             return Err(Failure::invalid("a write without any part"));
         };
-        let (collection, idempotency) = (request.collection, calls::WriteOnce::IDEMPOTENCY);
+        let collection = request.collection;
+        let idempotency = calls::WriteOnce::IDEMPOTENCY;
         let logged = self.call_owners(collection, vec![shard], idempotency, |node, _| {
             let request = request.clone();
             async move { node.write_once(request, receipt).await }.boxed()
@@ -409,7 +413,8 @@ impl StreamNode for StreamRouter {
     }
 
     async fn find_write(&self, request: WriteLookup) -> Result<Option<LoggedWrite>, Failure> {
-        let (collection, shard) = (request.shard.collection, request.shard.index);
+        let collection = request.shard.collection;
+        let shard = request.shard.index;
         let idempotency = calls::FindWrite::IDEMPOTENCY;
         let found = self.call_owners(collection, vec![shard], idempotency, |node, _| {
             async move { node.find_write(request).await }.boxed()
@@ -588,9 +593,10 @@ impl StreamNode for StreamRouter {
 
 /// An earlier release refuses a new call as `Unavailable`, which would be retried for long.
 fn given_up(failure: Failure) -> Failure {
-    match failure.code == Code::Unavailable {
-        true => Failure::new(Code::Unsupported, failure.message),
-        false => failure,
+    if failure.code == Code::Unavailable {
+        Failure::new(Code::Unsupported, failure.message)
+    } else {
+        failure
     }
 }
 

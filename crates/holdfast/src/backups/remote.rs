@@ -104,9 +104,10 @@ fn can_repeat(task: &BackupTask) -> bool {
 async fn ask(client: &Client, id: u64, cancel: bool) -> Result<BackupJob, Status> {
     let asking = async {
         loop {
-            let answer = match cancel {
-                true => client.try_call(method::BACKUPS_CANCEL, JobId { id }).await,
-                false => client.try_call(method::BACKUPS_GET, JobId { id }).await,
+            let answer = if cancel {
+                client.try_call(method::BACKUPS_CANCEL, JobId { id }).await
+            } else {
+                client.try_call(method::BACKUPS_GET, JobId { id }).await
             };
             match answer {
                 // With a source, the connection broke, and the next request opens another one.

@@ -80,15 +80,14 @@ pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow
     let list = || client.call(method::SCHEDULES_LIST, pb::ListSchedules {});
     let answer = match command {
         ScheduleCommand::Add(add) => {
-            let (name, replaces) = (
-                add.name
-                    .trim_end_matches('/')
-                    .rsplit('/')
-                    .next()
-                    .unwrap_or_default()
-                    .to_owned(),
-                add.replace,
-            );
+            let name = add
+                .name
+                .trim_end_matches('/')
+                .rsplit('/')
+                .next()
+                .unwrap_or_default()
+                .to_owned();
+            let replaces = add.replace;
             let schedule = to_wire(*add)?;
             match client.call(method::SCHEDULES_ADD, schedule.clone()).await {
                 // The server says this only of a valid schedule, so a typo removes nothing.
@@ -143,12 +142,14 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
         "NEWEST BACKUP",
         "NEWEST TRIAL",
     ]);
-    let (mut listed, mut problems) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut problems = String::new();
     for info in all {
         let schedule = info.schedule.unwrap_or_default();
         let create = schedule.create.unwrap_or_default();
         let pb::BackupName { location, name } = create.backup.unwrap_or_default();
-        let (backup, trial) = (info.backup_ms.map(utc), info.trial_ms.map(utc));
+        let backup = info.backup_ms.map(utc);
+        let trial = info.trial_ms.map(utc);
         let trial_every = Duration::from_millis(schedule.trial_every_ms);
         let class = Some(schedule.storage_class).filter(|class| !class.is_empty());
         let after = format_duration(Duration::from_millis(schedule.storage_class_after_ms));
@@ -188,8 +189,9 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
     }
     let mut text = String::new();
     table.print(&mut text, "no schedules");
-    Ok(match as_json {
-        true => format!("{:#}\n", json!({ "schedules": listed })),
-        false => text + &problems,
+    Ok(if as_json {
+        format!("{:#}\n", json!({ "schedules": listed }))
+    } else {
+        text + &problems
     })
 }

@@ -156,9 +156,10 @@ pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupPr
     if let BackupTask::Restore(restore) = task
         && report.restored.is_empty()
     {
-        text += match restore.with_users {
-            true => "the backup has no collections\n",
-            false => "the backup has no such collections: nothing was restored\n",
+        text += if restore.with_users {
+            "the backup has no collections\n"
+        } else {
+            "the backup has no such collections: nothing was restored\n"
         };
     }
     for damage in &report.damage {
@@ -196,9 +197,10 @@ fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
         changed,
         unchanged,
     } = rows;
-    let (back, old) = match restore.is_dry_run {
-        true => ("would come back", "would get their old values"),
-        false => ("are back", "have their old values again"),
+    let (back, old) = if restore.is_dry_run {
+        ("would come back", "would get their old values")
+    } else {
+        ("are back", "have their old values again")
     };
     format!(
         "{} rows of {}.{} matched at {}\n  {deleted} were deleted since, and {back}\n  {changed} were changed since, and {old}\n  {unchanged} are as they were\n",
@@ -246,7 +248,8 @@ fn dropped(collections: &[DroppedCollection]) -> String {
 }
 
 fn history(name: &str, History { from, to, events }: &History) -> String {
-    let (from, to) = (from.to_utc(), to.to_utc());
+    let from = from.to_utc();
+    let to = to.to_utc();
     let mut text = format!("{name} can be restored to any moment from {from} to {to}\n\n");
     let mut table = Table::new(&["TIME", "WHAT HAPPENED", "JUST BEFORE, FOR --at"]);
     for event in events {

@@ -22,10 +22,8 @@ const GROUPS: [(&str, &str); 4] = [
 /// clap has headings for flags, but not for commands.
 pub(super) fn template() -> String {
     let all = super::Command::augment_subcommands(Command::new("holdfast"));
-    let (header, literal) = (
-        all.get_styles().get_header(),
-        all.get_styles().get_literal(),
-    );
+    let header = all.get_styles().get_header();
+    let literal = all.get_styles().get_literal();
     let is_grouped = |name: &str| {
         GROUPS
             .iter()

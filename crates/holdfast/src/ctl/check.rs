@@ -126,7 +126,8 @@ fn text(check: &Check, expected: Option<Tier>) -> String {
         if heading.replace(tier) != Some(tier) {
             text += &format!("\nfor tier {tier}, which survives {}:\n", tier.survives());
         }
-        let (problem, remedy) = (one_line(&finding.problem), one_line(&finding.remedy));
+        let problem = one_line(&finding.problem);
+        let remedy = one_line(&finding.remedy);
         text += &format!("  {problem}\n    -> {remedy}\n");
     }
     for advice in &check.advice {

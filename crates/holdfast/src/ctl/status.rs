@@ -112,9 +112,10 @@ fn print_nodes(nodes: &[NodeStatus], text: &mut String) {
         if let Some(process) = &node.process
             && let Some(problem) = &process.problem
         {
-            problems += &match process.answers {
-                true => format!("{} is not ready: {problem}\n", node.node),
-                false => format!("{} does not answer: {problem}\n", node.node),
+            problems += &if process.answers {
+                format!("{} is not ready: {problem}\n", node.node)
+            } else {
+                format!("{} does not answer: {problem}\n", node.node)
             };
         }
     }
@@ -211,11 +212,9 @@ fn print_problems(status: &Status, text: &mut String) {
         *text += &format!("not all rows could be counted: {problem}\n");
     }
     for found in &status.problems {
-        let (name, who, why) = (
-            &found.name,
-            found.nodes.join(", "),
-            one_line(&found.problem),
-        );
+        let name = &found.name;
+        let who = found.nodes.join(", ");
+        let why = one_line(&found.problem);
         *text += &format!("collection {name} can't be served by {who}: {why}\n");
     }
     text.extend(
@@ -250,7 +249,8 @@ fn print_logs(logs: &[LogStatus], text: &mut String) {
         *text += &format!("{} logs, every copy is there\n", logs.len());
     }
     for status in logs.iter().filter(|log| !log.under_replicated.is_empty()) {
-        let (log, count) = (status.log, status.under_replicated.len());
+        let log = status.log;
+        let count = status.under_replicated.len();
         *text += &format!(
             "log {log}: segments that lack a copy: {count} (holdfast ctl wal inspect {log})\n"
         );

@@ -151,11 +151,13 @@ fn inspect(log: &Value) -> String {
 }
 
 fn verified(verification: &Value) -> String {
-    let (entries, problems) = (&verification["entries"], list(&verification["problems"]));
+    let entries = &verification["entries"];
+    let problems = list(&verification["problems"]);
     let lines = problems.iter().map(|it| {
         let [log, segment, node, why] = ["log", "segment", "node", "problem"].map(|k| cell(&it[k]));
         format!("log {log}, segment {segment}, {node}: {why}\n")
     });
-    let (lines, count) = (String::from_iter(lines), problems.len());
+    let lines = String::from_iter(lines);
+    let count = problems.len();
     format!("{lines}{entries} entries read in sealed segments, {count} problems\n")
 }

@@ -67,8 +67,10 @@ impl Cluster {
         clock: Arc<dyn Clock>,
         shutdown: &Shutdown,
     ) -> Nodes {
-        let (members, owners) = (|| self.members.clone(), self.owners.clone());
-        let (reach, retry) = (|| self.clients(local), RetryTimeout::default());
+        let members = || self.members.clone();
+        let owners = self.owners.clone();
+        let reach = || self.clients(local);
+        let retry = RetryTimeout::default();
         let streams = StreamRouter::new(catalog.clone(), members(), owners, reach(), retry, clock);
         let queries = QueryRouter::new(catalog.clone(), members(), reach(), retry, shutdown);
         queries.set_origin(&self.me);
@@ -83,7 +85,8 @@ impl Cluster {
 
     /// The workers that take tasks of imports.
     pub(crate) fn import_workers(&self) -> holdfast_proxy::ListWorkers {
-        let (members, remote) = (self.members.clone(), Arc::clone(&self.remote));
+        let members = self.members.clone();
+        let remote = Arc::clone(&self.remote);
         Arc::new(move || {
             let workers = members.of(holdfast_members::MemberRole::Worker).into_iter();
             let staying = workers.filter(|worker| !worker.leaving);
@@ -95,8 +98,10 @@ impl Cluster {
 
     /// A router to the active coordinator.
     pub(crate) fn route_to_coordinator(&self, local: &Services) -> Arc<dyn Coordinator> {
-        let (members, active) = (self.members.clone(), self.active.clone());
-        let (reach, retry) = (self.clients(local), RetryTimeout::default());
+        let members = self.members.clone();
+        let active = self.active.clone();
+        let reach = self.clients(local);
+        let retry = RetryTimeout::default();
         Arc::new(CoordinatorRouter::new(members, active, reach, retry))
     }
 
@@ -191,7 +196,9 @@ impl Node {
         connector: &Connector,
         quorum: watch::Receiver<Option<WriteQuorum>>,
     ) -> anyhow::Result<Self> {
-        let (config, shutdown, meta) = (process.config, process.shutdown, &process.meta);
+        let config = process.config;
+        let shutdown = process.shutdown;
+        let meta = &process.meta;
         let budget = process.memory_budget();
         let catalog = process.open_catalog().await?;
         if config.has(ConfiguredRole::Coordinator) {
@@ -228,7 +235,8 @@ impl Node {
             .await?;
         let refilling = Arc::clone(&catalog).keep_ids_in_reserve().await?;
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(refilling)));
-        let (log, most) = (Arc::clone(&wal), config.quorum_wal.window_bytes as u64);
+        let log = Arc::clone(&wal);
+        let most = config.quorum_wal.window_bytes as u64;
         let share = budget.total() / WINDOW_SHARE;
         let size = move |count: u32| {
             let window = most.min(share / u64::from(count));
@@ -288,7 +296,8 @@ impl Node {
             ..cluster.me.clone()
         };
         let has_all_roles = me.roles == cluster.me.roles;
-        let (store, members) = (Arc::clone(&cluster.metadata.etcd), cluster.members.clone());
+        let store = Arc::clone(&cluster.metadata.etcd);
+        let members = cluster.members.clone();
         let joining =
             Registration::new(store, members, me, replaces, cluster.session_ttl, shutdown);
         let registered = joining.await.context("registering in etcd")?;

@@ -285,9 +285,10 @@ impl World {
     }
 
     fn powered(&self) -> io::Result<()> {
-        match self.power_until.is_some_and(|end| self.operations >= end) {
-            true => Err(io::Error::other("the power is off")),
-            false => Ok(()),
+        if self.power_until.is_some_and(|end| self.operations >= end) {
+            Err(io::Error::other("the power is off"))
+        } else {
+            Ok(())
         }
     }
 
@@ -388,9 +389,10 @@ impl Disk for SimDisk {
     fn space(&self, _dir: &Path) -> io::Result<Space> {
         let world = self.world();
         Ok(Space {
-            free: match world.faults.free_space_lies {
-                true => u64::MAX,
-                false => world.capacity.saturating_sub(world.used()),
+            free: if world.faults.free_space_lies {
+                u64::MAX
+            } else {
+                world.capacity.saturating_sub(world.used())
             },
             total: world.capacity,
         })
@@ -473,9 +475,6 @@ impl DiskFile for SimFile {
         // As on Linux: after a failed sync the pages count as clean, whether or not they reached
         // the disk, and the next sync succeeds without writing them.
         inode.sync_sectors(|| !failed || world.rng.random_bool(0.5));
-        match failed {
-            true => Err(broken()),
-            false => Ok(()),
-        }
+        if failed { Err(broken()) } else { Ok(()) }
     }
 }

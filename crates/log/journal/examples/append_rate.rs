@@ -63,7 +63,8 @@ fn main() {
             let mut run = Run::new(format!("append {name}, {in_flight} in flight"));
             appends(&thread, ChannelId(log), bytes, in_flight, time, &mut run);
             run.print(bytes);
-            let (log, segment) = (ChannelId(log), LogSegment(1));
+            let log = ChannelId(log);
+            let segment = LogSegment(1);
             let trim = NodeRecord::Trim { log, segment };
             thread.submit(vec![trim]).wait().expect("trim");
         }

@@ -132,9 +132,10 @@ impl Layout {
 impl PlannedBatch {
     /// Bytes that it takes in a file.
     pub(crate) fn span(&self) -> u64 {
-        match self.control.is_empty() {
-            true => span(self.len),
-            false => span(self.len) + span(self.control_len),
+        if self.control.is_empty() {
+            span(self.len)
+        } else {
+            span(self.len) + span(self.control_len)
         }
     }
 }

@@ -423,9 +423,10 @@ fn log_image(cursor: &mut Cursor<'_>) -> Result<LogImage, &'static str> {
         }
         image.segments.insert(segment, held);
     }
-    match image.segments.len() == count {
-        true => Ok(image),
-        false => Err("a duplicate segment"),
+    if image.segments.len() == count {
+        Ok(image)
+    } else {
+        Err("a duplicate segment")
     }
 }
 
@@ -486,9 +487,10 @@ impl<'a> Cursor<'a> {
     /// The position of an entry or a segment. It must have a successor.
     fn lsn(&mut self) -> Result<Lsn, &'static str> {
         let lsn = self.u64()?;
-        match lsn <= POSITION_MAX {
-            true => Ok(Lsn(lsn)),
-            false => Err("a position above the maximum"),
+        if lsn <= POSITION_MAX {
+            Ok(Lsn(lsn))
+        } else {
+            Err("a position above the maximum")
         }
     }
 
@@ -500,9 +502,10 @@ impl<'a> Cursor<'a> {
     }
 
     fn end(&self) -> Result<(), &'static str> {
-        match self.0.is_empty() {
-            true => Ok(()),
-            false => Err("bytes after the last field"),
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            Err("bytes after the last field")
         }
     }
 }

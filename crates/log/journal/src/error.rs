@@ -243,7 +243,8 @@ pub enum Loss {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (file, end) = (self.file.display(), self.offset.saturating_add(self.bytes));
+        let file = self.file.display();
+        let end = self.offset.saturating_add(self.bytes);
         write!(f, "{file}, bytes {}..{end}: {}", self.offset, self.problem)
     }
 }

@@ -117,9 +117,10 @@ impl FileHeader {
         let whole = header.capacity > DATA_AT && header.capacity.is_multiple_of(BLOCK);
         let ordered = (1..=header.checkpoint_last).contains(&header.first_seq)
             && header.checkpoint_last.max(header.generation) < COUNT_MAX;
-        match whole && ordered {
-            true => Ok(header),
-            false => Err("the file header contradicts itself".to_owned()),
+        if whole && ordered {
+            Ok(header)
+        } else {
+            Err("the file header contradicts itself".to_owned())
         }
     }
 

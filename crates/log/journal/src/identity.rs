@@ -73,9 +73,10 @@ pub struct Identity {
 pub fn stored_identity(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, JournalError> {
     disk.create_dir(dir).map_err(failed("create", dir))?;
     let names = disk.list(dir).map_err(failed("list", dir))?;
-    match names.iter().any(|name| name == NAME) {
-        true => Ok(Some(IdentityFile::read(disk, dir)?.identity)),
-        false => Ok(None),
+    if names.iter().any(|name| name == NAME) {
+        Ok(Some(IdentityFile::read(disk, dir)?.identity))
+    } else {
+        Ok(None)
     }
 }
 
@@ -265,8 +266,9 @@ fn decode(block: &[u8; BLOCK_LEN]) -> IdentityCopy {
         _ => Phase::Created,
     };
     let newest = u64_at(block, 72);
-    match identity.generation.max(newest) < COUNT_MAX {
-        true => Ok((identity, phase, newest)),
-        false => Err("a counter exceeds its maximum".to_owned()),
+    if identity.generation.max(newest) < COUNT_MAX {
+        Ok((identity, phase, newest))
+    } else {
+        Err("a counter exceeds its maximum".to_owned())
     }
 }

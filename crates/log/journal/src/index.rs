@@ -23,7 +23,8 @@ impl Range {
     }
 
     fn clipped(&self, first: Lsn, last: Lsn) -> Option<Self> {
-        let (from, to) = (self.first.max(first), self.last().min(last));
+        let from = self.first.max(first);
+        let to = self.last().min(last);
         let count = (to.0 + 1).checked_sub(from.0).filter(|&n| n > 0)?;
         Some(Self {
             first: from,

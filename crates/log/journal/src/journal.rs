@@ -157,9 +157,12 @@ impl Journal {
         let mut outcomes: Vec<Result<(), AppendError>> = {
             let state = self.shared.state();
             let mut staged = StagedImage::new(&state.image);
-            let admit = |group: &&[NodeRecord]| match which(group) {
-                true => staged.admit(group),
-                false => Ok(()),
+            let admit = |group: &&[NodeRecord]| {
+                if which(group) {
+                    staged.admit(group)
+                } else {
+                    Ok(())
+                }
             };
             groups.iter().map(admit).collect()
         };
@@ -201,7 +204,8 @@ impl Journal {
             return Err(AppendError::ReadOnly);
         }
         let generation = self.identity.identity.generation + 1;
-        let (phase, newest) = (self.identity.phase, self.identity.newest);
+        let phase = self.identity.phase;
+        let newest = self.identity.newest;
         if let Err(error) = self.identity.store(generation, phase, newest) {
             self.become_read_only(&error);
             return Err(AppendError::Unknown(Arc::new(error)));
@@ -268,7 +272,8 @@ impl Journal {
             self.roll(layout.span, urgent)?;
         }
         let Tail { file, position } = &self.tail;
-        let (file, position) = (Arc::clone(file), *position);
+        let file = Arc::clone(file);
+        let position = *position;
         let mut ranges = Vec::new();
         let context = self.context();
         // This write overwrites the mark, if there is one.
@@ -294,11 +299,12 @@ impl Journal {
             self.staging = bytes;
         }
         if let Err(e) = written {
-            return Err(match is_full(&e) {
+            return Err(if is_full(&e) {
                 // The space was allocated before, so this happens only on copy-on-write file
                 // systems.
-                true => undo_write(&file, position.at, layout.span, e),
-                false => WriteError::Fatal(e),
+                undo_write(&file, position.at, layout.span, e)
+            } else {
+                WriteError::Fatal(e)
             });
         }
         file.file.sync().map_err(WriteError::Fatal)?;
@@ -494,9 +500,10 @@ fn is_urgent(records: &[NodeRecord]) -> bool {
 
 /// Classifies the error of a step that left the journal unchanged.
 fn classify(error: io::Error) -> WriteError {
-    match is_full(&error) {
-        true => WriteError::Full(error),
-        false => WriteError::Before(error),
+    if is_full(&error) {
+        WriteError::Full(error)
+    } else {
+        WriteError::Before(error)
     }
 }
 

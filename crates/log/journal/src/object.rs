@@ -186,7 +186,8 @@ impl Footer {
         if seed != u32_at(&head.encode(), 60) {
             return wrong("it is another object");
         }
-        let (at, blocks) = (u64_at(bytes, 8), u64::from(u32_at(bytes, 16)));
+        let at = u64_at(bytes, 8);
+        let blocks = u64::from(u32_at(bytes, 16));
         let end = blocks
             .checked_mul(PLACE_LEN as u64)
             .and_then(|index| at.checked_add(index));
@@ -218,9 +219,11 @@ impl Footer {
             return wrong("its index is damaged");
         }
         let mut blocks = Vec::new();
-        let (mut next_at, mut next_first) = (HEAD_LEN as u64, self.head.first);
+        let mut next_at = HEAD_LEN as u64;
+        let mut next_first = self.head.first;
         for place in bytes.chunks_exact(PLACE_LEN) {
-            let (first, at) = (Lsn(u64_at(place, 0)), u64_at(place, 8));
+            let first = Lsn(u64_at(place, 0));
+            let at = u64_at(place, 8);
             let range = at..at.saturating_add(u64::from(u32_at(place, 16)));
             let follows = at == next_at && range.end <= self.index.start;
             if !follows || first < next_first || (blocks.is_empty() && first != next_first) {
@@ -318,9 +321,10 @@ impl ObjectIndex {
             next = next.next();
             entries.push(entry);
         }
-        match next == end {
-            true => Ok(entries),
-            false => wrong("entries are missing at the end of a block"),
+        if next == end {
+            Ok(entries)
+        } else {
+            wrong("entries are missing at the end of a block")
         }
     }
 }

@@ -202,12 +202,13 @@ pub(crate) fn describe(file: &JournalFile, bad: &DamagedBatches, loss: Loss) -> 
         file: file.path.clone(),
         offset: bad.at,
         bytes: bad.until - bad.at,
-        problem: match bad.first_seq == bad.last_seq {
-            true => format!("{} (batch {})", bad.problem, bad.first_seq),
-            false => format!(
+        problem: if bad.first_seq == bad.last_seq {
+            format!("{} (batch {})", bad.problem, bad.first_seq)
+        } else {
+            format!(
                 "{} (batches {} to {})",
                 bad.problem, bad.first_seq, bad.last_seq
-            ),
+            )
         },
         loss,
     }
@@ -299,13 +300,14 @@ impl<'a> Rebuild<'a> {
     }
 
     fn checkpoint_is_whole(&self) -> Result<(), JournalError> {
-        match self.logs.len() == self.file.header.logs as usize {
-            true => Ok(()),
-            false => Err(corrupt(
+        if self.logs.len() == self.file.header.logs as usize {
+            Ok(())
+        } else {
+            Err(corrupt(
                 &self.file.path,
                 crate::format::DATA_AT,
                 "parts of its checkpoint are damaged in both copies",
-            )),
+            ))
         }
     }
 

@@ -126,7 +126,8 @@ impl JournalThread {
         let reader = journal.reader();
         let identity = journal.identity();
         let options = journal.options().clone();
-        let (spares, wanted) = (journal.spares(), options.spares_max.min(2));
+        let spares = journal.spares();
+        let wanted = options.spares_max.min(2);
         let mut this = Self {
             queue: Arc::clone(&queue),
             reader,

@@ -110,7 +110,8 @@ fn verify_file(
         });
     }
     let mut bad_padding = Vec::new();
-    let (mut batches, mut records) = (0, 0);
+    let mut batches = 0;
+    let mut records = 0;
     let mut damage = Vec::new();
     let checkpoint_last = file.header.checkpoint_last;
     let end = walk(file, next_seq, &mut |item| {

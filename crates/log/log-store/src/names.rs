@@ -108,7 +108,8 @@ pub(crate) fn list(
     attempt: u64,
 ) -> String {
     let ProcessId { node, incarnation } = writer;
-    let (root, before) = (root(cluster), list_id(before));
+    let root = root(cluster);
+    let before = list_id(before);
     let node = crc32c::crc32c(node.as_bytes());
     format!("{root}/{log}/{LISTS}/{before}-{node:08x}-{incarnation:x}-{attempt}")
 }
@@ -129,8 +130,10 @@ impl Folder {
     pub fn of(cluster: ClusterId, name: &str) -> Option<Self> {
         let rest = name.strip_prefix(&root(cluster))?.strip_prefix('/')?;
         let mut parts = rest.split('/');
-        let (log, segment) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        let (attempt, object) = (parts.next()?, parts.next()?);
+        let log = parts.next()?.parse().ok()?;
+        let segment = parts.next()?.parse().ok()?;
+        let attempt = parts.next()?;
+        let object = parts.next()?;
         let ours = object == MANIFEST || object.bytes().all(|b| b.is_ascii_digit());
         if !ours || attempt.is_empty() || object.is_empty() || parts.next().is_some() {
             return None;

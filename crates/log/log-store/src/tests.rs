@@ -181,7 +181,8 @@ async fn two_attempts_share_no_name_and_other_clusters_are_not_seen() {
     let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
     let store = LogStore::new(Arc::clone(&objects), CLUSTER, options());
     let other = LogStore::new(objects, ClusterId([8; 16]), options());
-    let (a, b) = (upload(&store, 1).await, upload(&store, 2).await);
+    let a = upload(&store, 1).await;
+    let b = upload(&store, 2).await;
     assert_ne!(a.key, b.key);
     assert_eq!(store.list().await.unwrap().folders.len(), 2);
     assert!(other.list().await.unwrap().folders.is_empty());

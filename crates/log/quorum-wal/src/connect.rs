@@ -63,9 +63,11 @@ impl TcpConnect {
 
 impl Connect for TcpConnect {
     fn channel(&self, address: &str) -> Result<Channel, Error> {
-        let (connector, node): (_, Arc<str>) = (self.connector.clone(), address.into());
+        let connector = self.connector.clone();
+        let node: Arc<str> = address.into();
         let connect = tower::service_fn(move |_| {
-            let (connector, node) = (connector.clone(), Arc::clone(&node));
+            let connector = connector.clone();
+            let node = Arc::clone(&node);
             async move { connector.connect(&node).await.map(TokioIo::new) }
         });
         Ok(endpoint(address)?.connect_with_connector_lazy(connect))

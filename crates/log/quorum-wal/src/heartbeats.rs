@@ -57,7 +57,8 @@ impl Writers {
         let mut state = self.0.lock();
         state.by_log.insert(parts.log, Arc::downgrade(writer));
         let task = state.task.upgrade().unwrap_or_else(|| {
-            let (options, network) = (parts.options.clone(), parts.network.clone());
+            let options = parts.options.clone();
+            let network = parts.network.clone();
             let sending =
                 self.clone()
                     .send_heartbeats(parts.cluster, parts.owner.clone(), options, network);

@@ -194,7 +194,8 @@ impl Registry {
                 records.entry(ChannelId(log)).or_default().push(record);
             }
         }
-        let (mut logs, mut damaged) = (Logs::new(), Damaged::new());
+        let mut logs = Logs::new();
+        let mut damaged = Damaged::new();
         for (log, records) in records {
             match LogView::read(log, records) {
                 Ok(view) => drop(logs.insert(log, view)),
@@ -216,7 +217,8 @@ impl Registry {
         storage: StorageId,
         reason: &str,
     ) -> Result<(), RegistryError> {
-        let (lost_disk_key, node_key) = (lost_disk_key(storage), node_key(node));
+        let lost_disk_key = lost_disk_key(storage);
+        let node_key = node_key(node);
         let lost = LostDisk {
             storage,
             forfeit: true,
@@ -335,12 +337,13 @@ pub async fn cluster_id(store: &dyn MetaStore) -> Result<ClusterId, RegistryErro
             })?;
             return Ok(ClusterId(id));
         }
-        let (txn, level) = match store.range(CATALOG).await?.items.is_empty() {
-            true => (FormatLevel::for_new_store(), FormatLevel::NEWEST),
-            false => (
+        let (txn, level) = if store.range(CATALOG).await?.items.is_empty() {
+            (FormatLevel::for_new_store(), FormatLevel::NEWEST)
+        } else {
+            (
                 Txn::new().expect(CLUSTER_ID, store::Expect::Absent),
                 FormatLevel::of(store).await?,
-            ),
+            )
         };
         let txn = txn.put(CLUSTER_ID, level.cluster_id_value(rand::random()));
         // Another process may have been faster. The stored identity counts.

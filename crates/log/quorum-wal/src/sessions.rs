@@ -245,9 +245,10 @@ impl<I: Inbox> SessionTask<I> {
             .address(&self.node)
             .map(str::to_owned);
         let address = address.ok_or("the node is not registered")?;
-        let channel = match self.shared {
-            true => self.network.connect.shared(&address, self.class),
-            false => self.network.connect.channel(&address),
+        let channel = if self.shared {
+            self.network.connect.shared(&address, self.class)
+        } else {
+            self.network.connect.channel(&address)
         };
         let channel = channel.map_err(|e| format!("{address}: {e}"))?;
         let mut client = LogNodeClient::new(channel)

@@ -162,7 +162,9 @@ impl CopyReader {
         holder: &CopyHolder,
     ) -> CopyState {
         let (mut sessions, mut incoming) = self.sessions();
-        let (mut digest, mut count, mut next) = (0, 0, descriptor.first);
+        let mut digest = 0;
+        let mut count = 0;
+        let mut next = descriptor.first;
         while next <= end {
             self.ask(&mut sessions, log, segment, next, holder);
             let entries = match answer(&mut incoming).await {

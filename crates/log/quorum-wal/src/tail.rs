@@ -171,7 +171,8 @@ async fn deliver(
                     descriptor,
                 } => {
                     metrics::counter!("holdfast_quorum_wal_stalled_reads_total").increment(1);
-                    let (log, next) = (tail.log, reader.next());
+                    let log = tail.log;
+                    let next = reader.next();
                     return Err(unreadable(log, next, segment, &descriptor));
                 }
                 ReaderAction::Trimmed { first } => return Err(WalError::Trimmed { first }),
@@ -263,7 +264,8 @@ async fn finished_view_read(view_read: &mut Option<ViewRead>) -> Result<LogView,
 
 impl Tail {
     fn read_view(&self) -> ViewRead {
-        let (registry, log) = (self.registry.clone(), self.log);
+        let registry = self.registry.clone();
+        let log = self.log;
         async move { registry.view(log).await }.boxed()
     }
 

@@ -166,7 +166,8 @@ async fn evaluate_reports(
     sender: &watch::Sender<Option<WriteQuorum>>,
 ) {
     let (report, mut reports) = watch::channel(Reports::new());
-    let (mut followed, mut followers) = (BTreeSet::new(), JoinSet::new());
+    let mut followed = BTreeSet::new();
+    let mut followers = JoinSet::new();
     let mut rule = AckRule {
         quorum: 2,
         zones: 1,

@@ -449,9 +449,10 @@ async fn run_timer(wake: Arc<Notify>, shared: Weak<Shared>) {
                 return;
             }
             let now = shared.began.elapsed();
-            let actions = match state.writer.wake_at() <= now && !state.writer.is_idle() {
-                true => state.writer.step(WriterEvent::Tick, now),
-                false => Vec::new(),
+            let actions = if state.writer.wake_at() <= now && !state.writer.is_idle() {
+                state.writer.step(WriterEvent::Tick, now)
+            } else {
+                Vec::new()
             };
             shared.perform(state, actions);
             let wait = state.writer.wake_at().saturating_sub(now);

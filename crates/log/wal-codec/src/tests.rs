@@ -314,7 +314,10 @@ fn an_entry_without_its_checksum_is_refused() {
 /// A writer or reader that continued from there would overflow and crash its process.
 #[test]
 fn positions_that_no_log_reaches_are_refused() {
-    let (log, segment, epoch, lsn) = (LOG, SEGMENT, EPOCH, Lsn(u64::MAX));
+    let log = LOG;
+    let segment = SEGMENT;
+    let epoch = EPOCH;
+    let lsn = Lsn(u64::MAX);
     let why = Reject::Behind { len: lsn };
     for answer in [
         Answer::Durable {

@@ -145,7 +145,8 @@ impl Remains<'_> {
         open: LogSegment,
         view: &mut LogView,
     ) {
-        let (mut at, mut first) = (open, view.segments[&open].first);
+        let mut at = open;
+        let mut first = view.segments[&open].first;
         loop {
             let earlier = known.range(..at).rev().find_map(|(segment, known)| {
                 let end = known.end.unwrap_or(before(first));

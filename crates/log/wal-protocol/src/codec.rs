@@ -81,7 +81,8 @@ impl<'a> RecordReader<'a> {
                 bytes.len()
             )));
         };
-        let (stored, computed) = (u32::from_le_bytes(*stored), checksum(key, body));
+        let stored = u32::from_le_bytes(*stored);
+        let computed = checksum(key, body);
         if stored != computed {
             return Err(bad(format!(
                 "checksum is {computed:#010x}, but {stored:#010x} is stored"

@@ -60,7 +60,8 @@ impl Copies {
     /// How many different holders are at these indexes, and in how many zones.
     pub(crate) fn count(&self, indexes: impl IntoIterator<Item = usize>) -> (usize, usize) {
         // Called at every step of a writer, so it does not allocate.
-        let (mut seen, mut zones) = (0_u64, 0);
+        let mut seen = 0_u64;
+        let mut zones = 0;
         let known = |seen: u64| (0..self.holders.len()).filter(move |i| seen & 1 << i != 0);
         for i in indexes {
             if i >= self.holders.len().min(COUNTED_MAX) || seen & 1 << i != 0 {

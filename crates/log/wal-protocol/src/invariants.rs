@@ -117,7 +117,8 @@ impl LogFacts {
         let at = usize::try_from(lsn.0 - 1).unwrap_or(usize::MAX);
         if let Some(known) = self.entries.get(at) {
             if *known != value {
-                let (is, was) = (value.checksum, known.checksum);
+                let is = value.checksum;
+                let was = known.checksum;
                 return violation(2, log, format!("{lsn} is {is:08x} and was {was:08x}"));
             }
             return Ok(());
@@ -179,7 +180,8 @@ impl Invariants {
                 for at in logs {
                     let promise = self.promises.entry((at.log, disk)).or_default();
                     if at.promise < *promise {
-                        let (now, was) = (at.promise, *promise);
+                        let now = at.promise;
+                        let was = *promise;
                         return violation(4, at.log, format!("{disk} promises {now} after {was}"));
                     }
                     *promise = at.promise;
@@ -389,7 +391,8 @@ impl Invariants {
     fn ended(&mut self, log: ChannelId, segment: LogSegment, view: &LogView) -> Checked {
         let facts = &self.logs[&log];
         let descriptor = &view.segments[&segment];
-        let (first, end) = (descriptor.first, descriptor.end().unwrap_or(Lsn(0)));
+        let first = descriptor.first;
+        let end = descriptor.end().unwrap_or(Lsn(0));
         let committed = facts.committed();
         if committed > end {
             // Only a roll may seal a segment before the last committed entry: the rest is in the

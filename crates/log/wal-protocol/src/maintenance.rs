@@ -199,9 +199,10 @@ pub fn plan(
                 // holders until the new ones have them.
                 let stays = |h: &&CopyHolder| health.state(h) == Some(NodeState::ReadWrite);
                 let staying: Vec<CopyHolder> = alive.iter().filter(stays).cloned().collect();
-                let mut new = match staying.len() < rule.copies {
-                    true => replacement_holders(*log, descriptor, &staying, health, rule, now),
-                    false => None,
+                let mut new = if staying.len() < rule.copies {
+                    replacement_holders(*log, descriptor, &staying, health, rule, now)
+                } else {
+                    None
                 };
                 while let Some(new) = new.as_mut().filter(|new| new.holders.len() < rule.copies) {
                     let zone =
@@ -336,7 +337,8 @@ pub fn could_improve_placement(
     avoid: &[StorageId],
     rule: CopyRule,
 ) -> bool {
-    let (held, fragile) = (copies.holders.len(), !copies.tolerate_any_loss());
+    let held = copies.holders.len();
+    let fragile = !copies.tolerate_any_loss();
     let better = |c: &Copies| {
         c.holders.len() > held || c.holders.len() == held && fragile && c.tolerate_any_loss()
     };
@@ -459,7 +461,9 @@ mod tests {
             let copy = (disk(n), ChannelId(1), LogSegment(1));
             h.short.insert(copy);
         };
-        let (failed, lossy, drained) = (NodeState::ReadOnly, NodeState::DataLoss, NodeState::Drain);
+        let failed = NodeState::ReadOnly;
+        let lossy = NodeState::DataLoss;
+        let drained = NodeState::Drain;
         check_plan(|h| h.nodes[1].state = failed, "upload by n0 n1 n2");
         check_plan(|h| h.nodes[1].state = lossy, "upload by n0 n2");
         check_plan(
@@ -499,7 +503,9 @@ mod tests {
     /// once they are not avoided any more.
     #[track_caller]
     fn check(zones: &[&str], avoid: &[u8], wider: bool) {
-        let (log, rule, nodes) = (ChannelId(1), CopyRule::default(), nodes(zones));
+        let log = ChannelId(1);
+        let rule = CopyRule::default();
+        let nodes = nodes(zones);
         let avoid: Vec<StorageId> = avoid.iter().map(|n| disk(*n)).collect();
         let copies = place(log, &nodes, &avoid, rule).expect("enough nodes");
         assert!(!could_improve_placement(log, &copies, &nodes, &avoid, rule));
@@ -511,7 +517,8 @@ mod tests {
 
     #[test]
     fn a_log_leaves_a_draining_node_if_there_is_another() {
-        let (log, rule) = (ChannelId(1), CopyRule::default());
+        let log = ChannelId(1);
+        let rule = CopyRule::default();
         let check = |zones: &[&str], state: NodeState, avoid: &[StorageId], moves: bool| {
             let mut nodes = nodes(zones);
             let copies = place(log, &nodes[..3], &[], rule).expect("enough nodes");

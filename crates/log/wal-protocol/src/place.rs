@@ -299,7 +299,8 @@ mod tests {
                 *held.entry(holder.node).or_default() += 1;
             }
         }
-        let (fewest, most) = (held.values().min(), held.values().max());
+        let fewest = held.values().min();
+        let most = held.values().max();
         assert_eq!(held.len(), 30);
         assert!(fewest >= Some(&25) && most <= Some(&110), "{held:?}");
     }

@@ -331,9 +331,10 @@ impl Reader {
             _ => Visibility::Durable,
         };
         let wait = visibility == Visibility::Committed;
-        let patience = match wait {
-            true => self.options.wait_max,
-            false => self.options.resend_after,
+        let patience = if wait {
+            self.options.wait_max
+        } else {
+            self.options.resend_after
         };
         let holder = holder.clone();
         self.asked_node = Some((holder.node.clone(), now + patience));
@@ -472,7 +473,8 @@ impl Reader {
                 } else {
                     Lsn(u64::MAX)
                 };
-                let (before, has_none) = (self.next, entries.is_empty());
+                let before = self.next;
+                let has_none = entries.is_empty();
                 let actions = self.deliver(entries, through);
                 self.asked = None;
                 if self.next == before {

@@ -172,8 +172,9 @@ fn limit(what: &'static str, size: usize, max: usize) -> Result<(), TooLarge> {
 }
 
 fn limit_of(what: &'static str, size: u64, max: u64) -> Result<(), TooLarge> {
-    match size <= max {
-        true => Ok(()),
-        false => Err(TooLarge { what, size, max }),
+    if size <= max {
+        Ok(())
+    } else {
+        Err(TooLarge { what, size, max })
     }
 }

@@ -149,7 +149,8 @@ pub fn replace(log: ChannelId, old: &SegmentListRef, new: &SegmentListRef) -> Op
         return None;
     }
     let key = segment_list_key(log);
-    let (before, after) = (old.encode(&key), new.encode(&key));
+    let before = old.encode(&key);
+    let after = new.encode(&key);
     Some(MetaTxn {
         compares: vec![(key.clone(), Some(before))],
         puts: vec![(key, after)],

@@ -180,7 +180,8 @@ impl LocalWal {
     async fn channel(&self, id: ChannelId) -> Result<Arc<Channel>, WalError> {
         let cell = Arc::clone(lock(&self.channels).entry(id).or_default());
         let opened = cell.get_or_try_init(|| {
-            let (disk, root) = (Arc::clone(&self.disk), self.root.clone());
+            let disk = Arc::clone(&self.disk);
+            let root = self.root.clone();
             let options = lock(&self.next_options).clone();
             self.blocking(move || Channel::open(&disk, &root, id, &options))
         });
@@ -235,10 +236,8 @@ impl Wal for LocalWal {
         after: Lsn,
     ) -> Result<Box<dyn WalWriter>, WalError> {
         let open = lock(&self.channels).remove(&channel);
-        let (disk, dir) = (
-            Arc::clone(&self.disk),
-            files::channel_dir(&self.root, channel),
-        );
+        let disk = Arc::clone(&self.disk);
+        let dir = files::channel_dir(&self.root, channel);
         let removing = self.blocking(move || {
             // Waits for its threads.
             drop(open);

@@ -274,9 +274,10 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         Ok(WritePart {
             shard,
             partition: PartitionId(partition),
-            rows: match rows.is_empty() {
-                true => None,
-                false => Some(decode_rows(i, rows)?),
+            rows: if rows.is_empty() {
+                None
+            } else {
+                Some(decode_rows(i, rows)?)
             },
             deletes: deletes.map(|keys| decode_keys(i, keys)).transpose()?,
         })

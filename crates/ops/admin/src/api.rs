@@ -85,9 +85,10 @@ impl Api {
         let token = headers.get("authorization").and_then(|it| it.to_str().ok());
         let is_operator =
             call.declared.for_operators && token.is_some_and(|it| entrance.gate.is_operator(it));
-        let caller = match is_operator {
-            true => Caller::of(&headers, &extensions, Principal::Anybody),
-            false => entrance.caller(call.name(), &headers, &extensions).await?,
+        let caller = if is_operator {
+            Caller::of(&headers, &extensions, Principal::Anybody)
+        } else {
+            entrance.caller(call.name(), &headers, &extensions).await?
         };
         let request = call.decode(request, entrance.gate.clock().unix_ms());
         let encode = |request: &DynamicMessage| Bytes::from(request.encode_to_vec());
@@ -101,9 +102,10 @@ impl Api {
         let call = request.as_ref().map_or(call, |it| call.kind_of(it));
         let event = entrance.event(call.name(), call.class(), &caller, || {
             let names = request.iter().map(|it| call.names(it)).next();
-            match is_operator {
-                true => names.unwrap_or_default().with("login", "etcd"),
-                false => names.unwrap_or_default(),
+            if is_operator {
+                names.unwrap_or_default().with("login", "etcd")
+            } else {
+                names.unwrap_or_default()
             }
         });
         let mut cx = Context {
@@ -139,10 +141,12 @@ impl Api {
         if caller.is_admin() || call.declared.for_users {
             return Ok(());
         }
-        let (name, user) = (call.name(), caller.principal().name());
+        let name = call.name();
+        let user = caller.principal().name();
         let mut why = format!("{name}: {user} does not have the role {ADMIN}");
         if let Some(privilege) = Privilege::of(&call.declared.privilege) {
-            let (admin, who) = (started(&self.service)?, caller.principal());
+            let admin = started(&self.service)?;
+            let who = caller.principal();
             let catalog = admin.region.catalog.snapshot();
             let has_it = catalog
                 .databases()
@@ -176,7 +180,8 @@ pub(crate) struct Refusal {
 
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
-        let (code, status) = (failure.code.name(), tonic_status(&failure));
+        let code = failure.code.name();
+        let status = tonic_status(&failure);
         Self { code, status }
     }
 }
@@ -198,9 +203,10 @@ impl From<Status> for Refusal {
 /// For the functions about nodes and logs, whose errors are messages for operators.
 impl From<anyhow::Error> for Refusal {
     fn from(error: anyhow::Error) -> Self {
-        match error.chain().any(|cause| cause.is::<MetaError>()) {
-            true => Status::unavailable(format!("{error:#}")).into(),
-            false => Status::failed_precondition(format!("{error:#}")).into(),
+        if error.chain().any(|cause| cause.is::<MetaError>()) {
+            Status::unavailable(format!("{error:#}")).into()
+        } else {
+            Status::failed_precondition(format!("{error:#}")).into()
         }
     }
 }

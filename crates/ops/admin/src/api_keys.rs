@@ -36,7 +36,8 @@ pub(crate) struct CreatedApiKey {
 
 /// The keys of the user, and for an admin those of all users.
 pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<ApiKey>, Refusal> {
-    let (me, directory) = (account(cx)?, cx.entrance.gate.access().directory());
+    let me = account(cx)?;
+    let directory = cx.entrance.gate.access().directory();
     let users = directory.accounts().map(|account| &account.user);
     let users = users.filter(|user| me.is_admin() || user.name == me.user.name);
     let keys = users.flat_map(|user| {
@@ -71,7 +72,8 @@ pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<Creat
         let why = "expires_in: it must be above 0s and at most 3660days, such as 90days";
         return Err(Failure::invalid(why).into());
     }
-    let (gate, description) = (&cx.entrance.gate, &new.description);
+    let gate = &cx.entrance.gate;
+    let description = &new.description;
     let now = gate.clock().unix_ms();
     let expires = now + u64::try_from(time.as_millis()).unwrap_or(u64::MAX / 2);
     let made = gate.access().create_key(user, description, expires, now);

@@ -73,7 +73,8 @@ impl ClusterClient {
         warn: impl FnOnce(&str),
     ) -> anyhow::Result<Value> {
         let call = CALLS.iter().find(|call| call.path == path);
-        let (call, request) = (call.context("no such call")?, request.encode_to_vec());
+        let call = call.context("no such call")?;
+        let request = request.encode_to_vec();
         let show = |of, bytes: &[u8]| {
             let message = DynamicMessage::decode(of, bytes)?;
             anyhow::Ok(serde_json::to_value(Shown(&message))?)
@@ -107,9 +108,10 @@ impl ClusterClient {
             {
                 let post = http.request(Method::POST, &member.http_address, route);
                 let post = post.await?.header(CONTENT_TYPE, "application/json");
-                let post = match body["wait"] == true {
-                    true => post,
-                    false => post.timeout(ANSWER_TIMEOUT),
+                let post = if body["wait"] == true {
+                    post
+                } else {
+                    post.timeout(ANSWER_TIMEOUT)
                 };
                 let answer = post.body(body.to_string()).send().await?;
                 if ![StatusCode::NOT_FOUND, StatusCode::FORBIDDEN].contains(&answer.status()) {

@@ -84,7 +84,8 @@ pub async fn run<I: Interceptor>(
     let failed = |error| target.explain(&error);
     let mut pages = Pages::open(server, export).await?;
     let mut writer = pages.writer(file, target.format).map_err(failed)?;
-    let (rows, mut rows_done) = (pages.rows, 0);
+    let rows = pages.rows;
+    let mut rows_done = 0;
     show(Progress { rows, rows_done });
     while let Some(page) = pages.next().await? {
         writer.write(page.columns, page.rows).map_err(failed)?;

@@ -78,7 +78,8 @@ impl HttpClient {
 
 /// Any status except 200 is an error.
 pub(crate) async fn body(answer: Response) -> anyhow::Result<String> {
-    let (status, text) = (answer.status(), answer.text().await?);
+    let status = answer.status();
+    let text = answer.text().await?;
     ensure!(status == StatusCode::OK, "{}", text.trim());
     Ok(text)
 }
@@ -90,9 +91,10 @@ pub(crate) async fn body(answer: Response) -> anyhow::Result<String> {
 /// The process does not answer, or is not ready.
 pub async fn check(address: SocketAddr, for_restart: bool) -> anyhow::Result<String> {
     let client = HttpClient::new(&tls::Options::default())?;
-    let path = match for_restart {
-        true => "/readyz?restart=true",
-        false => "/readyz",
+    let path = if for_restart {
+        "/readyz?restart=true"
+    } else {
+        "/readyz"
     };
     client.get(&address.to_string(), path).await
 }
@@ -118,9 +120,10 @@ pub(crate) mod tests {
             asked.extend(byte);
         }
         stream.write_all(answer.as_bytes()).unwrap();
-        match asked.starts_with(b"GET /healthz ") {
-            true => answer_once(listener, answer),
-            false => asked,
+        if asked.starts_with(b"GET /healthz ") {
+            answer_once(listener, answer)
+        } else {
+            asked
         }
     }
 

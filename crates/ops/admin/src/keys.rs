@@ -23,18 +23,20 @@ const NOTES: [&str; 2] = [
 impl AdminService {
     pub(crate) async fn key_status(&self, with_usage: bool) -> Result<pb::KeyStatus, Failure> {
         let catalog = &self.region.catalog;
-        let usage = match with_usage {
-            true => Some(self.region.coordinator.key_usage().await?),
-            false => None,
+        let usage = if with_usage {
+            Some(self.region.coordinator.key_usage().await?)
+        } else {
+            None
         };
         let KeyUsageReport {
             rows,
             unchecked: mut notes,
             root_keys: of_the_past,
         } = usage.unwrap_or_default();
-        let root_keys = match with_usage {
-            true => Box::pin(self.root_key_users(of_the_past, &mut notes)).await?,
-            false => Vec::new(),
+        let root_keys = if with_usage {
+            Box::pin(self.root_key_users(of_the_past, &mut notes)).await?
+        } else {
+            Vec::new()
         };
         let other_root_keys_are_unused = with_usage && notes.is_empty();
         notes.extend(NOTES.map(str::to_owned));
@@ -205,7 +207,8 @@ impl AdminService {
         &self,
         database: &DatabaseMeta,
     ) -> Result<pb::EncryptionStarted, Failure> {
-        let (catalog, now_ms) = (&self.region.catalog, self.region.clock.unix_ms());
+        let catalog = &self.region.catalog;
+        let now_ms = self.region.clock.unix_ms();
         catalog.check_unlocked(database.id)?;
         let job = catalog.add_encryption_job(database, now_ms).await?;
         Ok(pb::EncryptionStarted { job })

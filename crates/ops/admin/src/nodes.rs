@@ -57,7 +57,8 @@ struct ChannelMove {
 /// # Errors
 /// No other node could take over, or etcd or the node does not answer.
 pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Drained> {
-    let (store, node) = (&client.store, how.node.as_str());
+    let store = &client.store;
+    let node = how.node.as_str();
     let overrides = OperatorOverrides::read(&**store).await?;
     if how.cancel {
         ensure!(overrides.drained.contains(node), "{node} is not drained");

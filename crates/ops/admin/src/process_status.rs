@@ -61,14 +61,17 @@ pub(super) async fn fetch(client: &HttpClient, member: &Member) -> Result<Proces
     });
     status.await.map_err(|problem: anyhow::Error| {
         let cause = problem.downcast_ref::<reqwest::Error>();
-        let problem = match cause.is_some_and(reqwest::Error::is_timeout) {
-            true => format!("{at} is silent"),
-            false if cause.is_some() => format!("{at}: {}", problem.root_cause()),
-            false => format!("{problem:#}"),
+        let problem = if cause.is_some_and(reqwest::Error::is_timeout) {
+            format!("{at} is silent")
+        } else if cause.is_some() {
+            format!("{at}: {}", problem.root_cause())
+        } else {
+            format!("{problem:#}")
         };
-        match is_only_local(member) {
-            true => format!("{problem}; its http_address must be one that other machines reach"),
-            false => problem,
+        if is_only_local(member) {
+            format!("{problem}; its http_address must be one that other machines reach")
+        } else {
+            problem
         }
     })
 }

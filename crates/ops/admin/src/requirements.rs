@@ -59,10 +59,8 @@ impl Requirements {
         } else if self.queries.is_some() && !self.is_announced.load(Ordering::Relaxed) {
             missing.push("the query-node is not registered yet".to_owned());
         }
-        let (serves, owns) = (
-            self.me.has(MemberRole::Proxy),
-            self.me.has(MemberRole::StreamNode),
-        );
+        let serves = self.me.has(MemberRole::Proxy);
+        let owns = self.me.has(MemberRole::StreamNode);
         if serves || owns {
             // Full disks still allow reads, so clients must go on reaching a proxy.
             missing.extend(self.quorum_problem(|quorum| !serves || !quorum.is_full));

@@ -30,7 +30,8 @@ impl AdminService {
         caller: &Caller,
         request: RowCountRequest,
     ) -> Result<LiveRowCount, Refusal> {
-        let (database, name) = (caller.database(&request.database), &*request.collection);
+        let database = caller.database(&request.database);
+        let name = &*request.collection;
         let target = Target::Collection {
             database,
             name,
@@ -75,10 +76,8 @@ impl AdminService {
 
     /// The report of this process, with the number of rows of every collection in the cluster.
     pub async fn report_with_rows(&self) -> Report {
-        let (catalog, deadline) = (
-            self.region.catalog.snapshot(),
-            Instant::now() + COUNT_TIMEOUT,
-        );
+        let catalog = self.region.catalog.snapshot();
+        let deadline = Instant::now() + COUNT_TIMEOUT;
         let all: Vec<_> = catalog.collections().collect();
         let mut counts = Vec::from_iter(all.iter().map(|meta| RowCount {
             id: meta.id.0,

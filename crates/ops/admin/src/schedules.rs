@@ -67,7 +67,8 @@ fn info(
         Some(pb::task::Task::Create(create)) => Some(create),
         _ => None,
     };
-    let (backup_ms, trial_ms) = (known(status.backup.good_ms), known(status.trial.good_ms));
+    let backup_ms = known(status.backup.good_ms);
+    let trial_ms = known(status.trial.good_ms);
     let shrinkage = crate::verdict::shrinkage(&status);
     let steps = [
         ("backup", status.backup),

@@ -138,7 +138,8 @@ impl Reporter {
     /// Has the coordinator repair the collections that this process refuses because of damage.
     pub async fn request_repairs(self) -> Infallible {
         let mut backoff = Backoff::new(LOOK_EVERY, RETRY_MAX);
-        let (mut asked, mut due) = (BTreeSet::new(), Instant::now());
+        let mut asked = BTreeSet::new();
+        let mut due = Instant::now();
         loop {
             sleep(LOOK_EVERY).await;
             let damaged =

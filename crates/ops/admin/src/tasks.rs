@@ -55,9 +55,10 @@ impl AdminService {
         task: pb::Task,
     ) -> Result<pb::Job, Failure> {
         let task = backup::task_from_wire(task)?;
-        let job = match cx.caller.is_admin() {
-            true => self.region.coordinator.start_backup_task(task).await?,
-            false => self.proxy.admission.limiter.start_task(task).await?,
+        let job = if cx.caller.is_admin() {
+            self.region.coordinator.start_backup_task(task).await?
+        } else {
+            self.proxy.admission.limiter.start_task(task).await?
         };
         let job = self.shown(cx.caller.principal(), job);
         if let Some(pending) = &mut cx.event {
@@ -102,7 +103,9 @@ impl AdminService {
         who: &Principal,
         mut job: pb::Job,
     ) -> Result<Outcome, Failure> {
-        let (id, mut pause, mut stops) = (job.id, ASK_FIRST, false);
+        let id = job.id;
+        let mut pause = ASK_FIRST;
+        let mut stops = false;
         while job.outcome.is_none() && !stops {
             stops = self.region.shutdown.triggered_within(pause).await;
             pause = (pause + pause / 8).min(ASK_MAX);
@@ -150,7 +153,8 @@ impl AdminService {
     }
 
     pub(crate) async fn trim_history(&self, trim: pb::Trim) -> Result<pb::Trimmed, Failure> {
-        let (coordinator, only_dropped) = (&self.region.coordinator, trim.only_dropped);
+        let coordinator = &self.region.coordinator;
+        let only_dropped = trim.only_dropped;
         let done = match trim.what {
             Some(What::KeepMs(keep_ms)) => {
                 let request = TrimHistoryRequest { keep_ms };

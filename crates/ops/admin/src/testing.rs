@@ -119,9 +119,10 @@ pub fn member(node: &str, zone: &str, roles: &[MemberRole]) -> Member {
         zone: zone.into(),
         roles: roles.to_vec(),
         address: format!("{node}:1").into(),
-        public_address: match roles.contains(&MemberRole::Proxy) {
-            true => format!("{node}:2").into(),
-            false => "".into(),
+        public_address: if roles.contains(&MemberRole::Proxy) {
+            format!("{node}:2").into()
+        } else {
+            "".into()
         },
         http_address: format!("{node}:3").into(),
         weight: 1.0,

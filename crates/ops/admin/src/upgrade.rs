@@ -129,9 +129,10 @@ fn refuse_older(processes: &[ProcessLevel]) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
-    let stopped = match older().any(|process| process.is_log_node) {
-        true => ". A stopped log-node counts until `holdfast ctl wal forget` has removed it",
-        false => "",
+    let stopped = if older().any(|process| process.is_log_node) {
+        ". A stopped log-node counts until `holdfast ctl wal forget` has removed it"
+    } else {
+        ""
     };
     Err(Failure::invalid(format!(
         "the upgrade can't be finished while processes do not know format level {newest}: start {} \

@@ -141,9 +141,12 @@ pub(crate) async fn answer(
         ..Names::default()
     };
     let allowed = authorize(admin, &caller, &names);
-    let event = entrance.event(CALL, Class::Definition, &caller, || match options.dry_run {
-        true => names.with("dry_run", "true"),
-        false => names,
+    let event = entrance.event(CALL, Class::Definition, &caller, || {
+        if options.dry_run {
+            names.with("dry_run", "true")
+        } else {
+            names
+        }
     });
     if let Err(denied) = allowed {
         return Err(entrance.deny(CALL, event, denied).into());
@@ -158,7 +161,8 @@ pub(crate) async fn answer(
             .proxy
             .budget()
             .reserve(MemoryKind::Build, BUFFER_BYTES, patience);
-        let (held, admin) = ((slot, memory.await?), admin.clone());
+        let held = (slot, memory.await?);
+        let admin = admin.clone();
         let received =
             spawn_blocking(move || Ok::<_, Failure>((receive(&admin, &files, begin, body)?, held)));
         received
@@ -175,7 +179,8 @@ pub(crate) async fn answer(
         }
     };
     let (sender, lines) = mpsc::unbounded();
-    let (admin, events) = (admin.clone(), sender.clone());
+    let admin = admin.clone();
+    let events = sender.clone();
     let importing =
         spawn_blocking(move || import(&admin, Login::of(parts), &inputs, &options, &events));
     tokio::spawn(async move {
@@ -202,7 +207,8 @@ pub(crate) async fn answer(
 
 /// Those who may not insert the rows may not have the server store and parse them either.
 fn authorize(admin: &AdminService, caller: &Caller, names: &Names) -> Result<(), Status> {
-    let (database, name) = (&*names.database, &*names.collection);
+    let database = &*names.database;
+    let name = &*names.collection;
     let target = Target::Collection {
         database,
         name,
@@ -232,7 +238,8 @@ async fn next_chunk(body: &mut BodyDataStream) -> Result<Option<Bytes>, Failure>
 
 /// The first line, and the bytes that have arrived after it.
 async fn read_head(body: &mut BodyDataStream) -> Result<(UploadRequest, Bytes), Failure> {
-    let (mut line, mut rest) = (Vec::new(), None);
+    let mut line = Vec::new();
+    let mut rest = None;
     while rest.is_none()
         && line.len() <= HEAD_BYTES_MAX
         && let Some(mut chunk) = next_chunk(body).await?
@@ -266,10 +273,8 @@ async fn read_head(body: &mut BodyDataStream) -> Result<(UploadRequest, Bytes), 
 }
 
 fn check_files(admin: &AdminService, files: &[UploadedFile]) -> Result<(), Failure> {
-    let (files_max, bytes_max) = (
-        admin.config.import.files_max,
-        admin.config.import.file_bytes_max,
-    );
+    let files_max = admin.config.import.files_max;
+    let bytes_max = admin.config.import.file_bytes_max;
     if !(1..=files_max).contains(&files.len())
         || files.iter().any(|it| it.name.len() > NAME_BYTES_MAX)
     {
@@ -293,11 +298,9 @@ fn receive(
     begin: Bytes,
     mut body: BodyDataStream,
 ) -> Result<Vec<Input>, Failure> {
-    let (runtime, store, stop) = (
-        Handle::current(),
-        &admin.region.store,
-        admin.region.shutdown.token(),
-    );
+    let runtime = Handle::current();
+    let store = &admin.region.store;
+    let stop = admin.region.shutdown.token();
     let total: u64 = files.iter().map(|it| it.bytes).sum();
     let no_room = |why: &dyn std::fmt::Display| {
         Failure::new(
@@ -307,7 +310,9 @@ fn receive(
             ),
         )
     };
-    let (mut next, mut received, mut measured_until) = (Some(begin), 0, 0);
+    let mut next = Some(begin);
+    let mut received = 0;
+    let mut measured_until = 0;
     let mut copy = |out: &mut dyn io::Write| {
         while let Some(chunk) = next.take() {
             received += chunk.len() as u64;
@@ -330,11 +335,12 @@ fn receive(
                 .block_on(stop.run_until_cancelled(next_chunk(&mut body)))
                 .ok_or_else(stopping)??;
         }
-        match received == total {
-            true => Ok(()),
-            false => Err(Failure::invalid(format!(
+        if received == total {
+            Ok(())
+        } else {
+            Err(Failure::invalid(format!(
                 "files: the body does not have exactly their {total} bytes after its first line"
-            ))),
+            )))
         }
     };
     let all = store.scratch_in_cache(&mut |out| copy(out).map_err(io::Error::other));
@@ -365,7 +371,8 @@ fn import(
     options: &Options,
     lines: &mpsc::UnboundedSender<UploadLine>,
 ) -> anyhow::Result<Report> {
-    let (proxy, stop) = (admin.proxy.clone(), admin.region.shutdown.token());
+    let proxy = admin.proxy.clone();
+    let stop = admin.region.shutdown.token();
     let server = Server::over("the server", move |path, request| {
         let service = InterceptedService::new(proxy.clone().into_server(), login.clone());
         let stop = stop.clone();

@@ -42,7 +42,8 @@ pub(crate) fn runs(
     channel: ChannelId,
     meta: &CollectionMeta,
 ) -> Result<Vec<Run>, Failure> {
-    let (mut runs, mut inserts) = (Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut inserts = Vec::new();
     for part in &change.parts {
         let shard = part.shard.index;
         let run = |content| Run { shard, content };
@@ -145,7 +146,8 @@ impl Run {
 
 /// The fields that a query for `*` returns. One that was added during the write has its default.
 fn json_rows(rows: &RecordBatch, meta: &CollectionMeta) -> Result<Vec<String>, Failure> {
-    let (mut fields, mut values) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut values = Vec::new();
     let readable = meta.schema.fields.iter();
     for field in readable.filter(|field| meta.schema.bm25_of(field.id).is_none()) {
         values.push(match columns::column(rows, field.id) {

@@ -42,7 +42,8 @@ impl Log {
         mut position: Position,
         end: Lsn,
     ) -> Result<Self, Failure> {
-        let (channel, snapshot) = (ChannelId(position.channel), region.catalog.snapshot());
+        let channel = ChannelId(position.channel);
+        let snapshot = region.catalog.snapshot();
         let forks = (snapshot.topology()).map_or(&[][..], |it| &it.group_of(channel).forks);
         let mut is_suspect = false;
         match position.lost_after(forks) {
@@ -82,7 +83,8 @@ impl Log {
         is_new: bool,
         is_suspect: bool,
     ) -> Result<Self, Failure> {
-        let (channel, last) = (ChannelId(position.channel), Lsn(position.lsn));
+        let channel = ChannelId(position.channel);
+        let last = Lsn(position.lsn);
         if last > end {
             let what = format!("channel {channel} ends before record {last}");
             return Err(in_lost_tail(&what));
@@ -167,8 +169,11 @@ impl Log {
 
     // `&mut`, because the stream of entries is not `Sync`.
     async fn decode(&mut self, region: &Region, entry: WalEntry) -> Result<Next, Failure> {
-        let (channel, lsn, bytes) = (self.position.channel, entry.lsn, entry.payload.len());
-        let (keys, entries) = (region.store.keys(), std::slice::from_ref(&entry));
+        let channel = self.position.channel;
+        let lsn = entry.lsn;
+        let bytes = entry.payload.len();
+        let keys = region.store.keys();
+        let entries = std::slice::from_ref(&entry);
         let decoder = Decoder::for_collections(keys, entries, &[self.collection]).await;
         let decode = move || decoder.decode(ChannelId(channel), &entry);
         let record = region

@@ -132,7 +132,8 @@ impl Merge<'_> {
             };
             let lsn = next.lsn;
             scanned += next.bytes;
-            let (change, mut delivered) = (history::Change::of(&next.record), None);
+            let change = history::Change::of(&next.record);
+            let mut delivered = None;
             if change.collection == CollectionId(self.cursor.collection) && !change.is_empty() {
                 let channel = ChannelId(log.position.channel);
                 delivered = self.deliver(channel, &change, next.delivered).await?;
@@ -239,10 +240,13 @@ impl Merge<'_> {
         ts: Timestamp,
         meta: &Arc<CollectionMeta>,
     ) -> Result<(Vec<Change>, usize), Failure> {
-        let (run, meta, mut room) = (run.clone(), Arc::clone(meta), self.room);
+        let run = run.clone();
+        let meta = Arc::clone(meta);
+        let mut room = self.room;
         let encoded = self.region.proxy.pool().run(move || {
             // The size of rows is known only afterwards, so the steps begin small.
-            let (mut changes, mut step) = (Vec::new(), 1);
+            let mut changes = Vec::new();
+            let mut step = 1;
             while first + changes.len() < run.len() && (room > 0 || changes.is_empty()) {
                 let next = first + changes.len();
                 for change in run.changes((next, step.min(run.len() - next)), ts, &meta)? {

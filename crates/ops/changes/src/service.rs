@@ -205,7 +205,8 @@ impl ChangeStream {
             bytes => bytes,
         };
         // For the changes, and for their encoding.
-        let (budget, options) = (region.proxy.budget(), region.proxy.options());
+        let budget = region.proxy.budget();
+        let options = region.proxy.options();
         let memory = budget.reserve(
             MemoryKind::Query,
             2 * u64::from(room),
@@ -332,11 +333,12 @@ fn check_past(
 }
 
 fn check_limit(field: &str, value: u32, max: u32) -> Result<(), Failure> {
-    match value <= max {
-        true => Ok(()),
-        false => Err(Failure::invalid(format!(
+    if value <= max {
+        Ok(())
+    } else {
+        Err(Failure::invalid(format!(
             "{field}: {value} is more than {max}"
-        ))),
+        )))
     }
 }
 

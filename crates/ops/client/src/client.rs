@@ -48,8 +48,10 @@ impl Client {
     /// # Errors
     /// A file can't be read, or [`NoServer`].
     pub async fn connect(address: Address) -> anyhow::Result<Self> {
-        let (endpoint, login) = (address.endpoint()?, address.login()?);
-        let (uri, tls) = (&address.uri, address.tls_advice());
+        let endpoint = address.endpoint()?;
+        let login = address.login()?;
+        let uri = &address.uri;
+        let tls = address.tls_advice();
         let silent = || {
             NoServer(format!(
                 "no server answers at {uri}: start one, check the address, or {tls}"
@@ -113,7 +115,8 @@ impl Client {
 
     /// The connection, for a client that tonic has generated.
     pub fn service(&self) -> InterceptedService<Channel, impl Interceptor + use<>> {
-        let (address, first) = (self.address.clone(), self.login.clone());
+        let address = self.address.clone();
+        let first = self.login.clone();
         InterceptedService::new(self.channel.clone(), move |mut request: Request<()>| {
             if let Some(who) = address.renewed_login().or_else(|| first.clone()) {
                 request.metadata_mut().insert("authorization", who);
@@ -124,7 +127,8 @@ impl Client {
 
     /// Says why a call has failed, and what to do.
     pub fn explain(&self, refused: &Status) -> anyhow::Error {
-        let (Address { uri, flags, .. }, message) = (&self.address, refused.message());
+        let Address { uri, flags, .. } = &self.address;
+        let message = refused.message();
         let tls = self.address.tls_advice();
         anyhow::Error::msg(match (refused.source(), refused.code()) {
             (Some(_), _) => format!("{uri} breaks the connection ({message}): {tls}"),

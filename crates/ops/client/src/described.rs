@@ -26,7 +26,9 @@ pub const NO_INDEX: i32 = 700;
 /// # Errors
 /// It has a type or a function that this release does not know.
 pub fn schema(described: &wire::CollectionSchema) -> anyhow::Result<CollectionSchema> {
-    let (mut fields, mut structs, mut functions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut structs = Vec::new();
+    let mut functions = Vec::new();
     for field in described.fields.iter().filter(|it| !it.is_dynamic) {
         fields.push(field_to_domain(field, FieldId(field.field_id))?);
     }

@@ -111,7 +111,8 @@ struct Steps<'a> {
 
 impl<'a> Steps<'a> {
     async fn run(&mut self, checkpoint: Option<Checkpoint>, updates: bool) -> anyhow::Result<()> {
-        let (definition, target) = (self.definition, self.target);
+        let definition = self.definition;
+        let target = self.target;
         (self.show)("loading the source");
         let loaded = loading::load(self.source, definition).await;
         loaded.context("cannot load it in the source")?;
@@ -146,11 +147,10 @@ impl<'a> Steps<'a> {
         let found = self.compare(false).await?;
         let found = self.report.comparison.insert(found);
         // Milvus does not always choose the same of the rows that share a key.
-        let duplicates = match found.duplicates.rows > 0 && found.changed.rows > 0 {
-            true => {
-                ". It also has keys with several rows, and may return another one each time: upsert the right rows there"
-            }
-            false => "",
+        let duplicates = if found.duplicates.rows > 0 && found.changed.rows > 0 {
+            ". It also has keys with several rows, and may return another one each time: upsert the right rows there"
+        } else {
+            ""
         };
         ensure!(
             found.agrees(),
@@ -244,7 +244,8 @@ impl<'a> Steps<'a> {
         let step = if updates { "updating" } else { "verifying" };
         let mut done = 0_u64;
         for (place, partition) in definition.partitions.iter().enumerate() {
-            let (sides, later) = (self.sides(partition), &definition.partitions[place + 1..]);
+            let sides = self.sides(partition);
+            let later = &definition.partitions[place + 1..];
             let show = |rows: u64| {
                 done += rows;
                 (self.show)(&format!("{step}, {done} of {total} rows"));

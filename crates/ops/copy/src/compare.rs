@@ -15,13 +15,16 @@ pub(crate) async fn partition(
     found: &mut Comparison,
     mut show: impl FnMut(u64),
 ) -> anyhow::Result<()> {
-    let (mut originals, mut copies) = (Pages::new(source), Pages::new(target));
+    let mut originals = Pages::new(source);
+    let mut copies = Pages::new(target);
     let mut after: Option<Key> = None;
     loop {
         // The empty page at the end stands for all keys above the last one.
         let (page, hidden) = originals.read_all(after.as_ref()).await?;
         let mut expected = page.hashes.clone();
-        let (mut changed, mut equal, mut hash) = (Vec::new(), 0_u64, 0_u64);
+        let mut changed = Vec::new();
+        let mut equal = 0_u64;
+        let mut hash = 0_u64;
         let mut reached = after.clone();
         loop {
             let copy = copies.read(reached.as_ref(), page.last()).await?;

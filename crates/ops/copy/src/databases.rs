@@ -57,7 +57,8 @@ pub async fn run(
     let existing = databases(target).await?;
     let mut report = Report::default();
     for (database, names) in chosen {
-        let (source, target) = (source.in_database(&database), target.in_database(&database));
+        let source = source.in_database(&database);
+        let target = target.in_database(&database);
         let is_new = !existing.contains(&database);
         if let Err(error) = create(&source, &target, is_new, &mut report.notes).await {
             report.error = Some(format!("database {database}: {error:#}"));
@@ -181,7 +182,8 @@ async fn create(
         .partition(|p| p.key.starts_with("cipher."));
     keep_encrypted(target, &cipher, &present, is_new, notes).await?;
     for property in properties.into_iter().filter(|p| !present.contains(p)) {
-        let (key, value) = (&property.key, &property.value);
+        let key = &property.key;
+        let value = &property.value;
         let left_out = format!("database {name}: property {key}={value} is left out");
         if !is_new {
             notes.push(format!("{left_out}: the database exists already"));

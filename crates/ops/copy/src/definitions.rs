@@ -121,7 +121,8 @@ impl Definition {
         restore_bm25_functions(&mut schema, source.name, notes)?;
         let mut late_functions = Vec::new();
         for function in std::mem::take(&mut schema.functions) {
-            let (inputs, outputs) = (&function.input_field_names, &function.output_field_names);
+            let inputs = &function.input_field_names;
+            let outputs = &function.output_field_names;
             if inputs.iter().chain(outputs).any(|name| is_skipped(name)) {
                 let name = &function.name;
                 notes.push(format!("function {name} is left out with its field"));
@@ -272,7 +273,8 @@ impl Definition {
         let schema = copy.schema.unwrap_or_default();
         let vectors = vector_fields(&schema);
         for index in indexes(target).await? {
-            let (name, field) = (&index.index_name, &index.field_name);
+            let name = &index.index_name;
+            let field = &index.field_name;
             let is_in_source = self
                 .indexes
                 .iter()
@@ -326,7 +328,8 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
     ) -> anyhow::Result<()> {
         let present = describe(target).await?.properties;
         for property in &self.described.properties {
-            let (key, value) = (property.key.as_str(), &property.value);
+            let key = property.key.as_str();
+            let value = &property.value;
             if key == TTL && value.parse::<i64>().is_ok_and(|seconds| seconds > 0) {
                 notes.push(format!("the time to live of {value} s starts again"));
             }
@@ -366,7 +369,8 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
     ) -> anyhow::Result<()> {
         let present = indexes(target).await?;
         for index in &self.indexes {
-            let (name, field) = (&index.index_name, &index.field_name);
+            let name = &index.index_name;
+            let field = &index.field_name;
             let is_it = |i: &IndexDescription| i.index_name == *name && i.field_name == *field;
             if let Some(earlier) = present.iter().find(|&i| is_it(i)) {
                 if !is_copy(earlier, index) {
@@ -394,9 +398,10 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
             }
             let original = self.indexes.iter().find(|index| index.field_name == *name);
             let metric = original.and_then(|index| kv::get(&index.params, "metric_type"));
-            let of_function = match field.data_type == i32::from(DataType::BinaryVector) {
-                true => "MHJACCARD",
-                false => "BM25",
+            let of_function = if field.data_type == i32::from(DataType::BinaryVector) {
+                "MHJACCARD"
+            } else {
+                "BM25"
             };
             let metric = metric.or(field.is_function_output.then_some(of_function));
             let mut params = vec![kv::pair("index_type", "AUTOINDEX")];
@@ -422,7 +427,8 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
         target: Collection<'_>,
         notes: &mut Notes,
     ) -> anyhow::Result<()> {
-        let (copy, present) = (describe(target).await?, indexes(target).await?);
+        let copy = describe(target).await?;
+        let present = indexes(target).await?;
         let mut lacks = |what: String| notes.fail(format!("the copy lacks {what}"));
         for KeyValuePair { key, value } in &self.described.properties {
             if !is_never_copied(key, value) && kv::get(&copy.properties, key).is_none() {

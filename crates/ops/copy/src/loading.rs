@@ -31,9 +31,10 @@ impl Released {
                 }
             }
         }
-        Ok(match released.is_empty() {
-            true => Self::Nothing,
-            false => Self::Partitions(released),
+        Ok(if released.is_empty() {
+            Self::Nothing
+        } else {
+            Self::Partitions(released)
         })
     }
 

@@ -84,7 +84,8 @@ impl Rows<'_> {
 
     /// Up to `wanted` of these consecutive keys that have several rows, found by bisection.
     pub(crate) async fn duplicates(&self, keys: &[Key], wanted: usize) -> anyhow::Result<Vec<Key>> {
-        let (mut found, mut waiting) = (Vec::new(), vec![keys]);
+        let mut found = Vec::new();
+        let mut waiting = vec![keys];
         while found.len() < wanted
             && let Some(keys) = waiting.pop()
         {
@@ -196,7 +197,8 @@ impl<'a> Pages<'a> {
         let rows = self.rows;
         loop {
             let page = self.read(after, None).await?;
-            let (range, keys) = (rows.range(after, page.last()), page.hashes.len() as u64);
+            let range = rows.range(after, page.last());
+            let keys = page.hashes.len() as u64;
             // A strong read waits for Milvus's next tick, and the page has just done that.
             let counted = rows.count_at(range.clone(), ConsistencyLevel::Bounded);
             if counted.await? == keys {

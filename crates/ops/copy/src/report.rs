@@ -116,7 +116,8 @@ impl Report {
             anyhow::bail!("{error}: run the command again to resume");
         }
         let failed = self.collections.iter().filter(|c| c.error.is_some());
-        let (failed, all) = (failed.count(), self.collections.len());
+        let failed = failed.count();
+        let all = self.collections.len();
         anyhow::ensure!(
             failed == 0,
             "{failed} of {all} collections are not verified copies"

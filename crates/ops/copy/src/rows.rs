@@ -134,9 +134,10 @@ fn column_hashes(column: &FieldData, rows: usize) -> anyhow::Result<Vec<u64>> {
         }
         None => Vec::new(),
     };
-    let valid = match column.valid_data.is_empty() {
-        true => vec![true; rows],
-        false => column.valid_data.clone(),
+    let valid = if column.valid_data.is_empty() {
+        vec![true; rows]
+    } else {
+        column.valid_data.clone()
     };
     let present = valid.iter().filter(|is_valid| **is_valid).count();
     ensure!(

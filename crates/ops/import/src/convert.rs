@@ -136,9 +136,10 @@ fn to_utf8(from: File, to: &mut Output<'_>, encoding: &'static Encoding) -> anyh
 
 fn arrow_to_parquet(from: File, to: &mut Output<'_>) -> anyhow::Result<()> {
     let mut from = BufReader::new(from);
-    let batches: Box<dyn RecordBatchReader> = match from.fill_buf()?.starts_with(b"ARROW1") {
-        true => Box::new(FileReader::try_new(from, None)?),
-        false => Box::new(StreamReader::try_new(from, None)?),
+    let batches: Box<dyn RecordBatchReader> = if from.fill_buf()?.starts_with(b"ARROW1") {
+        Box::new(FileReader::try_new(from, None)?)
+    } else {
+        Box::new(StreamReader::try_new(from, None)?)
     };
     let mut writer = ArrowWriter::try_new(to, batches.schema(), None)?;
     for batch in batches {

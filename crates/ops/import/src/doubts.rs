@@ -58,10 +58,12 @@ pub(crate) fn vector_path(text: &str, is_nested: bool) -> Option<String> {
             .into_iter()
             .find_map(|(key, child)| Some(format!(".{key}{}", search(child, depth)?)))
     }
-    match is_nested {
-        true => search(text, 6),
-        false if text.contains('.') => search(&vector_as_json(text)?, 0),
-        false => None,
+    if is_nested {
+        search(text, 6)
+    } else if text.contains('.') {
+        search(&vector_as_json(text)?, 0)
+    } else {
+        None
     }
 }
 

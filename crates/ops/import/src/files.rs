@@ -73,7 +73,9 @@ pub fn find(
     paths: &[PathBuf],
     conversions: &Conversions,
 ) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
-    let (mut inputs, mut notes, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut inputs = Vec::new();
+    let mut notes = Vec::new();
+    let mut seen = HashSet::new();
     for path in paths {
         let mut files = Vec::new();
         walk(path, &mut seen, &mut files)?;
@@ -97,7 +99,8 @@ pub fn find(
                 path.display()
             );
             notes.extend(others.first().map(|first| {
-                let (count, first) = (others.len(), first.display());
+                let count = others.len();
+                let first = first.display();
                 format!("Files of other formats are left out: {count}, such as {first}.")
             }));
         }
@@ -181,7 +184,8 @@ impl Group {
         let names: Vec<String> = inputs.iter().map(Input::name).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         names.iter().try_for_each(|it| Form::of(it).map(drop))?;
-        let (mut all, mut taken) = (Vec::new(), HashSet::new());
+        let mut all = Vec::new();
+        let mut taken = HashSet::new();
         for range in groups(&names) {
             let inputs = inputs[range].to_vec();
             let sources = inputs.iter().map(Input::open);
@@ -201,7 +205,8 @@ impl Group {
                         .update(&bytes.with_context(|| format!("cannot read {}", source.name()))?);
                 }
             }
-            let (mut hashes, mut hash) = (hasher.finalize_xof(), [0; 8]);
+            let mut hashes = hasher.finalize_xof();
+            let mut hash = [0; 8];
             hashes.fill(&mut hash);
             while !taken.insert(hash) {
                 hashes.fill(&mut hash);
@@ -257,7 +262,8 @@ impl Files {
             ..Selection::starting_at(0)
         };
         for group in self.groups.iter().filter(|it| it.rows > 0) {
-            let (sources, mut failed) = (self.open(group)?, None);
+            let sources = self.open(group)?;
+            let mut failed = None;
             let (constants, mut rest) = hive::split(&group.constants, &self.columns, schema)?;
             let of_arrays = self
                 .arrays

@@ -42,7 +42,8 @@ pub(crate) fn split(
     columns: &ColumnMap,
     schema: &CollectionSchema,
 ) -> anyhow::Result<(Map<String, Value>, CollectionSchema)> {
-    let (mut row, mut rest) = (Map::new(), schema.clone());
+    let mut row = Map::new();
+    let mut rest = schema.clone();
     for (column, value) in constants {
         let Some(name) = columns.get(column).map_or(Some(column), Option::as_ref) else {
             continue;
@@ -64,7 +65,8 @@ pub(crate) fn columns(
     if row.is_empty() {
         return Ok(Vec::new());
     }
-    let (wire, text) = (to_wire(schema, ""), serde_json::to_string(row)?);
+    let wire = to_wire(schema, "");
+    let text = serde_json::to_string(row)?;
     let mut all = JsonRows::new(&wire, RowForm::File);
     let added = (0..rows).try_for_each(|at| all.add(at, &text));
     let columns = added.and_then(|()| all.finish(rows));

@@ -108,7 +108,8 @@ impl Draft<'_> {
     }
 
     fn drop_excluded(&mut self) {
-        let (schema, mut gone) = (&mut self.schema, self.options.exclude.clone());
+        let schema = &mut self.schema;
+        let mut gone = self.options.exclude.clone();
         // Programs that remove a column from an export may keep its metadata.
         let filled = schema.fields.iter().filter(|it| !it.is_function_output);
         let names = filled
@@ -136,7 +137,8 @@ impl Draft<'_> {
     }
 
     fn add_columns(&mut self) -> anyhow::Result<()> {
-        let (profile, options) = (self.profile, self.options);
+        let profile = self.profile;
+        let options = self.options;
         let columns = profile
             .columns
             .iter()
@@ -196,7 +198,8 @@ impl Draft<'_> {
     }
 
     fn infer_field(&mut self, column: &Column, needs_vectors: bool) -> anyhow::Result<FieldSchema> {
-        let (name, options) = (&column.name, self.options);
+        let name = &column.name;
+        let options = self.options;
         let data_type = match options.types.get(name) {
             Some(given) => types::parse(given)?,
             None if options.text.contains(name) || options.embed.contains(name) => {
@@ -256,7 +259,8 @@ impl Draft<'_> {
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_by_key(|it| names::key_rank(&it.0.name, true));
         for (column, keys) in candidates {
-            let (name, field) = (&column.name, self.field_of(&column.name)?);
+            let name = &column.name;
+            let field = self.field_of(&column.name)?;
             let why = if !has_type(field, |it| {
                 [DataType::Int64, DataType::VarChar].contains(it)
             }) {
@@ -284,7 +288,8 @@ impl Draft<'_> {
     }
 
     fn add_function(&mut self, column: &str, kind: FunctionType) -> anyhow::Result<()> {
-        let (options, input) = (self.options, self.field_of(column)?.name.clone());
+        let options = self.options;
+        let input = self.field_of(column)?.name.clone();
         let mut functions = self.schema.functions.iter();
         if functions.any(|it| it.r#type() == kind && it.input_field_names.contains(&input)) {
             return Ok(());
@@ -308,13 +313,13 @@ impl Draft<'_> {
         );
         let (output, params);
         if kind == FunctionType::Bm25 {
-            let analyzer = options
-                .analyzer
-                .as_ref()
-                .map(|it| match it.starts_with('{') {
-                    true => it.clone(),
-                    false => serde_json::json!({ "type": it }).to_string(),
-                });
+            let analyzer = options.analyzer.as_ref().map(|it| {
+                if it.starts_with('{') {
+                    it.clone()
+                } else {
+                    serde_json::json!({ "type": it }).to_string()
+                }
+            });
             let on = || Some("true".to_owned());
             for (key, value) in [
                 (ENABLE_ANALYZER, on()),

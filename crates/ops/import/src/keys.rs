@@ -28,7 +28,8 @@ const HASHED_KEYS_START: u64 = 1 << 53;
 
 /// The properties of a new collection whose first rows are numbered from 1.
 pub(crate) fn numbering(files: &Files) -> [KeyValuePair; 2] {
-    let (mut next, mut firsts) = (1, Vec::new());
+    let mut next = 1;
+    let mut firsts = Vec::new();
     for group in files.groups.iter().take(NUMBERED_FILES_MAX) {
         firsts.push(format!("{}{next}", label(group)));
         next += group.rows;
@@ -59,13 +60,14 @@ pub(crate) fn column(
         .filter(|it| *it < HASHED_KEYS_START)
         .unwrap_or(HASHED_KEYS_START + (group.fingerprint >> 2));
     let keys = ((first + piece.first).cast_signed()..).take(piece.rows as usize);
-    let data = match key.data_type.is_text() {
-        true => Data::StringData(StringArray {
+    let data = if key.data_type.is_text() {
+        Data::StringData(StringArray {
             data: keys.map(|it| it.to_string()).collect(),
-        }),
-        false => Data::LongData(LongArray {
+        })
+    } else {
+        Data::LongData(LongArray {
             data: keys.collect(),
-        }),
+        })
     };
     FieldData {
         r#type: key.data_type.wire_number(),

@@ -182,9 +182,10 @@ fn string(text: &str) -> Kind {
         && Zone::UTC.parse(text).is_ok()
     {
         let clock = text.get("2024-01-31".len()..).unwrap_or_default();
-        return match clock.contains(['Z', 'z', 'U', '+', '-']) {
-            true => Kind::Time,
-            false => Kind::LocalTime,
+        return if clock.contains(['Z', 'z', 'U', '+', '-']) {
+            Kind::Time
+        } else {
+            Kind::LocalTime
         };
     }
     if text.ends_with(')')
@@ -206,7 +207,8 @@ fn string(text: &str) -> Kind {
 }
 
 fn list(text: &str) -> (Kind, Option<usize>) {
-    let (mut kind, mut length) = (Kind::EmptyList, 0);
+    let mut kind = Kind::EmptyList;
+    let mut length = 0;
     let read = each_item::<serde_json::Error>(text, |_, item| {
         let own = match item.as_bytes().first() {
             Some(b'"') => Kind::Texts,
@@ -232,7 +234,9 @@ fn list(text: &str) -> (Kind, Option<usize>) {
 }
 
 fn object(text: &str) -> Kind {
-    let (mut is_sparse, mut shape_keys, mut keys) = (true, 0, 0);
+    let mut is_sparse = true;
+    let mut shape_keys = 0;
+    let mut keys = 0;
     let read = each_member::<serde_json::Error>(text, |key, value| {
         keys += 1;
         shape_keys += usize::from(match &*key {

@@ -119,7 +119,8 @@ pub(crate) fn field_for<'s>(
     if let Some(name) = options.rename.get(column) {
         return find(&|it| it.top_name() == name);
     }
-    let (origin, valid) = (names::origin(column), names::valid(column));
+    let origin = names::origin(column);
+    let valid = names::valid(column);
     find(&|it| it.top_name() == column)
         .or_else(|| find(&|it| it.description == origin))
         .or_else(|| find(&|it| !it.auto_id && it.top_name().eq_ignore_ascii_case(&valid)))
@@ -140,7 +141,9 @@ impl Layout {
         options: &Options,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Self> {
-        let (mut filled, mut changed, mut dynamic) = (Vec::new(), ColumnMap::new(), Vec::new());
+        let mut filled = Vec::new();
+        let mut changed = ColumnMap::new();
+        let mut dynamic = Vec::new();
         for column in &profile.columns {
             let name = &column.name;
             let has_field = schema.field(name).is_some() && !options.exclude.contains(name);
@@ -172,9 +175,10 @@ impl Layout {
         }
         if !dynamic.is_empty() {
             let names = Vec::from_iter(dynamic.iter().take(10).map(|it| &it.name));
-            let as_text = match dynamic.iter().any(|it| it.is_untyped) {
-                true => " Their values from CSV files are text.",
-                false => "",
+            let as_text = if dynamic.iter().any(|it| it.is_untyped) {
+                " Their values from CSV files are text."
+            } else {
+                ""
             };
             notes.push(format!(
                 "Columns without a field become dynamic keys: {}, such as {names:?}.{as_text}",
@@ -191,10 +195,8 @@ impl Layout {
     /// The fields as users see them.
     pub(crate) fn fields(&self, schema: &CollectionSchema, exists: bool) -> Vec<PlannedField> {
         let planned = |field: &FieldSchema| {
-            let (column, function) = (
-                self.column_of(field.top_name()),
-                schema.function_of(field.id),
-            );
+            let column = self.column_of(field.top_name());
+            let function = schema.function_of(field.id);
             let input =
                 function.and_then(|it| Some((it.kind, &schema.field_by_id(it.input)?.name)));
             PlannedField {

@@ -44,7 +44,8 @@ fn is_valid(name: &str) -> bool {
 
 /// `wanted`, with a number after it if it is taken.
 pub(crate) fn free(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let (mut name, mut number) = (wanted.to_owned(), 1);
+    let mut name = wanted.to_owned();
+    let mut number = 1;
     while is_taken(&name) {
         number += 1;
         name = format!("{wanted}_{number}");

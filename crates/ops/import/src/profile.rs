@@ -211,9 +211,12 @@ impl Profile {
         is_vector: &dyn Fn(&str) -> bool,
         observer: Observer<'_>,
     ) -> anyhow::Result<Self> {
-        let (mut profile, mut numbers) = (Self::default(), HashMap::<String, usize>::new());
+        let mut profile = Self::default();
+        let mut numbers = HashMap::<String, usize>::new();
         for at in 0..files.groups.len() {
-            let (group, mut next_report, mut total) = (&files.groups[at], 0, None);
+            let group = &files.groups[at];
+            let mut next_report = 0;
+            let mut total = None;
             let mut seen = BTreeSet::new();
             let mut visit = |position: Position, name: &str, cell: Cell<'_>| {
                 if position.row >= next_report {
@@ -283,7 +286,8 @@ fn survey_group(
     group: &Group,
     visit: Visit<'_>,
 ) -> anyhow::Result<(u64, Constants)> {
-    let (sources, mut constants) = (files.open(group)?, group.constants.clone());
+    let sources = files.open(group)?;
+    let mut constants = group.constants.clone();
     let rows = survey(
         &sources,
         &files.csv,

@@ -15,15 +15,16 @@ use crate::Conversions;
 /// The members of an object, or the elements of a list under their numbers. Any other value has none.
 pub(crate) fn children(value: &str) -> Vec<(Cow<'_, str>, &str)> {
     let mut found = Vec::new();
-    let read: Result<(), serde_json::Error> = match value.starts_with('[') {
-        true => each_item(value, |number, item| {
+    let read: Result<(), serde_json::Error> = if value.starts_with('[') {
+        each_item(value, |number, item| {
             found.push((number.to_string().into(), item));
             Ok(())
-        }),
-        false => each_member(value, |key, member| {
+        })
+    } else {
+        each_member(value, |key, member| {
             found.push((key, member));
             Ok(())
-        }),
+        })
     };
     read.map(|()| found).unwrap_or_default()
 }

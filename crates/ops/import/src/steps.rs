@@ -355,7 +355,8 @@ fn check_rows(
     zone: &Zone,
     observer: Observer<'_>,
 ) -> anyhow::Result<()> {
-    let (mut done, total) = (0, Some(files.rows()));
+    let mut done = 0;
+    let total = Some(files.rows());
     files.read(schema, u64::MAX, &mut |group, mut piece| {
         let checked = check_piece(
             std::mem::take(&mut piece.columns),

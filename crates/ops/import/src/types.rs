@@ -39,13 +39,12 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<DataType> {
 pub(crate) fn has_vectors(column: &Column) -> bool {
     let count = |kind| column.kinds.get(&kind).map_or(0, |it| it.0);
     let is_long = column.length_max >= USUAL_DIM_MIN && column.other_length.is_none();
-    match suggests_vectors(&column.name) {
-        true => {
-            column.length_max > 1
-                && 2 * (count(Kind::Doubles) + count(Kind::Integers))
-                    > column.values() - count(Kind::Nan)
-        }
-        false => is_long && may_have_vectors(column),
+    if suggests_vectors(&column.name) {
+        column.length_max > 1
+            && 2 * (count(Kind::Doubles) + count(Kind::Integers))
+                > column.values() - count(Kind::Nan)
+    } else {
+        is_long && may_have_vectors(column)
     }
 }
 
@@ -58,9 +57,10 @@ fn may_have_vectors(column: &Column) -> bool {
 
 /// `VarChar`, unless a value is too long for it.
 pub(crate) fn text(column: &Column) -> DataType {
-    match column.bytes_max > MAX_VARCHAR_LENGTH as usize {
-        true => DataType::Text,
-        false => DataType::VarChar,
+    if column.bytes_max > MAX_VARCHAR_LENGTH as usize {
+        DataType::Text
+    } else {
+        DataType::VarChar
     }
 }
 
@@ -122,9 +122,10 @@ pub(crate) fn infer(
     }
     let mut kinds = column.kinds.keys().filter(|it| **it != Kind::Nan);
     // In a CSV file everything is text, but not everything is JSON.
-    let is_json = match column.is_untyped {
-        true => kinds.all(|it| it.is_nested()),
-        false => kinds.any(|it| it.is_nested()),
+    let is_json = if column.is_untyped {
+        kinds.all(|it| it.is_nested())
+    } else {
+        kinds.any(|it| it.is_nested())
     };
     let found = if is_json {
         DataType::Json
@@ -156,7 +157,8 @@ fn doubt(column: &Column, found: &DataType) -> Option<String> {
             "Column {name:?} stays a number. If {example} is a time, write it like 2024-01-31T12:00:00Z."
         ));
     }
-    let ((other, example), first) = (column.other_length.as_ref()?, column.length?);
+    let (other, example) = column.other_length.as_ref()?;
+    let first = column.length?;
     (found.element() == Some(&DataType::Double) && column.length_max >= USUAL_DIM_MIN).then(|| {
         format!(
             "Column {name:?} is an array and not a vector, because its first list has {first} numbers, and that in {} has {other}.",
@@ -205,9 +207,10 @@ fn why_general(column: &Column) -> Option<String> {
     };
     if let Some((_, (_, other))) = kinds().find(|it| it.0.family() != usual) {
         let is_marker = other.text.len() <= 8 && !other.text.contains(char::is_numeric);
-        let advice = match column.is_untyped && is_marker {
-            true => ". If that stands for no value, give it to --null",
-            false => "",
+        let advice = if column.is_untyped && is_marker {
+            ". If that stands for no value, give it to --null"
+        } else {
+            ""
         };
         return Some(format!("it has {usual}, but also {other}{advice}"));
     }

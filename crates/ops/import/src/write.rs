@@ -70,12 +70,10 @@ pub(crate) struct Writer<'a> {
 impl Writer<'_> {
     /// Writes all rows, and counts them in the report. `has_keys` says whether the files have the key.
     pub(crate) fn run(&self, has_keys: bool, report: &mut Report) -> anyhow::Result<()> {
-        let (
-            runtime,
-            Existing {
-                schema, properties, ..
-            },
-        ) = (Handle::current(), self.target);
+        let runtime = Handle::current();
+        let Existing {
+            schema, properties, ..
+        } = self.target;
         let mut leftovers = BTreeSet::new();
         let keys = runtime.block_on(self.choose_keys(has_keys, &mut leftovers))?;
         if keys == Keys::Server {
@@ -83,7 +81,8 @@ impl Writer<'_> {
                 "This user may not set {GIVEN_KEYS}, so the server has generated the keys. The same import stores these rows again if it is repeated after ten minutes."
             ));
         }
-        let (total, identity) = (self.files.rows(), self.identity());
+        let total = self.files.rows();
+        let identity = self.identity();
         let checkpoint =
             kv::get(properties, CHECKPOINT).inspect(|_| leftovers.extend([CHECKPOINT]));
         let checkpoint = checkpoint.and_then(|it| it.strip_prefix(&identity)?.parse().ok());
@@ -118,9 +117,10 @@ impl Writer<'_> {
                     if went_back || (next_checkpoint..total).contains(&done) {
                         next_checkpoint = done + total / CHECKPOINTS_MAX;
                         let value = format!("{identity}{done}");
-                        match runtime.block_on(alter(self.at, &[(CHECKPOINT, &value)], &[]))? {
-                            true => leftovers.extend([CHECKPOINT]),
-                            false => next_checkpoint = total,
+                        if runtime.block_on(alter(self.at, &[(CHECKPOINT, &value)], &[]))? {
+                            leftovers.extend([CHECKPOINT])
+                        } else {
+                            next_checkpoint = total;
                         }
                     }
                 }
@@ -227,7 +227,8 @@ other => other,
     }
 
     async fn insert(&self, group: &Group, piece: Piece, keys: Keys) -> anyhow::Result<()> {
-        let (first, rows) = (piece.first, piece.rows);
+        let first = piece.first;
+        let rows = piece.rows;
         let server = self.at.server.with_idempotency_key(match keys {
             Keys::Server => format!("import-{:x}-{first}", group.fingerprint),
             Keys::File | Keys::Derived => String::new(),

@@ -201,9 +201,10 @@ impl VaultOptions {
         if !self.auth_mount.split_terminator('/').all(is_simple_name) {
             return Err("auth_mount: it is not a path such as kubernetes".to_owned());
         }
-        match self.mount.split('/').all(is_simple_name) {
-            true => Ok(()),
-            false => Err("mount: it is not a path such as transit".to_owned()),
+        if self.mount.split('/').all(is_simple_name) {
+            Ok(())
+        } else {
+            Err("mount: it is not a path such as transit".to_owned())
         }
     }
 }

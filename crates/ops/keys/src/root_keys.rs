@@ -100,11 +100,12 @@ impl RootKeys {
             root_key: root_key.to_owned(),
             ciphertext: ciphertext.into(),
         };
-        match self.unwrap(keyring, &wrapping).await?.expose() == key.expose() {
-            true => Ok(wrapping),
-            false => Err(RootKeyError::Denied(format!(
+        if self.unwrap(keyring, &wrapping).await?.expose() == key.expose() {
+            Ok(wrapping)
+        } else {
+            Err(RootKeyError::Denied(format!(
                 "root key {root_key} does not decrypt what it has encrypted"
-            ))),
+            )))
         }
     }
 

@@ -17,11 +17,9 @@ impl KeyService {
     pub async fn follow(&self, catalog: &Arc<Catalog>) {
         let first = catalog.snapshot();
         self.tracker.track_databases(&first);
-        let (tracker, followed, mut known) = (
-            Arc::clone(&self.tracker),
-            Arc::clone(catalog),
-            Arc::clone(&first),
-        );
+        let tracker = Arc::clone(&self.tracker);
+        let followed = Arc::clone(catalog);
+        let mut known = Arc::clone(&first);
         let following = async move {
             while let Ok(next) = followed.wait_for_newer(known.revision()).await {
                 if !Arc::ptr_eq(next.keyrings(), known.keyrings()) {

@@ -46,7 +46,8 @@ impl Server {
         let catalog = Catalog::open(Arc::new(MemoryStore::new()), Timestamp(1))
             .await
             .unwrap();
-        let (keys, clock) = (Keys::default(), Arc::new(SystemClock::new()));
+        let keys = Keys::default();
+        let clock = Arc::new(SystemClock::new());
         let service = KeyService::attach(&options(dir), &keys, &catalog, clock, &Shutdown::new());
         service.unwrap().follow(&catalog).await;
         let created = catalog.create_database("shop", properties(root_keys), Timestamp(2));
@@ -96,7 +97,8 @@ async fn old_messages_survive_rotations_a_revocation_and_a_drop() {
 
 #[tokio::test]
 async fn an_offline_key_opens_a_backup_with_later_data_keys() {
-    let (here, there) = (key_dir(), key_dir());
+    let here = key_dir();
+    let there = key_dir();
     let server = Server::start(here.path(), "file/a,file/b").await;
     fs::remove_file(here.path().join("b")).unwrap();
     server.catalog.rotate_data_key("shop").await.unwrap();
@@ -153,7 +155,8 @@ async fn a_confirmed_denial_locks_at_once_and_an_outage_after_its_grace() {
         (160, &down, true),
         (161, &works, false),
     ] {
-        let (now, grace) = (Duration::from_secs(second), Duration::from_secs(60));
+        let now = Duration::from_secs(second);
+        let grace = Duration::from_secs(60);
         state.observe(Arc::clone(&keyring), result.clone(), now, grace);
         assert_eq!(state.is_locked(), is_locked, "at {second}");
     }

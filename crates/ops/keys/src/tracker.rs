@@ -138,7 +138,8 @@ impl Tracker {
     }
 
     async fn check(self: Arc<Self>, id: EntryId, mut keyring: Arc<Keyring>, entry: Arc<Entry>) {
-        let (mut owned_at, mut published) = (self.clock.monotonic(), None);
+        let mut owned_at = self.clock.monotonic();
+        let mut published = None;
         loop {
             let database;
             (keyring, database) = self.look_up(&id, &keyring);
@@ -156,7 +157,8 @@ impl Tracker {
             if self.look_up(&id, &keyring).0 != keyring {
                 continue;
             }
-            let (now, grace) = (self.clock.monotonic(), self.options.outage_grace);
+            let now = self.clock.monotonic();
+            let grace = self.options.outage_grace;
             let mut summary = None;
             entry.state.send_modify(|state| {
                 let before = (state.is_locked(), state.error.is_some());
@@ -194,7 +196,8 @@ impl Tracker {
         // Held to the end, so that an older set never replaces a newer one.
         let missing = self.missing.lock();
         let mut locked: BTreeSet<KeyringId> = missing.iter().map(|key| key.keyring).collect();
-        let (mut decided, mut failing) = (BTreeSet::new(), 0);
+        let mut decided = BTreeSet::new();
+        let mut failing = 0;
         for ((id, copy), entry) in &*self.entries.read() {
             let state = entry.state.borrow();
             if decided.contains(id) {

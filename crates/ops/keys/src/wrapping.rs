@@ -105,12 +105,13 @@ impl RootKeys {
         }
         let mut problems = Vec::from_iter(errors.iter().map(ToString::to_string));
         problems.sort();
-        match errors[..deciding]
+        if errors[..deciding]
             .iter()
             .any(|it| matches!(it, RootKeyError::Outage(_)))
         {
-            true => Err(RootKeyError::Outage(problems.join("; "))),
-            false => Err(RootKeyError::Denied(problems.join("; "))),
+            Err(RootKeyError::Outage(problems.join("; ")))
+        } else {
+            Err(RootKeyError::Denied(problems.join("; ")))
         }
     }
 
@@ -119,7 +120,8 @@ impl RootKeys {
         keyring: &Keyring,
         wrapping: &Wrapping,
     ) -> Result<Unwrapped, RootKeyError> {
-        let (own_key, name) = (self.unwrap(keyring.id, wrapping).await?, &wrapping.root_key);
+        let own_key = self.unwrap(keyring.id, wrapping).await?;
+        let name = &wrapping.root_key;
         Unwrapped::new(keyring, name, own_key).ok_or_else(|| {
             RootKeyError::Denied(format!("root key {name}: it has wrapped another keyring"))
         })

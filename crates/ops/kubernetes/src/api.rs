@@ -30,9 +30,10 @@ impl Api {
             .timeout(TIMEOUT);
         Ok(Self {
             client: client.build()?,
-            address: match host.contains(':') {
-                true => format!("[{host}]:{port}"),
-                false => format!("{host}:{port}"),
+            address: if host.contains(':') {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
             },
             namespace: read("namespace")?,
         })
@@ -66,7 +67,8 @@ impl Api {
     }
 
     fn url(&self, group: &str, path: &str) -> anyhow::Result<Url> {
-        let (address, namespace) = (&self.address, &self.namespace);
+        let address = &self.address;
+        let namespace = &self.namespace;
         Ok(format!("https://{address}/{group}/namespaces/{namespace}/{path}").parse()?)
     }
 

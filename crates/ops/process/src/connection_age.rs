@@ -32,7 +32,8 @@ pub(crate) async fn serve(
         let Ok(connection) = accepted else {
             continue;
         };
-        let (opened, go_away) = (Instant::now(), stop.child_token());
+        let opened = Instant::now();
+        let go_away = stop.child_token();
         let closing = Box::pin(go_away.clone().cancelled_owned());
         let aging = middleware::from_fn(move |request: Request, next: Next| {
             let is_due = opened.elapsed() >= age_max && reconnects(&request);

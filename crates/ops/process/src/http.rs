@@ -175,7 +175,8 @@ impl Endpoints {
 
     /// Sets the authenticator and the audit log that records logins. Only the first call counts.
     pub fn set_gate(&self, gate: &Arc<Gate>, audit: &AuditLog) {
-        let (gate, audit) = (Arc::clone(gate), audit.clone());
+        let gate = Arc::clone(gate);
+        let audit = audit.clone();
         self.api.entrance.get_or_init(|| Entrance { gate, audit });
     }
 

@@ -292,7 +292,9 @@ pub async fn open(
         },
     );
     let maintenance = shutdown.spawn({
-        let (config, store, shutdown) = (config.clone(), Arc::clone(&store), shutdown.clone());
+        let config = config.clone();
+        let store = Arc::clone(&store);
+        let shutdown = shutdown.clone();
         async move {
             if !is_confirmed {
                 tokio::select! {

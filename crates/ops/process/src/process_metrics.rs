@@ -22,7 +22,8 @@ const TICKS_PER_SECOND: u64 = 100;
 /// Adds a description to every metric.
 pub(crate) fn describe() {
     for (name, kind, meaning) in PAGE.lines().filter_map(row) {
-        let (key, meaning) = (KeyName::from(name), SharedString::from(plain(meaning)));
+        let key = KeyName::from(name);
+        let meaning = SharedString::from(plain(meaning));
         metrics::with_recorder(|recorder| match kind {
             "counter" => recorder.describe_counter(key, None, meaning),
             "gauge" => recorder.describe_gauge(key, None, meaning),
@@ -37,7 +38,8 @@ pub(crate) fn described(samples: &BTreeMap<String, String>) -> String {
         .lines()
         .filter_map(row)
         .filter_map(|(name, kind, meaning)| {
-            let (lines, help) = (samples.get(name)?, plain(meaning));
+            let lines = samples.get(name)?;
+            let help = plain(meaning);
             Some(format!(
                 "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}\n"
             ))
@@ -182,7 +184,8 @@ fn number(text: &str, name: &str) -> Option<u64> {
 fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut times = after_name.split_whitespace().skip(11);
-    let (own, kernel): (u64, u64) = (times.next()?.parse().ok()?, times.next()?.parse().ok()?);
+    let own: u64 = times.next()?.parse().ok()?;
+    let kernel: u64 = times.next()?.parse().ok()?;
     Some(own + kernel)
 }
 

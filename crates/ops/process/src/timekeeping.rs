@@ -101,7 +101,8 @@ pub async fn keep(
 
 /// Reports the offset between the machine's clock and the time of this process, if there is one.
 pub fn skew_warning(clock: &dyn Clock) -> Option<String> {
-    let (machine, own) = (clock.machine_ms(), clock.unix_ms());
+    let machine = clock.machine_ms();
+    let own = clock.unix_ms();
     let skew = Duration::from_millis(machine.abs_diff(own));
     let side = if machine > own { "ahead of" } else { "behind" };
     (skew > TOLERANCE).then(|| {
@@ -144,7 +145,8 @@ impl ClockMaintenance {
 
     async fn compare(&mut self) {
         self.count_suspension();
-        let (before, began) = (self.clock.unix_ms(), self.clock.monotonic());
+        let before = self.clock.unix_ms();
+        let began = self.clock.monotonic();
         let agrees = |reading: &Reading| {
             let is_near = |ms: u64| Duration::from_millis(ms.abs_diff(before)) <= TOLERANCE;
             is_near(reading.unix_ms) && is_near(reading.machine_ms)
@@ -156,9 +158,10 @@ impl ClockMaintenance {
                 let (readings, asked) = peers.ask(&self.clock).await;
                 self.clock.adjust(&peers.me, &readings, asked);
                 let agreeing = readings.iter().filter(|peer| agrees(&peer.reading)).count();
-                self.periods_to_skip = match own_agrees && agreeing == asked {
-                    true => PERIODS_IN_AGREEMENT - 1,
-                    false => 0,
+                self.periods_to_skip = if own_agrees && agreeing == asked {
+                    PERIODS_IN_AGREEMENT - 1
+                } else {
+                    0
                 };
             }
             None => self.clock.adjust("", &[], 0),
@@ -187,7 +190,8 @@ impl ClockMaintenance {
     }
 
     fn report(&mut self, reading: &Reading) {
-        let (machine, own) = (seconds(reading.machine_ms), seconds(reading.unix_ms));
+        let machine = seconds(reading.machine_ms);
+        let own = seconds(reading.unix_ms);
         gauge!("holdfast_clock_skew_seconds").set(machine - own);
         gauge!("holdfast_clock_time_seconds").set(own);
         let warning = skew_warning(&*self.clock);
@@ -216,7 +220,8 @@ impl ClockMaintenance {
         if is_current {
             return;
         }
-        let (boot, path) = (Boot::now(), self.path.clone());
+        let boot = Boot::now();
+        let path = self.path.clone();
         self.saved = Some((reading.clone(), now));
         let file = ClockFile { boot, reading };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || file.write(&path)).await {

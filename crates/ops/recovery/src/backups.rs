@@ -14,11 +14,12 @@ use holdfast_types::backup::{BackupName, BackupReport, BackupTask};
 pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
     match task {
         BackupTask::List { location, .. } | BackupTask::Verify(BackupName { location, .. }) => {
-            match location.is_empty() {
-                true => Err(
+            if location.is_empty() {
+                Err(
                     "backups in a server's own store are read by that server: give the location of a copy with --from, or make a server from the store with `holdfast bootstrap`",
-                ),
-                false => Ok(()),
+                )
+            } else {
+                Ok(())
             }
         }
         BackupTask::VerifyByRestore(_) => Err(

@@ -132,17 +132,20 @@ impl Metadata {
     pub fn maintain(&self, store: &Arc<Store>, clock: Arc<dyn Clock>, term: &Shutdown) {
         // The previous coordinator may have died between a change and its copy.
         self.mirrored.demand_copy();
-        let (mirrored, ends) = (self.mirrored.clone(), term.token());
+        let mirrored = self.mirrored.clone();
+        let ends = term.token();
         drop(term.spawn(async move {
             if let Err(error) = mirrored.copy_all().await {
                 warn_of_failed_copy(&error.into());
             }
             ends.run_until_cancelled(mirrored.run_upkeep()).await;
         }));
-        let (etcd, mirror) = (Arc::clone(&self.etcd), Mirror::new(Arc::clone(store)));
+        let etcd = Arc::clone(&self.etcd);
+        let mirror = Mirror::new(Arc::clone(store));
         drop(term.spawn(disks::keep_noted(Arc::clone(&etcd), mirror, term.clone())));
         if let Some(bucket) = self.bucket.clone() {
-            let (cluster, etcd) = (self.cluster, Arc::clone(&etcd));
+            let cluster = self.cluster;
+            let etcd = Arc::clone(&etcd);
             let recording =
                 last_change_in_bucket::keep_updated(bucket, cluster, etcd, term.clone());
             drop(term.spawn(recording));

@@ -78,7 +78,8 @@ async fn open_last_change(
     disk: &Identity,
     timeline: u64,
 ) -> anyhow::Result<LastChangeFile> {
-    let (dir, owner) = (config.data_dir.clone(), owner(disk.storage, timeline));
+    let dir = config.data_dir.clone();
+    let owner = owner(disk.storage, timeline);
     let opening = tokio::task::spawn_blocking(move || LastChangeFile::open(&dir, owner));
     opening
         .await?

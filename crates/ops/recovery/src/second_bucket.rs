@@ -74,7 +74,8 @@ struct CopierContext {
 #[async_trait]
 impl Server for CopierContext {
     async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
-        let (locations, location) = (Arc::clone(&self.locations), self.location.clone());
+        let locations = Arc::clone(&self.locations);
+        let location = self.location.clone();
         // A folder may be on a network file system that hangs.
         let opened = tokio::task::spawn_blocking(move || locations.for_backups(&location)).await;
         opened.map_err(|stopped| Failure::internal(stopped.to_string()))?

@@ -117,7 +117,8 @@ async fn check_owner(config: &Config, data: &DataDir, problem: &str) -> anyhow::
 
 /// Records for [`check_owner`] which cluster the objects belong to.
 fn note_cluster(data: &DataDir, cluster: ClusterId) {
-    let (path, id) = (data.cluster(), cluster.to_string());
+    let path = data.cluster();
+    let id = cluster.to_string();
     let write = || -> std::io::Result<()> {
         if !std::fs::read_to_string(&path).is_ok_and(|known| known.trim() == id) {
             std::fs::write(&path, &id)?;
@@ -212,7 +213,8 @@ pub(crate) async fn write(
     recovered: &Recovered,
     is_new: bool,
 ) -> anyhow::Result<Summary> {
-    let (path, file) = (data.meta(), data.meta().with_extension("redb.unfinished"));
+    let path = data.meta();
+    let file = data.meta().with_extension("redb.unfinished");
     remove(&file)?;
     let meta = RedbStore::open(&file).await?;
     bootstrap::write(&meta, recovered.keys.iter().cloned()).await?;
@@ -243,7 +245,8 @@ async fn write_channels(
     recovered: &Recovered,
     meta: &dyn MetaStore,
 ) -> anyhow::Result<BTreeMap<ChannelId, LogRemains>> {
-    let (root, options) = (data.wal(), config.wal.clone());
+    let root = data.wal();
+    let options = config.wal.clone();
     let opened = tokio::task::spawn_blocking(move || LocalWal::open(root, options));
     let wal = opened.await??;
     let now = Timestamp::from_unix_ms(SystemClock::new().unix_ms());
@@ -296,10 +299,11 @@ async fn open_log(
         remains.last
     );
     let archived = archive.list().await?.last();
-    let shared = match config.stream_node.archive {
+    let shared = if config.stream_node.archive {
         // Records that the log lacks are appended when the channel is opened.
-        true => archived,
-        false => archived.min(remains.last),
+        archived
+    } else {
+        archived.min(remains.last)
     };
     recovered.continue_archive(&archive, shared).await?;
     // A log that was never opened is a new, empty one: the original is lost.
@@ -332,7 +336,8 @@ mod tests {
     #[tokio::test]
     async fn lost_metadata_are_bootstrapped_only_from_objects_of_the_same_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, objects) = (dir.path().join("data"), dir.path().join("objects"));
+        let root = dir.path().join("data");
+        let objects = dir.path().join("objects");
         std::fs::create_dir_all(root.join("wal/channel-0")).unwrap();
         let data = DataDir::lock(&root).unwrap();
         let mut config = Config {

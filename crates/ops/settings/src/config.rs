@@ -324,7 +324,8 @@ impl Config {
         if opened.is_some() || !self.store.kind.is_bucket() {
             return Ok(opened);
         }
-        let (bucket, options) = (self.store.bucket()?, self.log_objects.clone());
+        let bucket = self.store.bucket()?;
+        let options = self.log_objects.clone();
         Ok(Some(LogStore::new(bucket, cluster, options)))
     }
 

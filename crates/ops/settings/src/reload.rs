@@ -20,7 +20,8 @@ impl Config {
     /// # Errors
     /// A path is not UTF-8.
     pub fn reload(&mut self, new: &Self) -> anyhow::Result<Reloaded> {
-        let (before, wanted) = (serde_json::to_value(&*self)?, serde_json::to_value(new)?);
+        let before = serde_json::to_value(&*self)?;
+        let wanted = serde_json::to_value(new)?;
         macro_rules! take {
             ($($($key:ident).+,)*) => { $(self.$($key).+.set(new.$($key).+.get());)* };
         }

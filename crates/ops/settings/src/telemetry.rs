@@ -94,7 +94,8 @@ impl Trace {
     /// # Errors
     /// The filter or the endpoint is invalid.
     pub fn init(&self, log: &Log, node: &str) -> anyhow::Result<(LogFilter, Option<Traces>)> {
-        let (format, filter) = (log.format.into(), &log.filter);
+        let format = log.format.into();
+        let filter = &log.filter;
         if self.endpoint.is_empty() {
             let filter = telemetry::init(format, filter).context("log.filter")?;
             return Ok((filter, None));

@@ -118,7 +118,8 @@ impl DataDir {
             for entry in entries {
                 let entry = entry.with_context(|| format!("cannot read {}", path.display()))?;
                 if entry.path().is_dir() {
-                    let (meta, path) = (meta.display(), path.display());
+                    let meta = meta.display();
+                    let path = path.display();
                     return Ok(Some(format!("{meta} {problem}, but {path} holds data")));
                 }
             }
@@ -184,9 +185,10 @@ fn close_new_files(lock: &File) -> io::Result<Mode> {
     let is_closed = lock.metadata()?.permissions().mode() & OTHERS == 0;
     // The umask can be read only by setting it.
     let before = umask(Mode::RWXO);
-    umask(match is_closed {
-        true => before | Mode::RWXO,
-        false => before,
+    umask(if is_closed {
+        before | Mode::RWXO
+    } else {
+        before
     });
     Ok(before)
 }

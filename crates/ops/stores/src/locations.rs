@@ -231,9 +231,10 @@ impl Locations {
             ));
         }
         let folder = Path::new(location);
-        Ok(match folder.is_absolute() {
-            true => Place::Folder(folder),
-            false => Place::Named(location),
+        Ok(if folder.is_absolute() {
+            Place::Folder(folder)
+        } else {
+            Place::Named(location)
         })
     }
 }
@@ -299,9 +300,12 @@ impl StorageClass for BucketClass {
         bytes: u64,
     ) -> BoxFuture<'s, Result<bool, Failure>> {
         let moving = self.0.move_object(path.as_ref(), bytes);
-        let failure = |error: holdfast_storage_s3::BucketError| match error.is_transient() {
-            true => Failure::new(Code::Unavailable, error.to_string()),
-            false => Failure::invalid(error.to_string()),
+        let failure = |error: holdfast_storage_s3::BucketError| {
+            if error.is_transient() {
+                Failure::new(Code::Unavailable, error.to_string())
+            } else {
+                Failure::invalid(error.to_string())
+            }
         };
         moving.map(move |moved| moved.map_err(failure)).boxed()
     }

@@ -235,9 +235,10 @@ impl StoreConfig {
     /// # Errors
     /// The store is unreachable or unusable.
     pub async fn connect(&self, folder: &Path, cache: PathBuf) -> anyhow::Result<Store> {
-        let path = match self.path.as_os_str().is_empty() {
-            true => folder.to_owned(),
-            false => self.path.clone(),
+        let path = if self.path.as_os_str().is_empty() {
+            folder.to_owned()
+        } else {
+            self.path.clone()
         };
         match self.bucket_options() {
             None => Ok(
@@ -547,8 +548,10 @@ mod tests {
             };
             async move { config.open(folder, cache, claimant).await }
         };
-        let (ours, theirs) = (ClusterId([7; 16]), ClusterId([0xab; 16]));
-        let (meta, other) = (MemoryStore::new(), MemoryStore::new());
+        let ours = ClusterId([7; 16]);
+        let theirs = ClusterId([0xab; 16]);
+        let meta = MemoryStore::new();
+        let other = MemoryStore::new();
         open(config.clone(), &meta, ours).await.unwrap();
         open(config.clone(), &meta, ours).await.unwrap();
         let error = open(config, &other, theirs).await.unwrap_err().to_string();

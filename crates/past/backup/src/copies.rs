@@ -87,7 +87,8 @@ impl Location {
         let Some(stored) = self.get(&document(&found.folder)).await? else {
             return Ok(());
         };
-        let (mut parts, backup) = (vec![stored], self.read_found(found).await?);
+        let mut parts = vec![stored];
+        let backup = self.read_found(found).await?;
         for (content, _) in Vec::from_iter(backup.manifests()) {
             parts.push(self.read_object(content).await?);
         }
@@ -105,10 +106,8 @@ fn encode(parts: &[Bytes]) -> Bytes {
 }
 
 fn decode(bytes: &Bytes) -> Option<Vec<Bytes>> {
-    let (mut rest, mut parts) = (
-        envelope::open(MAGIC, FORMAT_VERSION, bytes).ok()?,
-        Vec::new(),
-    );
+    let mut rest = envelope::open(MAGIC, FORMAT_VERSION, bytes).ok()?;
+    let mut parts = Vec::new();
     while rest.has_remaining() {
         let size = usize::try_from(rest.try_get_u64_le().ok()?).ok();
         parts.push(rest.copy_to_bytes(size.filter(|size| *size <= rest.remaining())?));

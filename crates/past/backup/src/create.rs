@@ -174,9 +174,10 @@ impl Location {
         let keyrings = keyrings_of(&objects, store)?;
         let mut needed: Vec<Content> = manifests.iter().map(|(content, _)| *content).collect();
         needed.extend(objects.keys().filter(|_| self.kept_in.is_none()));
-        let present = match backup.is_full {
-            true => Contents::default(),
-            false => self.readable_contents(&needed).await?,
+        let present = if backup.is_full {
+            Contents::default()
+        } else {
+            self.readable_contents(&needed).await?
         };
         let writer = &ObjectWriter::new(self, state.ts);
         self.copy_objects(objects, store, &present, writer, progress)
@@ -210,7 +211,8 @@ impl Location {
     }
 
     pub(crate) async fn publish(&self, backup: &Begun, made: &Backup) -> Result<(), Failure> {
-        let (name, path) = (&backup.name, document(&backup.folder));
+        let name = &backup.name;
+        let path = document(&backup.folder);
         self.check_begun(backup).await?;
         let encoded = made.encode();
         match self.create(&path, encoded.clone()).await {

@@ -130,7 +130,8 @@ impl Location {
     }
 
     async fn delete_unused(&self, progress: &Progress) -> Result<Deleted, Failure> {
-        let (mut needed, mut done) = (Needed::default(), Deleted::default());
+        let mut needed = Needed::default();
+        let mut done = Deleted::default();
         loop {
             let until = Instant::now() + ROUND_MAX;
             let announcement = deletion(&uuid::Uuid::new_v4().simple().to_string());

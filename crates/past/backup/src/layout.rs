@@ -63,9 +63,10 @@ pub(crate) fn folder_of_attempt(name: &str, attempt: &str) -> String {
 
 /// The name of the backup that a folder belongs to, if it belongs to one.
 pub(crate) fn name_of_folder(folder: &str, has_attempts: bool) -> Option<&str> {
-    let name = match has_attempts {
-        true => folder.split_once(ATTEMPT)?.0,
-        false => folder,
+    let name = if has_attempts {
+        folder.split_once(ATTEMPT)?.0
+    } else {
+        folder
     };
     check_name(name).is_ok().then_some(name)
 }

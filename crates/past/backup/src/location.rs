@@ -201,9 +201,12 @@ impl Location {
             let gone = format!("backup {name} in {} was deleted meanwhile", self.name);
             Failure::invalid(gone)
         })?;
-        let read = Backup::decode(&bytes).and_then(|read| match read.name == *name {
-            true => Ok(read),
-            false => Err(format!("it is that of backup {}", read.name)),
+        let read = Backup::decode(&bytes).and_then(|read| {
+            if read.name == *name {
+                Ok(read)
+            } else {
+                Err(format!("it is that of backup {}", read.name))
+            }
         });
         read.map_err(|problem| {
             let failure = Failure::from(StorageError::damaged(&path, problem));
@@ -332,7 +335,8 @@ impl Location {
     }
 
     async fn unmarked(&self) -> Result<Unmarked, Failure> {
-        let (mut files, mut found) = (self.objects.list(None), Unmarked::Nothing);
+        let mut files = self.objects.list(None);
+        let mut found = Unmarked::Nothing;
         let other = loop {
             let file = match files.next().await {
                 // A folder exists only while it has files.

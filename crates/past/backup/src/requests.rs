@@ -18,7 +18,8 @@ impl Location {
     /// `Conflict` if it exists.
     pub(crate) async fn create(&self, path: &Path, bytes: Bytes) -> Result<(), Failure> {
         let put = |mode| {
-            let (options, payload) = (PutOptions::from(mode), bytes.clone().into());
+            let options = PutOptions::from(mode);
+            let payload = bytes.clone().into();
             self.objects.put_opts(path, payload, options)
         };
         let done = match put(PutMode::Create).await {

@@ -123,7 +123,8 @@ impl Location {
     }
 
     fn whole_name(&self, backup: &Backup, collection: &BackedUpCollection) -> String {
-        let (backup, name) = (&backup.name, &collection.meta.name);
+        let backup = &backup.name;
+        let name = &collection.meta.name;
         format!("backup {backup} in {}, collection {name}", self.name())
     }
 
@@ -169,9 +170,10 @@ impl Location {
             manifests: &manifests,
             ts: backup.ts,
             next_id: backup.next_id,
-            files: match self.kept_in.is_some() {
-                true => Files::Shared,
-                false => Files::Copied(self, progress),
+            files: if self.kept_in.is_some() {
+                Files::Shared
+            } else {
+                Files::Copied(self, progress)
             },
         };
         target.restore(source, placement).await.map_err(within)
@@ -242,9 +244,10 @@ impl RestoreTarget {
         let meta = source.meta;
         // A generated key that already exists in the collection would overwrite its row.
         let generates_keys = meta.moment.is_none() && meta.schema.fields.iter().any(|f| f.auto_id);
-        let floor = match generates_keys {
-            true => band_above_keys(meta.id, source.next_id),
-            false => 0,
+        let floor = if generates_keys {
+            band_above_keys(meta.id, source.next_id)
+        } else {
+            0
         };
         let (channel, _) = placement.shards.first().copied().unwrap_or_default();
         let id = self.catalog.begin_restore(channel, floor).await?;
@@ -265,7 +268,8 @@ impl RestoreTarget {
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
         if placement.shards.len() != meta.shards.len() {
-            let (got, wanted) = (placement.shards.len(), meta.shards.len());
+            let got = placement.shards.len();
+            let wanted = meta.shards.len();
             return Err(Failure::internal(format!(
                 "{got} channels for {wanted} shards"
             )));
@@ -367,11 +371,9 @@ impl RestoreTarget {
         }
         let wanted = wanted.ok_or_else(|| Failure::invalid(format!(
 "its rows are encrypted, and database {database} is not: choose another database, or run `holdfast keys encrypt {database}` first")))?;
-        let (key, unlimited, attempt) = (
-            store.keys().key(wanted).await?,
-            Progress::new(None),
-            Uncommitted::new(store),
-        );
+        let key = store.keys().key(wanted).await?;
+        let unlimited = Progress::new(None);
+        let attempt = Uncommitted::new(store);
         let (from, progress) = match files {
             Files::Shared => (None, &unlimited),
             Files::Copied(location, progress) => (Some(location), progress),

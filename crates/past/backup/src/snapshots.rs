@@ -112,7 +112,8 @@ impl SnapshotBackups {
     /// # Errors
     /// As [`Self::read`] and [`Self::write`].
     pub async fn salvage(&self, snapshot: &CollectionSnapshot) -> Result<Option<String>, Failure> {
-        let (names, name) = (self.names().await?, salvaged_name(snapshot));
+        let names = self.names().await?;
+        let name = salvaged_name(snapshot);
         if names.contains(&name) {
             return Ok(Some(name));
         }
@@ -126,9 +127,10 @@ impl SnapshotBackups {
     }
 
     async fn names(&self) -> Result<Vec<String>, Failure> {
-        Ok(match self.location.is_for_backups().await? {
-            true => self.location.names().await?.0,
-            false => Vec::new(),
+        Ok(if self.location.is_for_backups().await? {
+            self.location.names().await?.0
+        } else {
+            Vec::new()
         })
     }
 }

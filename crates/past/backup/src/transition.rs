@@ -64,11 +64,13 @@ impl Location {
             }
         }
         let newest = backups.iter().map(|backup| backup.ts).max();
-        let (mut old, mut recent) = (Needed::default(), Needed::default());
+        let mut old = Needed::default();
+        let mut recent = Needed::default();
         for backup in &backups {
-            let needed = match backup.ts.unix_ms() < before_ms && Some(backup.ts) != newest {
-                true => &mut old,
-                false => &mut recent,
+            let needed = if backup.ts.unix_ms() < before_ms && Some(backup.ts) != newest {
+                &mut old
+            } else {
+                &mut recent
             };
             self.mark_needed(backup, needed).await?;
         }

@@ -37,7 +37,8 @@ pub struct Decoder {
 impl Decoder {
     /// For a reader that serves all collections of a channel. A key that takes long counts as locked.
     pub async fn for_all(keys: &Keys, entries: &[WalEntry]) -> Self {
-        let (mut decoder, mut deadline) = (Self::default(), None);
+        let mut decoder = Self::default();
+        let mut deadline = None;
         for entry in entries {
             let Ok(Some(record)) = EncryptedRecord::parse(&entry.payload) else {
                 continue;

@@ -87,7 +87,8 @@ impl Reader {
     /// # Errors
     /// As [`Self::into_stream`]. All records before the one that fails come first.
     pub async fn next_batch(&mut self) -> Result<Option<Vec<WalEntry>>, Failure> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES {
             let entry = match self.read().boxed().await {
                 Ok(Some(entry)) => entry,
@@ -155,7 +156,8 @@ impl Reader {
         if matches!(error, WalError::BeyondEnd { .. }) || (is_outage && self.last.is_none()) {
             return Err(error.into());
         }
-        let (channel, first) = (self.channel, self.next);
+        let channel = self.channel;
+        let first = self.next;
         let mut batches = self.archive.clone().await?.read(first);
         match (batches.next().await, error) {
             (Some(Ok(batch)), _) => {

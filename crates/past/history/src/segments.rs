@@ -78,10 +78,13 @@ impl SegmentWriter<'_> {
         }
         let groups = segments.chunk_by(|a, b| mixes && version(a) == version(b));
         let groups: Vec<_> = groups.map(<[_]>::to_vec).collect();
-        let (mut stored, rows, size) = (StoredSegments::default(), self.rows, self.size);
+        let mut stored = StoredSegments::default();
+        let rows = self.rows;
+        let size = self.size;
         for group in groups {
             let first = S::borrow(&group[0]);
-            let (mut source, partition) = (Some(first.id()), first.partition());
+            let mut source = Some(first.id());
+            let partition = first.partition();
             let plan = self.pool.run(move || {
                 let growing: Vec<_> = group.iter().map(|it| S::borrow(it)).collect();
                 SealPlan::new(&growing, rows, size, &Cancel::new())

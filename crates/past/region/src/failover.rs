@@ -59,7 +59,8 @@ impl Region {
             let value = witness.read(&topology, group).await?.value;
             term = term.max(value.map_or(0, |it| it.term));
         }
-        let (region, old) = (self.clone(), before.clone());
+        let region = self.clone();
+        let old = before.clone();
         // In a task of its own, so that it is finished if the caller leaves.
         let taking = tokio::spawn(async move { region.take_over(&old, term + 1).await });
         let after = taking
@@ -112,9 +113,10 @@ impl Region {
                 }
             }
             let followed = self.followed(&held.name).await?.unwrap_or_default();
-            fork.revision = match followed.term == held.term {
-                true => followed.revision,
-                false => UNKNOWN_REVISION,
+            fork.revision = if followed.term == held.term {
+                followed.revision
+            } else {
+                UNKNOWN_REVISION
             };
             // The old primary may have been lost in the middle of a first move.
             for group in &self.topology()?.groups {

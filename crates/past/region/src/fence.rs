@@ -132,7 +132,8 @@ impl Fence {
                 Box::pin(self.store_if_superseded(catalog, &name)).await?;
             }
         }
-        let (fence, catalog) = (Arc::clone(self), Arc::clone(catalog));
+        let fence = Arc::clone(self);
+        let catalog = Arc::clone(catalog);
         let renewing = async move {
             let fence = &*fence;
             let keeping = for_each(&catalog, group_names, |name| {
@@ -271,7 +272,8 @@ fn merged(ours: &Topology, theirs: &Topology, policy: Policy) -> Result<Topology
     }
     // The primary of the first group decides which sites there are. Others would bring back one that
     // it has removed.
-    let (me, first) = (ours.me, next.groups[0].primary);
+    let me = ours.me;
+    let first = next.groups[0].primary;
     let list = if first == theirs.me { theirs } else { ours };
     let primaries: Vec<_> = next.groups.iter().map(|group| group.primary).collect();
     next.sites.retain(|site| {

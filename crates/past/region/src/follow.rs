@@ -130,7 +130,8 @@ impl Follower {
     }
 
     async fn run(self: Arc<Self>) -> Infallible {
-        let (group, primary) = (&self.copier.group, &self.copier.address);
+        let group = &self.copier.group;
+        let primary = &self.copier.address;
         tracing::info!(group, primary, term = self.term, "following the primary");
         tokio::select! {
             never = Box::pin(self.keep_receiving()) => never,
@@ -167,7 +168,8 @@ impl Follower {
     }
 
     async fn keep_receiving(self: &Arc<Self>) -> Infallible {
-        let (group, mut backoff) = (&self.copier.group, Backoff::new(PAUSE_MIN, PAUSE_MAX));
+        let group = &self.copier.group;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let Err(mut failure) = self.receive().await;
             if failure.code == Code::SnapshotTooOld {
@@ -213,12 +215,13 @@ impl Follower {
             if meta.is_some_and(|meta| snapshot.is_home_of(meta)) {
                 continue;
             }
-            match clock.unix_ms().saturating_sub(note.renewed_ms) > NOTE_MS_MAX {
-                true => catalog.unprotect(&note).await?,
-                false => reads.push(pb::ProtectedRead {
+            if clock.unix_ms().saturating_sub(note.renewed_ms) > NOTE_MS_MAX {
+                catalog.unprotect(&note).await?
+            } else {
+                reads.push(pb::ProtectedRead {
                     collection: note.collection.0,
                     ts: note.ts.0,
-                }),
+                })
             }
         }
         if !reads.is_empty() {

@@ -111,7 +111,8 @@ impl Followed {
 
     /// Tells the primary of a term what this site has. Revisions of another term mean nothing to it.
     pub(crate) fn request(&self, term: u64, after: Vec<ReplicatedEnd>) -> FollowRequest {
-        let (is_of_term, (timeline, revision)) = (self.term == term, self.watermark);
+        let is_of_term = self.term == term;
+        let (timeline, revision) = self.watermark;
         FollowRequest {
             after,
             revision: if is_of_term { self.revision } else { 0 },

@@ -41,12 +41,14 @@ impl Sites for Region {
     }
 
     async fn promote(&self, group: &str, is_forced: bool) -> Result<(), Failure> {
-        let (region, group) = (self.clone(), group.to_owned());
+        let region = self.clone();
+        let group = group.to_owned();
         // A change of roles must not stop halfway because its caller has gone.
         let changing = tokio::spawn(async move {
-            match is_forced {
-                true => region.failover(&group, true, true).await.map(drop),
-                false => region.switchover(&group).await.map(drop),
+            if is_forced {
+                region.failover(&group, true, true).await.map(drop)
+            } else {
+                region.switchover(&group).await.map(drop)
             }
         });
         let ended = changing.await;

@@ -118,7 +118,8 @@ impl Region {
     /// The database can't have a group, or this site can't add one.
     pub async fn add_group(&self, new: NewGroup) -> Result<(), Failure> {
         let database = database_from_bytes(&new.database).map_err(Failure::invalid)?;
-        let (topology, home) = (self.topology()?, SiteId(new.home));
+        let topology = self.topology()?;
+        let home = SiteId(new.home);
         topology.check_writable(&topology.groups[0])?;
         if topology.site(home).is_none() {
             return Err(Failure::invalid("home: there is no such site"));

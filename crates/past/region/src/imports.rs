@@ -42,7 +42,8 @@ impl Note {
             .iter()
             .copied()
             .map(u64::from_le_bytes);
-        let (rows, mut ends) = (numbers.next().unwrap_or(0), Ends::new());
+        let rows = numbers.next().unwrap_or(0);
+        let mut ends = Ends::new();
         while let Some((channel, lsn)) = numbers.next().zip(numbers.next()) {
             ends.insert(
                 ChannelId(u32::try_from(channel).unwrap_or(u32::MAX)),

@@ -48,9 +48,10 @@ impl Region {
             is_synchronous: false,
             automatic_failover: false,
             partner: String::new(),
-            last_partner: match ours.primary == topology.me {
-                true => None,
-                false => self.last_partner(&ours).await?,
+            last_partner: if ours.primary == topology.me {
+                None
+            } else {
+                self.last_partner(&ours).await?
             },
             state: "unknown".to_owned(),
             problem: String::new(),
@@ -99,9 +100,10 @@ impl Region {
             }
             Pairing::Paired => "",
         };
-        protection.problem = match unhealthy.is_empty() {
-            true => witness_problem.unwrap_or_else(|| problem.to_owned()),
-            false => format!("the primary is unhealthy: {unhealthy}"),
+        protection.problem = if unhealthy.is_empty() {
+            witness_problem.unwrap_or_else(|| problem.to_owned())
+        } else {
+            format!("the primary is unhealthy: {unhealthy}")
         };
         Ok(protection)
     }

@@ -68,10 +68,8 @@ impl Region {
         channel: ChannelId,
         from: Lsn,
     ) -> Result<BoxStream<'static, Result<WalEntry, Failure>>, Failure> {
-        let (timeline, store) = (
-            self.fence.started()?.archive_timeline,
-            Arc::clone(&self.store),
-        );
+        let timeline = self.fence.started()?.archive_timeline;
+        let store = Arc::clone(&self.store);
         let only = only.map(<[_]>::to_vec);
         let reader = Reader::new(&self.wal, channel, from, async move {
             let archive = Archive::new(store, timeline, channel);

@@ -88,7 +88,8 @@ impl Region {
         range: &RangeInclusive<Lsn>,
     ) -> Option<Vec<ArchivedRecord>> {
         let mut entries = self.wal.tail(channel, *range.start()).await.ok()?;
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for _ in range.start().0..=range.end().0 {
             match timeout(SILENCE_MAX, entries.next()).await {
                 Ok(Some(Ok(entry))) if !entry.is_lost() && bytes < RECORDS_BYTES => {
@@ -171,7 +172,8 @@ impl Replicas for Region {
             .topology()
             .ok()
             .filter(|it| is_in_step(it, it.group_of(channel)))?;
-        let (first, last) = (range.start().0, range.end().0);
+        let first = range.start().0;
+        let last = range.end().0;
         for (site, mut client) in self.other_sites() {
             let request = pb::ReadArchiveRequest {
                 topology: topology.to_bytes(),

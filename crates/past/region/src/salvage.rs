@@ -175,12 +175,14 @@ impl Region {
         let mut applied = Vec::new();
         for Found { summary, .. } in found {
             let (topology, group) = known_group(&self.catalog, &summary.group)?;
-            let (missing, id) = (missing_records(&summary), summary.id);
+            let missing = missing_records(&summary);
+            let id = summary.id;
             let mut collections = if group.primary == topology.me {
                 Box::pin(self.apply_here(&id, Conflicts::of(request))).await?
             } else {
                 let peer = self.fence.peer(&topology, group.primary)?;
-                let (mut client, id) = (peer.client(), id.clone());
+                let mut client = peer.client();
+                let id = id.clone();
                 let asking = client.apply_salvage(ApplySalvageRequest { id, ..*request });
                 peer.answer(APPLY_MAX, asking).await?.collections
             };
@@ -311,7 +313,8 @@ impl Region {
 
     /// The summaries in the store of this site, and what it has applied.
     pub(crate) async fn own_salvages(&self) -> Result<ListSalvagesReply, Failure> {
-        let (salvages, mut summaries) = (Salvages(&self.store), Vec::new());
+        let salvages = Salvages(&self.store);
+        let mut summaries = Vec::new();
         for id in salvages.ids().await? {
             summaries.push(salvages.get(&id, None).await?);
         }
@@ -325,9 +328,10 @@ impl Region {
     /// The salvages of this site, if this is the id of one.
     async fn own(&self, id: &str) -> Result<Salvages<'_>, Failure> {
         let salvages = Salvages(&self.store);
-        match salvages.ids().await?.iter().any(|known| known == id) {
-            true => Ok(salvages),
-            false => Err(no_salvage(id)),
+        if salvages.ids().await?.iter().any(|known| known == id) {
+            Ok(salvages)
+        } else {
+            Err(no_salvage(id))
         }
     }
 

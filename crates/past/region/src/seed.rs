@@ -165,7 +165,8 @@ impl Seeder<'_> {
             // After the first term it may name a site that is no longer the primary.
             let is_new = now.sites.iter().all(|site| site.address != *standby_of);
             let has_moved = is_new && now.groups[0].term == 1;
-            let (me, primary) = (now.me, now.groups[0].primary);
+            let me = now.me;
+            let primary = now.groups[0].primary;
             for site in &mut now.sites {
                 if site.id == me && !address.is_empty() {
                     site.address.clone_from(address);
@@ -324,6 +325,7 @@ impl Seeder<'_> {
 
 /// Says how far the copy is.
 fn copying(copier: &Copier, missing_bytes: u64) -> String {
-    let (address, megabytes) = (&copier.address, missing_bytes.div_ceil(1_000_000));
+    let address = &copier.address;
+    let megabytes = missing_bytes.div_ceil(1_000_000);
     format!("copying files from {address}, at least {megabytes} MB more")
 }

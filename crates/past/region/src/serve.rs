@@ -97,9 +97,10 @@ impl Region {
             .wait_for_topology(|now| now.is_some_and(is_primary));
         drop(tokio::time::timeout(PROMOTION_MAX, promoted).await);
         let topology = self.topology()?;
-        match is_primary(&topology) {
-            true => Ok(topology),
-            false => Err(not_primary(group, term)),
+        if is_primary(&topology) {
+            Ok(topology)
+        } else {
+            Err(not_primary(group, term))
         }
     }
 
@@ -200,7 +201,8 @@ impl Replication for Region {
         let path = path.map_err(|error| status_of(&Failure::invalid(format!("path: {error}"))))?;
         let store = Arc::clone(&self.store);
         let read = move |start: u64| {
-            let (store, path) = (Arc::clone(&store), path.clone());
+            let store = Arc::clone(&store);
+            let path = path.clone();
             async move {
                 let end = start.saturating_add(PART_BYTES).min(size);
                 let failure = match store.read_part(&path, start..end).await {

@@ -129,7 +129,8 @@ impl Region {
     }
 
     async fn key_problems(&self) -> Vec<String> {
-        let (snapshot, mut problems) = (self.catalog.snapshot(), Vec::new());
+        let snapshot = self.catalog.snapshot();
+        let mut problems = Vec::new();
         for database in snapshot.databases() {
             let health = self.catalog.keyring_health(database.id).await;
             let problem = health.and_then(|it| it.problem);
@@ -228,7 +229,8 @@ impl Region {
 
     /// The parts of the past that have not arrived, in words.
     pub(crate) fn missing_past(&self, followed: &Followed) -> Vec<String> {
-        let (mut missing, missed) = (Vec::new(), followed.missed_history);
+        let mut missing = Vec::new();
+        let missed = followed.missed_history;
         if followed.lacks_window {
             missing.push("files or records of the recovery window".to_owned());
         }

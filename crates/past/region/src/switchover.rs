@@ -100,9 +100,10 @@ impl Region {
         })?;
         self.heard(&Topology::from_bytes(&reply.topology)?).await?;
         let (after, now) = known_group(&self.catalog, group)?;
-        match after.is_home(&now) {
-            true => Ok(RoleChange::new(&after, before, now.term)),
-            false => Err(not_following(&now)),
+        if after.is_home(&now) {
+            Ok(RoleChange::new(&after, before, now.term))
+        } else {
+            Err(not_following(&now))
         }
     }
 
@@ -141,7 +142,8 @@ impl Region {
         if !gives_lease(standby, group.term, topology.me) {
             return Err(not_following(standby));
         }
-        let (region, peer) = (self.clone(), self.fence.peer(&topology, theirs.me)?);
+        let region = self.clone();
+        let peer = self.fence.peer(&topology, theirs.me)?;
         // In a task of its own, so that writes do not stay held if the caller leaves.
         let handing = tokio::spawn(async move {
             let mut group = group;

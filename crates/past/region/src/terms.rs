@@ -130,7 +130,8 @@ pub(crate) async fn for_each<'r, K: Clone + Ord + Send + Sync>(
     keys: fn(&Topology) -> Vec<K>,
     run: impl Fn(K) -> BoxFuture<'r, ()> + Send,
 ) {
-    let (mut started, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut started = BTreeSet::new();
+    let mut running = FuturesUnordered::new();
     loop {
         let known = catalog.snapshot().topology().map(|it| keys(it));
         for key in known.unwrap_or_default() {

@@ -29,12 +29,14 @@ pub(crate) fn sent_level(number: u32) -> u32 {
 impl Region {
     /// Refuses a standby site that would misread what this one writes.
     pub(crate) fn check_level(&self, theirs: u32, remedy: &str) -> Result<(), Failure> {
-        let (ours, theirs) = (self.catalog.snapshot().format_level(), sent_level(theirs));
-        match theirs >= ours.number() {
-            true => Ok(()),
-            false => Err(Failure::invalid(format!(
+        let ours = self.catalog.snapshot().format_level();
+        let theirs = sent_level(theirs);
+        if theirs >= ours.number() {
+            Ok(())
+        } else {
+            Err(Failure::invalid(format!(
                 "the primary writes format level {ours}, and the standby is at level {theirs}: {remedy}"
-            ))),
+            )))
         }
     }
 
@@ -46,7 +48,8 @@ impl Region {
         let Some(topology) = self.catalog.snapshot().topology().cloned() else {
             return Ok(Vec::new());
         };
-        let (newest, mut waiting) = (FormatLevel::NEWEST.number(), Vec::new());
+        let newest = FormatLevel::NEWEST.number();
+        let mut waiting = Vec::new();
         for site in topology.sites.iter().filter(|it| it.id != topology.me) {
             let status = self.ask_upgrade(site, Call::Status).await?;
             if status.newest_level < newest || status.processes.iter().any(|it| it.level < newest) {

@@ -371,7 +371,8 @@ fn unequal<K: Clone + Ord>(
 }
 
 fn how([first, second]: [&dyn Site; 2], hashes: [Option<u64>; 2]) -> String {
-    let (first, second) = (first.name(), second.name());
+    let first = first.name();
+    let second = second.name();
     match hashes {
         [None, _] => format!("is at {second}, but not at {first}"),
         [_, None] => format!("is at {first}, but not at {second}"),

@@ -59,10 +59,10 @@ impl Watermark {
             return Ok(claimed);
         };
         let mut all = self.region.meta.range("").await?.items.into_iter();
-        match all.any(|it| (sent + 1..=claimed).contains(&it.mod_revision) && self.covers(&it.key))
-        {
-            true => Ok(sent),
-            false => Ok(claimed),
+        if all.any(|it| (sent + 1..=claimed).contains(&it.mod_revision) && self.covers(&it.key)) {
+            Ok(sent)
+        } else {
+            Ok(claimed)
         }
     }
 
@@ -86,19 +86,18 @@ impl Watermark {
         &self,
         keys: &[pb::ReplicatedKey],
     ) -> Option<pb::DefinitionsWatermark> {
-        match keys.iter().any(|it| self.covers(&it.key)) {
-            true => self.advance().await,
-            false => None,
+        if keys.iter().any(|it| self.covers(&it.key)) {
+            self.advance().await
+        } else {
+            None
         }
     }
 
     /// `None` if the key can't be written. A primary in that state is about to be replaced, so the
     /// definitions must be sent all the same.
     pub(crate) async fn advance(&self) -> Option<pb::DefinitionsWatermark> {
-        let (timeline, put) = (
-            self.timeline,
-            Txn::new().put(self.key.clone(), Bytes::new()),
-        );
+        let timeline = self.timeline;
+        let put = Txn::new().put(self.key.clone(), Bytes::new());
         let writing = async { Ok(self.region.meta.txn(put).await?) };
         match within(WRITE_MAX, "the metadata store", writing).await {
             Ok(TxnOutcome::Done { revision }) => {

@@ -134,7 +134,8 @@ impl Place {
                 Ok(Connection::Keys(Box::new(store)))
             }
             Self::Bucket(locations, location) => {
-                let (locations, location) = (Arc::clone(locations), location.clone());
+                let locations = Arc::clone(locations);
+                let location = location.clone();
                 // A folder may be on a network file system that hangs.
                 let opening = tokio::task::spawn_blocking(move || locations.existing(&location));
                 let objects = opening

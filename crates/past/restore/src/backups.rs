@@ -119,7 +119,8 @@ impl RestoreService {
                 to_collection,
                 drops_ttl,
             } => {
-                let (database, collection) = (to_database.as_deref(), to_collection.as_deref());
+                let database = to_database.as_deref();
+                let collection = to_collection.as_deref();
                 let to = Destination::of(Some(scope), database, collection, *drops_ttl)?;
                 let partition = partition.as_deref();
                 Box::pin(self.restore_dropped(scope, partition, to, progress, claim)).await

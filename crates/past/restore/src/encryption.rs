@@ -116,15 +116,14 @@ impl RestoreService {
         old: Entry,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let (store, manifests) = (&self.parts.store, &self.parts.manifests);
+        let store = &self.parts.store;
+        let manifests = &self.parts.manifests;
         let key = &self.newest_key(shard.collection).await?;
         let current = manifests.current(shard).await?.ok_or_else(changed)?;
         old.position(&current).ok_or_else(changed)?;
         let _pin = self.pins.manifest(&current);
-        let (id, attempt) = (
-            self.parts.catalog.allocate_ids(1).await?,
-            Uncommitted::new(store),
-        );
+        let id = self.parts.catalog.allocate_ids(1).await?;
+        let attempt = Uncommitted::new(store);
         let new = match &old {
             Entry::Segment(segment) => {
                 // Query-nodes would go on reading the old files of a segment that they have open.

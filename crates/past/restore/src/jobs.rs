@@ -109,7 +109,8 @@ impl RestoreService {
         if let Some(read) = self.backup_reads.lock().iter().find(|read| read.id == id) {
             return Ok(read.clone());
         }
-        let (catalog, id) = (&self.parts.catalog, id.cast_signed());
+        let catalog = &self.parts.catalog;
+        let id = id.cast_signed();
         let job = match catalog.job(id).await? {
             Some(job) if cancel && matches!(job.work, Work::Backup(..)) => {
                 catalog.cancel_job(&job).await?
@@ -227,7 +228,8 @@ fn failed(Failure { code, message }: Failure) -> BackupOutcome {
 
 /// Saves the progress of a task until another process has claimed it.
 pub(crate) async fn save_progress(claim: &Claim, progress: &Progress) -> Failure {
-    let (mut saved, mut unsaved) = (BackupProgress::default(), 0);
+    let mut saved = BackupProgress::default();
+    let mut unsaved = 0;
     loop {
         tokio::time::sleep(SAVE_PERIOD).await;
         let now = progress.now();

@@ -10,7 +10,8 @@ use metrics::{counter, gauge};
 pub(crate) fn schedule(schedule: &Schedule, status: &ScheduleStatus, now_ms: u64) {
     let since = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms)).as_secs_f64();
     set_shrunk(schedule.name(), status.shrunk_ms.is_some());
-    let (backup_ms, trial_ms) = (status.backup.good_ms, status.trial.good_ms);
+    let backup_ms = status.backup.good_ms;
+    let trial_ms = status.trial.good_ms;
     for (kind, good_ms, due_ms) in [
         ("backup", backup_ms, Some(schedule.backup_after(backup_ms))),
         ("trial", trial_ms, schedule.trial_after(trial_ms)),

@@ -191,7 +191,8 @@ impl RestoreService {
 
     /// Neither a clock step nor a machine whose clock is behind makes an object older.
     fn time_of_pass(&self) -> Now {
-        let (clock, grace) = (&self.parts.clock, self.options.gc_grace);
+        let clock = &self.parts.clock;
+        let grace = self.options.gc_grace;
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         let unix_ms = clock.unix_ms_ago(grace).saturating_add(grace_ms);
         Now {

@@ -110,27 +110,30 @@ impl RecoveryOptions {
     /// # Errors
     /// The key and what is wrong with its value.
     pub fn validate(&self) -> Result<(), String> {
-        match self.window_max.is_zero() || self.window_max >= self.window {
-            true => Ok(()),
-            false => Err("window_max: it is shorter than window".to_owned()),
+        if self.window_max.is_zero() || self.window_max >= self.window {
+            Ok(())
+        } else {
+            Err("window_max: it is shorter than window".to_owned())
         }
     }
 
     /// How far users without the role `admin` may shorten the window of a collection.
     #[must_use]
     pub fn window_min_of_tenants(&self) -> Duration {
-        match self.window_min.is_zero() {
-            true => self.window,
-            false => self.clamp(Duration::ZERO),
+        if self.window_min.is_zero() {
+            self.window
+        } else {
+            self.clamp(Duration::ZERO)
         }
     }
 
     /// The nearest window that a collection can have.
     fn clamp(&self, window: Duration) -> Duration {
         let window = window.max(self.window_min.min(self.window));
-        match self.window_max.is_zero() {
-            true => window,
-            false => window.min(self.window_max),
+        if self.window_max.is_zero() {
+            window
+        } else {
+            window.min(self.window_max)
         }
     }
 }

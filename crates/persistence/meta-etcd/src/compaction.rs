@@ -159,18 +159,20 @@ impl EtcdStore {
     /// several do no harm. `unix_ms` is the wall clock.
     pub async fn run_compaction(&self, unix_ms: impl Fn() -> u64 + Send + Sync) -> Infallible {
         let retention = self.shared().members.options().compaction_retention;
-        let pause = match retention.is_zero() {
-            true => CHECK_PERIOD_MAX,
-            false => (retention / 4).clamp(CHECK_PERIOD_MIN, CHECK_PERIOD_MAX),
+        let pause = if retention.is_zero() {
+            CHECK_PERIOD_MAX
+        } else {
+            (retention / 4).clamp(CHECK_PERIOD_MIN, CHECK_PERIOD_MAX)
         };
         let mut own = None;
         let mut reported = Vec::new();
         // Another process reports it once this one has stopped.
         let denied = metrics::CompactionDenied::new();
         loop {
-            let compaction = match retention.is_zero() {
-                true => Ok(Compaction::UpToDate),
-                false => self.compact_history(&mut own, unix_ms(), retention).await,
+            let compaction = if retention.is_zero() {
+                Ok(Compaction::UpToDate)
+            } else {
+                self.compact_history(&mut own, unix_ms(), retention).await
             };
             match compaction {
                 Ok(Compaction::UpToDate) => denied.set(false),

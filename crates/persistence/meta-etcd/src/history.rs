@@ -86,9 +86,10 @@ impl KnownChange {
     }
 
     fn compare(&self, put: Put) -> ChangeStatus {
-        match put.revision == self.revision && put.checksum == self.checksum {
-            true => ChangeStatus::Present,
-            false => ChangeStatus::Missing,
+        if put.revision == self.revision && put.checksum == self.checksum {
+            ChangeStatus::Present
+        } else {
+            ChangeStatus::Missing
         }
     }
 }

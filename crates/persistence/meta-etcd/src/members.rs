@@ -493,9 +493,10 @@ impl Members {
         let dial = tower::service_fn(move |address: Uri| {
             let again = made.swap(true, Ordering::Relaxed);
             async move {
-                match again {
-                    true => Err(io::Error::other("the connection has ended")),
-                    false => dial(&address).await,
+                if again {
+                    Err(io::Error::other("the connection has ended"))
+                } else {
+                    dial(&address).await
                 }
             }
         });

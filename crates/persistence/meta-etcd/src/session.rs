@@ -52,7 +52,8 @@ impl Sessions for EtcdStore {
         let ended = CancellationToken::new();
         let dropped = CancellationToken::new();
         tokio::spawn({
-            let (ended, dropped) = (ended.clone(), dropped.clone());
+            let ended = ended.clone();
+            let dropped = dropped.clone();
             let id = lease.id;
             async move {
                 tokio::select! {
@@ -172,13 +173,14 @@ impl Lease {
                 Err(other) => Err(other),
             }
         };
-        match self
+        if self
             .members
             .call("keep_alive", Repeatable::Always, ask)
             .await?
         {
-            true => Ok(()),
-            false => Err(Fault::Refused("lease not found".to_owned())),
+            Ok(())
+        } else {
+            Err(Fault::Refused("lease not found".to_owned()))
         }
     }
 }

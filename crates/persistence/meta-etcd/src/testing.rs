@@ -431,9 +431,10 @@ fn copy_dir(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let copy = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_dir(&entry.path(), &copy),
-            false => drop(fs::copy(entry.path(), copy).unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            copy_dir(&entry.path(), &copy)
+        } else {
+            drop(fs::copy(entry.path(), copy).unwrap())
         }
     }
 }

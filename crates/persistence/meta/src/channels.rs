@@ -215,9 +215,10 @@ mod tests {
             attempts += 1;
             assert_eq!(count, 3);
             let fails = id == ChannelId(2) && attempts < 4;
-            std::future::ready(match fails {
-                true => Err(Failure::internal("not yet")),
-                false => Ok(()),
+            std::future::ready(if fails {
+                Err(Failure::internal("not yet"))
+            } else {
+                Ok(())
             })
         });
         assert_eq!(channels.count(), 1);

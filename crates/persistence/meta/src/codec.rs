@@ -190,9 +190,10 @@ impl Stored for CollectionMeta {
 
     /// Without its functions, a collection would take rows that no text search finds.
     fn version(&self) -> envelope::Version {
-        match self.schema.functions.is_empty() {
-            true => envelope::Version::V1,
-            false => envelope::Version::V2,
+        if self.schema.functions.is_empty() {
+            envelope::Version::V1
+        } else {
+            envelope::Version::V2
         }
     }
 }

@@ -20,7 +20,8 @@ pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMet
     if before.database != after.database {
         found.push("moved from another database".to_owned());
     }
-    let (had, has) = (parts_of(before), parts_of(after));
+    let had = parts_of(before);
+    let has = parts_of(after);
     found.extend(had.difference(&has).map(|part| format!("{part} dropped")));
     found.extend(has.difference(&had).map(|part| format!("{part} added")));
     for field in &after.schema.fields {

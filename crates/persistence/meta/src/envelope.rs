@@ -64,7 +64,8 @@ pub fn open(key: &str, value: &Bytes) -> Result<Bytes, MetaError> {
             format!("value format {version} is not known, 1 to 3 are"),
         ));
     }
-    let (stored, computed) = (u32::from_le_bytes(crc), checksum(key, version, payload));
+    let stored = u32::from_le_bytes(crc);
+    let computed = checksum(key, version, payload);
     if stored != computed {
         return Err(MetaError::damaged(
             key,

@@ -179,7 +179,8 @@ impl ResourceGroups {
         count: u32,
         nodes: impl IntoIterator<Item = &'n (impl AsRef<str> + ?Sized + 'n)>,
     ) -> Result<Self, Failure> {
-        let (mut source, mut target) = (self.get(from)?.clone(), self.get(to)?.clone());
+        let mut source = self.get(from)?.clone();
+        let mut target = self.get(to)?.clone();
         if from == to {
             return Err(Failure::invalid(format!(
                 "source resource group and target resource group should not be the same, resource group: {from}"

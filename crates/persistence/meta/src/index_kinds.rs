@@ -192,9 +192,10 @@ impl IndexMeta {
     /// The label of a file of this kind.
     #[must_use]
     pub fn label_of(&self, kind: &IndexKind) -> String {
-        match kind == self.first_kind() {
-            true => kind.name().to_owned(),
-            false => kind.encode(),
+        if kind == self.first_kind() {
+            kind.name().to_owned()
+        } else {
+            kind.encode()
         }
     }
 
@@ -203,9 +204,10 @@ impl IndexMeta {
     /// # Errors
     /// As [`IndexKind::decode`].
     pub fn kind_of_file(&self, label: &str) -> Result<IndexKind, Failure> {
-        match label.contains('(') {
-            true => IndexKind::decode(label),
-            false => Ok(self.first_kind().clone()),
+        if label.contains('(') {
+            IndexKind::decode(label)
+        } else {
+            Ok(self.first_kind().clone())
         }
     }
 

@@ -67,7 +67,8 @@ pub fn parse_key_floor(value: &str) -> Option<i64> {
 #[must_use]
 pub fn parse_high_keys(value: &str) -> Option<Range<i64>> {
     let (start, end) = value.trim().split_once("..")?;
-    let (start, end): (i64, i64) = (start.parse().ok()?, end.parse().ok()?);
+    let start: i64 = start.parse().ok()?;
+    let end: i64 = end.parse().ok()?;
     (KEY_FLOOR_MAX <= start && start < end && end <= GENERATED_KEYS_END).then_some(start..end)
 }
 
@@ -167,9 +168,10 @@ impl CollectionMeta {
     /// Maximum hits of a search, or rows of a query, offset included.
     #[must_use]
     pub fn top_k_max(&self) -> u64 {
-        match self.has_large_top_k() {
-            true => MAX_LARGE_TOP_K,
-            false => MAX_TOP_K,
+        if self.has_large_top_k() {
+            MAX_LARGE_TOP_K
+        } else {
+            MAX_TOP_K
         }
     }
 

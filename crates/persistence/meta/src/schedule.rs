@@ -158,8 +158,12 @@ impl Schedule {
     #[must_use]
     pub fn time_of(&self, backup: &str) -> Option<u64> {
         let time = backup.strip_prefix(self.name())?.strip_prefix('-')?;
-        let (year, month, day) = (time.get(..4)?, time.get(4..6)?, time.get(6..8)?);
-        let (hour, minute, second) = (time.get(9..11)?, time.get(11..13)?, time.get(13..15)?);
+        let year = time.get(..4)?;
+        let month = time.get(4..6)?;
+        let day = time.get(6..8)?;
+        let hour = time.get(9..11)?;
+        let minute = time.get(11..13)?;
+        let second = time.get(13..15)?;
         let text = format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z");
         let started_ms = Timestamp::from_text(&text).ok()?.unix_ms();
         (self.backup_at(started_ms).name == backup).then_some(started_ms)

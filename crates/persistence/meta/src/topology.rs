@@ -319,9 +319,10 @@ impl Topology {
     #[must_use]
     pub fn first_epoch(&self, group: &Group) -> Epoch {
         let half = TERM_EPOCHS / 2;
-        let offset = match self.is_home(group) {
-            true => 0,
-            false => half + half / u64::from(SITES_MAX) * u64::from(self.me.0),
+        let offset = if self.is_home(group) {
+            0
+        } else {
+            half + half / u64::from(SITES_MAX) * u64::from(self.me.0)
         };
         Epoch(group.term.saturating_sub(1) * TERM_EPOCHS + offset)
     }
@@ -520,7 +521,8 @@ mod tests {
             assert_eq!(group.map(|it| &*it.name), expected, "{key}");
         };
         for (id, group) in [(6_405, "shop"), (6_341, "default"), (6_400, "default")] {
-            let (collection, index) = (CollectionId(id), 5);
+            let collection = CollectionId(id);
+            let index = 5;
             check(keys::collection(collection), Some(group));
             check(keys::manifest(ShardId { collection, index }), Some(group));
             check(keys::restoring(collection), Some(group));

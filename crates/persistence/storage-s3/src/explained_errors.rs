@@ -91,8 +91,10 @@ impl ObjectStore for ExplainedErrors {
         opts: PutOptions,
     ) -> Result<PutResult> {
         let large = payload.content_length() > HASH_INLINE_BYTES;
-        let (writer, location) = (Arc::clone(&self.writer), location.clone());
-        let (mut retries_left, mut backoff) = (self.options.retries_max, BACKOFF);
+        let writer = Arc::clone(&self.writer);
+        let location = location.clone();
+        let mut retries_left = self.options.retries_max;
+        let mut backoff = BACKOFF;
         let putting = async move {
             loop {
                 match writer.put(&location, payload.clone(), opts.clone()).await {
@@ -128,7 +130,8 @@ impl ObjectStore for ExplainedErrors {
         }
         let found = self.bucket.get_opts(location, options.clone()).await;
         let found = self.explain(found)?;
-        let (bucket, breaks_max) = (Arc::clone(&self.bucket), self.options.retries_max);
+        let bucket = Arc::clone(&self.bucket);
+        let breaks_max = self.options.retries_max;
         let found = resumable(bucket, location, options, breaks_max, found);
         Ok(match found.payload {
             GetResultPayload::Stream(chunks) => GetResult {
@@ -159,7 +162,8 @@ impl ObjectStore for ExplainedErrors {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (listed, offset) = (self.bucket.list_with_offset(prefix, offset), offset.clone());
+        let listed = self.bucket.list_with_offset(prefix, offset);
+        let offset = offset.clone();
         // Servers that emulate Azure may ignore the offset.
         let listed = listed.try_filter(move |found| ready(found.location > offset));
         explain_all(listed.boxed(), &self.options)

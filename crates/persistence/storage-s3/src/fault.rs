@@ -158,9 +158,10 @@ impl BucketError {
                     | NotImplemented { .. }
             ),
         };
-        match is_recognised {
-            true => Self::of_code(code?, &text, options),
-            false => Some(Self::of_failed(error, options)),
+        if is_recognised {
+            Self::of_code(code?, &text, options)
+        } else {
+            Some(Self::of_failed(error, options))
         }
     }
 
@@ -188,7 +189,8 @@ impl BucketError {
         if options.provider == Provider::S3 || !markers.iter().any(|it| text.contains(it)) {
             return None;
         }
-        let (bucket, endpoint) = (options.bucket.clone(), "the identity provider".to_owned());
+        let bucket = options.bucket.clone();
+        let endpoint = "the identity provider".to_owned();
         let remedy = options.provider.credentials_advice();
         let missing = |problem: &str| Self::NoCredentials {
             remedy,
@@ -401,9 +403,10 @@ fn answer(text: &str) -> String {
     let message = message.and_then(|m| m.lines().next());
     let message = message.map(|m| format!("{m:?}"));
     let parts: Vec<String> = [status, code, message].into_iter().flatten().collect();
-    let parts = match parts.is_empty() {
-        true => text.to_owned(),
-        false => parts.join(" "),
+    let parts = if parts.is_empty() {
+        text.to_owned()
+    } else {
+        parts.join(" ")
     };
     let end = parts.floor_char_boundary(ANSWER_BYTES_MAX);
     parts[..end].to_owned()

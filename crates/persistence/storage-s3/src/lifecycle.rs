@@ -131,7 +131,8 @@ fn removals(xml: &str, folders: &[String]) -> Result<Option<String>, quick_xml::
             found.push(format!("the lifecycle rule {id:?} deletes objects {when}"));
         }
         for transition in rule.transition.iter().filter(|t| t.archives()) {
-            let (class, when) = (&transition.storage_class, transition.when());
+            let class = &transition.storage_class;
+            let when = transition.when();
             let when = when.unwrap_or_else(|| "at once".to_owned());
             found.push(format!(
                 "the lifecycle rule {id:?} moves objects to the archive {class:?} {when}"

@@ -230,9 +230,10 @@ impl Options {
 
     /// The address of the bucket.
     pub(crate) fn bucket_url(&self) -> String {
-        match self.path_style {
-            true => format!("{}/{}", self.service_url(), self.bucket),
-            false => self.service_url(),
+        if self.path_style {
+            format!("{}/{}", self.service_url(), self.bucket)
+        } else {
+            self.service_url()
         }
     }
 

@@ -83,7 +83,8 @@ impl Requests {
     /// Sends an idempotent request about an object, again if the bucket is busy or unreachable.
     /// `None` if the object does not exist.
     pub(crate) async fn call(&self, request: Request<'_>) -> Result<Option<Answer>, BucketError> {
-        let (mut retries, mut backoff) = (0, BACKOFF);
+        let mut retries = 0;
+        let mut backoff = BACKOFF;
         loop {
             let fault = match self.send(request).await {
                 Ok(answer) if answer.status == StatusCode::NOT_FOUND => return Ok(None),

@@ -55,9 +55,10 @@ pub fn find(name: &str, providers: &[Provider]) -> Result<&'static str, String> 
     if let Some(found) = known.iter().find(|it| it.eq_ignore_ascii_case(name)) {
         return Ok(found);
     }
-    let problem = match ARCHIVES.iter().any(|it| it.eq_ignore_ascii_case(name)) {
-        true => "must be thawed for hours before they can be read, so no restore would work",
-        false => "are not supported there",
+    let problem = if ARCHIVES.iter().any(|it| it.eq_ignore_ascii_case(name)) {
+        "must be thawed for hours before they can be read, so no restore would work"
+    } else {
+        "are not supported there"
     };
     Err(format!(
         "objects of the storage class {name:?} {problem}: choose one of {}",
@@ -182,9 +183,10 @@ impl StorageClass {
 /// A text as one part of a URL.
 fn escape(text: &str) -> String {
     text.bytes().fold(String::new(), |mut escaped, byte| {
-        match byte.is_ascii_alphanumeric() {
-            true => escaped.push(byte.into()),
-            false => write!(escaped, "%{byte:02X}").expect("writing to a String cannot fail"),
+        if byte.is_ascii_alphanumeric() {
+            escaped.push(byte.into());
+        } else {
+            write!(escaped, "%{byte:02X}").expect("writing to a String cannot fail");
         }
         escaped
     })

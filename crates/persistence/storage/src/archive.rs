@@ -226,10 +226,12 @@ impl Archive {
 
     /// Writes at least one record as a file of the folder that begins at `start`.
     async fn put_into(&self, start: Lsn, records: Vec<ArchivedRecord>) -> Result<(), StorageError> {
-        let (first, last) = (records[0].lsn, records[records.len() - 1].lsn);
-        let kind = match records.iter().any(|it| filter::is_placeholder(&it.payload)) {
-            true => Kind::Filtered { start, first, last },
-            false => Kind::Records { start, first, last },
+        let first = records[0].lsn;
+        let last = records[records.len() - 1].lsn;
+        let kind = if records.iter().any(|it| filter::is_placeholder(&it.payload)) {
+            Kind::Filtered { start, first, last }
+        } else {
+            Kind::Records { start, first, last }
         };
         let name = self.name(kind).to_string();
         let size = records.iter().map(|record| record.payload.len()).sum();

@@ -194,7 +194,8 @@ impl Cache {
     async fn existing(&self, info: &ObjectInfo, key: Option<&DataKey>) -> Option<Arc<MappedFile>> {
         let serial = self.state.lock().touch(&info.blake3)?.serial;
         let file = self.file(&info.blake3, serial);
-        let (object, key) = (info.clone(), key.cloned());
+        let object = info.clone();
+        let key = key.cloned();
         let opened = blocking("map", &info.path, move || {
             let mapped = map_copy(&file, &object, key.as_ref());
             mapped.map_err(|unusable| match fs::remove_file(&file) {
@@ -252,7 +253,8 @@ impl Cache {
         out.write_all(&page).await.map_err(copying)?;
         out.flush().await.map_err(copying)?;
         drop(out);
-        let (object, key) = (info.clone(), key.cloned());
+        let object = info.clone();
+        let key = key.cloned();
         // The guard moves along, so that the copy is removed even if the caller stops waiting
         // meanwhile.
         let (mapped, mut partial) = blocking("copy", &info.path, move || {

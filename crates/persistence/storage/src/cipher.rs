@@ -191,7 +191,8 @@ pub(crate) fn map_copy(
     object: &ObjectInfo,
     key: Option<&DataKey>,
 ) -> io::Result<MappedFile> {
-    let (size, name) = (object.plain_size(), object.path.as_str());
+    let size = object.plain_size();
+    let name = object.path.as_str();
     let (mapped, found) = match repeat(object, key) {
         None => MappedFile::open_hashed(file, size, name)?,
         Some(encryptor) => {

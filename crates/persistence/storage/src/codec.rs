@@ -288,14 +288,15 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         created,
         encrypted_bounds,
     } = message;
-    let bounds = match encrypted_bounds.is_empty() {
-        true => StoredBounds::Plain(bounds_from_wire(wire::Bounds {
+    let bounds = if encrypted_bounds.is_empty() {
+        StoredBounds::Plain(bounds_from_wire(wire::Bounds {
             pk_min,
             pk_max,
             times,
-        })?),
+        })?)
+    } else {
         // A copy, so that an entry does not keep its first manifest in memory.
-        false => StoredBounds::Encrypted(Bytes::copy_from_slice(&encrypted_bounds)),
+        StoredBounds::Encrypted(Bytes::copy_from_slice(&encrypted_bounds))
     };
     Ok(SegmentEntry {
         id: SegmentId(id),

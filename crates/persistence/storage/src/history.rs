@@ -228,7 +228,8 @@ impl History {
         subject: Subject,
         before: &StoredKey,
     ) -> Result<(), LoadError> {
-        let (kind, keys) = (Kind::Change(subject), std::slice::from_ref(before));
+        let kind = Kind::Change(subject);
+        let keys = std::slice::from_ref(before);
         self.write(Entry { ts, kind }, keys).await
     }
 
@@ -379,7 +380,8 @@ impl History {
     /// A store is unreachable.
     pub async fn write(&self, entry: Entry, keys: &[StoredKey]) -> Result<(), LoadError> {
         let timeline = self.timeline().await?;
-        let (name, store) = (entry.name(timeline.number), self.manifests.store());
+        let name = entry.name(timeline.number);
+        let store = self.manifests.store();
         Ok(store.put_named(&name, encode(timeline, keys)).await?)
     }
 

@@ -258,9 +258,10 @@ impl SegmentEntry {
     #[must_use]
     pub fn has_any_of(&self, partitions: &[PartitionId]) -> bool {
         let has = |id: &PartitionId| self.mixed.binary_search_by_key(id, |(id, _)| *id).is_ok();
-        match self.is_mixed() {
-            true => partitions.iter().any(has),
-            false => partitions.binary_search(&self.partition).is_ok(),
+        if self.is_mixed() {
+            partitions.iter().any(has)
+        } else {
+            partitions.binary_search(&self.partition).is_ok()
         }
     }
 

@@ -342,7 +342,9 @@ impl Manifests {
         read: Option<StoredPointer>,
         condition: Option<&Compare>,
     ) -> Result<Arc<Manifest>, CommitError> {
-        let (shard, path, cost) = (manifest.shard, object.path.clone(), object.size);
+        let shard = manifest.shard;
+        let path = object.path.clone();
+        let cost = object.size;
         let pointer = Pointer {
             version: manifest.version,
             epoch: manifest.epoch,

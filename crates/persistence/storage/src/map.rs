@@ -182,7 +182,8 @@ fn read_into_huge_pages(file: &File, range: Range<u64>) -> io::Result<()> {
     // SAFETY: nothing is read through this mapping.
     let pages = unsafe { Mmap::map(file) }?;
     pages.advise(memmap2::Advice::HugePage)?;
-    let (start, len) = (range.start as usize, (range.end - range.start) as usize);
+    let start = range.start as usize;
+    let len = (range.end - range.start) as usize;
     pages.advise_range(memmap2::Advice::PopulateRead, start, len)
 }
 
@@ -521,9 +522,11 @@ mod tests {
     #[test]
     fn a_file_that_is_cut_short_in_use_reads_as_zeros_and_is_damaged() {
         let bytes = vec![7; 3 * 65_536 + 100];
-        let (cut, whole) = (file(&bytes), file(&bytes));
+        let cut = file(&bytes);
+        let whole = file(&bytes);
         let open = |file| MappedFile::open(file, bytes.len() as u64, "f").unwrap();
-        let (mapped, other) = (open(&cut), open(&whole));
+        let mapped = open(&cut);
+        let other = open(&whole);
         assert!(!mapped.is_damaged() && !is_damaged(mapped.as_ref()));
         cut.set_len(65_536).unwrap();
         assert_eq!(mapped.as_ref()[3 * 65_536], 0);

@@ -79,9 +79,10 @@ pub(crate) fn record_block_bytes(bytes: u64) {
 
 /// Counts a read of a block.
 pub(crate) fn count_block_read(is_cached: bool) {
-    match is_cached {
-        true => counter!("holdfast_storage_block_reads_total", "result" => "hit"),
-        false => counter!("holdfast_storage_block_reads_total", "result" => "miss"),
+    if is_cached {
+        counter!("holdfast_storage_block_reads_total", "result" => "hit")
+    } else {
+        counter!("holdfast_storage_block_reads_total", "result" => "miss")
     }
     .increment(1);
 }

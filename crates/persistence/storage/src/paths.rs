@@ -460,7 +460,8 @@ mod tests {
             collection: CollectionId(7),
             index: 1,
         };
-        let (segment, epoch) = (SegmentId(42), Epoch(3));
+        let segment = SegmentId(42);
+        let epoch = Epoch(3);
         let listed = [
             segment_file(shard, segment, epoch, 0, FileRole::Columns),
             segment_file(shard, segment, epoch, 2, FileRole::Vector(FieldId(101))),

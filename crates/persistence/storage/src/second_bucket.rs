@@ -160,7 +160,8 @@ impl SecondBucket {
     /// Cancel safe: the next run continues from what the second bucket has.
     pub async fn run(&self) -> Infallible {
         let running = async {
-            let (mut pause, mut was_claimed) = (BACKOFF, false);
+            let mut pause = BACKOFF;
+            let mut was_claimed = false;
             loop {
                 self.progress.behind(Lane::Opening);
                 let Err(failure) = Box::pin(self.session(&mut was_claimed)).await;

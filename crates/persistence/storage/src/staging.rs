@@ -50,9 +50,10 @@ impl<'s> Staging<'s> {
     /// # Errors
     /// As [`Self::get`].
     pub async fn summary(&self) -> Result<Option<Bytes>, Failure> {
-        match self.store.has_named(&self.path(SUMMARY)).await? {
-            true => self.get(SUMMARY).await.map(Some),
-            false => Ok(None),
+        if self.store.has_named(&self.path(SUMMARY)).await? {
+            self.get(SUMMARY).await.map(Some)
+        } else {
+            Ok(None)
         }
     }
 

@@ -383,7 +383,8 @@ impl Store {
                     let mapped = Box::pin(decrypted.get(self, file, info, key)).await?;
                     return Ok((Shared::bytes(mapped, readers), true));
                 }
-                let (size, name) = (info.size, info.path.to_string());
+                let size = info.size;
+                let name = info.path.to_string();
                 let mapped = blocking("map", &info.path, move || {
                     let file = File::open(file)?;
                     let Some(wanted) = hash else {
@@ -594,7 +595,8 @@ impl fmt::Debug for Store {
 }
 
 async fn sync_above(directories: &Directories, path: &ObjectPath) -> Result<(), StorageError> {
-    let (directories, file) = (directories.clone(), path.clone());
+    let directories = directories.clone();
+    let file = path.clone();
     blocking("sync", path, move || directories.sync_above(&file)).await
 }
 

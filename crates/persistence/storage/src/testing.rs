@@ -193,8 +193,10 @@ impl ObjectStore for FaultyStore {
         let fault = self.gets.lock().pop_front().flatten();
         fail_before(fault)?;
         let found = fail_after(fault, self.inner.get_opts(location, options).await?)?;
-        let (meta, range) = (found.meta.clone(), found.range.clone());
-        let (attributes, extensions) = (found.attributes.clone(), found.extensions.clone());
+        let meta = found.meta.clone();
+        let range = found.range.clone();
+        let attributes = found.attributes.clone();
+        let extensions = found.extensions.clone();
         let bytes = match fault {
             Some(Fault::FlippedBit(at)) => {
                 let mut bytes = found.bytes().await?.to_vec();

@@ -237,9 +237,10 @@ pub(crate) async fn upload<E: From<StorageError> + Send>(
     size: u64,
 ) -> Result<(), E> {
     let putting = |e| StorageError::of_store("put", to.location, e);
-    let upload = match size > PART_BYTES {
-        true => Some(to.objects.put_multipart(to.location).await),
-        false => None,
+    let upload = if size > PART_BYTES {
+        Some(to.objects.put_multipart(to.location).await)
+    } else {
+        None
     };
     let mut upload = match upload {
         // It is small, or the destination does not support multipart uploads.
@@ -266,7 +267,8 @@ async fn send<E: From<StorageError> + Send>(
     to: &Location,
 ) -> Result<(), E> {
     let putting = |e| StorageError::of_store("put", to, e);
-    let (mut held, mut room) = (Vec::new(), PART_BYTES as usize);
+    let mut held = Vec::new();
+    let mut room = PART_BYTES as usize;
     while let Some(mut part) = parts.try_next().await? {
         while part.len() >= room {
             held.push(part.split_to(room));
@@ -365,7 +367,8 @@ mod tests {
             faults = Some(Arc::clone(&layer));
             layer
         });
-        let (store, faults) = (store.unwrap(), faults.unwrap());
+        let store = store.unwrap();
+        let faults = faults.unwrap();
         let elsewhere = InMemory::new();
         let place = Place {
             objects: &elsewhere,

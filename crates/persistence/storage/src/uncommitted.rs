@@ -99,10 +99,8 @@ impl Uncommitted {
 
 impl Drop for Uncommitted {
     fn drop(&mut self) {
-        let (store, paths) = (
-            Arc::clone(&self.store),
-            std::mem::take(self.paths.get_mut()),
-        );
+        let store = Arc::clone(&self.store);
+        let paths = std::mem::take(self.paths.get_mut());
         if !paths.is_empty()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {

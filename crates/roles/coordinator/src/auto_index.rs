@@ -87,7 +87,8 @@ impl CoordinatorService {
             .options
             .scheduling_interval
             .saturating_mul(REBUILD_PERIODS);
-        let (mut first, mut outdated) = (HashMap::new(), HashMap::new());
+        let mut first = HashMap::new();
+        let mut outdated = HashMap::new();
         for Choice { job, file, tier } in choices {
             let key = (job.segment, job.index);
             if file.has.is_none() {
@@ -191,8 +192,10 @@ impl CoordinatorService {
         manifests: &[Arc<Manifest>],
         copies: u64,
     ) -> (Vec<IndexJob>, Vec<File>) {
-        let (mut jobs, mut files) = (Vec::new(), Vec::new());
-        let (budget, rows_min) = (self.parts.budget.total(), self.options.index_rows_min);
+        let mut jobs = Vec::new();
+        let mut files = Vec::new();
+        let budget = self.parts.budget.total();
+        let rows_min = self.options.index_rows_min;
         // The fast layout is larger than the rows, and would be written again with each merge.
         let is_churning = self.churn.lock().contains_key(&meta.id);
         for index in meta.indexes.iter().filter(|it| it.is_automatic()) {

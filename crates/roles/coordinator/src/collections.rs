@@ -222,9 +222,10 @@ impl CoordinatorService {
         let moves_replicas = kept.iter().any(|(key, _)| {
             key == properties::COLLECTION_REPLICAS || key == properties::COLLECTION_RESOURCE_GROUPS
         });
-        let _loads = match moves_replicas {
-            true => Some(self.parts.catalog.take_turn(&self.load_lock).await?),
-            false => None,
+        let _loads = if moves_replicas {
+            Some(self.parts.catalog.take_turn(&self.load_lock).await?)
+        } else {
+            None
         };
         let timestamp = Some(self.hlc.next());
         let alter = || {
@@ -435,11 +436,12 @@ fn check_schema_supports(
 /// Milvus refuses this because its index depends on the mode.
 fn check_query_mode_change(old: &CollectionMeta, new: &CollectionMeta) -> Result<(), Failure> {
     let has_vector_index = old.indexes.iter().any(|index| index.metric.is_some());
-    match has_vector_index && old.has_large_top_k() != new.has_large_top_k() {
-        true => Err(Failure::invalid(format!(
+    if has_vector_index && old.has_large_top_k() != new.has_large_top_k() {
+        Err(Failure::invalid(format!(
             "can not alter {QUERY_MODE} if the collection already has a vector index. Please drop the index first"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

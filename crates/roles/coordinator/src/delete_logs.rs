@@ -50,7 +50,8 @@ impl CoordinatorService {
         manifest: &Manifest,
         droppable: Timestamp,
     ) -> Folding {
-        let (shard, clock) = (manifest.shard, &self.parts.clock);
+        let shard = manifest.shard;
+        let clock = &self.parts.clock;
         let old = self
             .restore
             .start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
@@ -101,9 +102,10 @@ impl CoordinatorService {
             failures.note_failure(shard, &failure, clock.monotonic());
         }
         let needs_action = self.fold_failures.lock().reportable(shard).is_some();
-        match needs_action {
-            true => Folding::Skipped,
-            false => Folding::Postponed,
+        if needs_action {
+            Folding::Skipped
+        } else {
+            Folding::Postponed
         }
     }
 }

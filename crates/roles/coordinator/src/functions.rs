@@ -145,12 +145,13 @@ fn check_fields(
     let fits = function.kind == FunctionKind::TextEmbedding
         && (has(function.input, DataType::VarChar) || has(function.input, DataType::Text))
         && has(function.output, DataType::FLOAT_VECTOR);
-    match fits && !is_taken {
-        true => Ok(()),
-        false => Err(Failure::invalid(format!(
+    if fits && !is_taken {
+        Ok(())
+    } else {
+        Err(Failure::invalid(format!(
             "function {}: its fields or other functions changed meanwhile, describe the collection again",
             function.name
-        ))),
+        )))
     }
 }
 

@@ -44,9 +44,10 @@ impl Queue {
     fn new<'m>(ready: impl IntoIterator<Item = &'m MissingIndex>) -> Self {
         let mut queue = Self::default();
         for (place, MissingIndex { job, is_small, .. }) in ready.into_iter().enumerate() {
-            match is_small {
-                true => queue.small.push_back((place, job.clone())),
-                false => queue.large.push_back((place, job.clone())),
+            if is_small {
+                queue.small.push_back((place, job.clone()))
+            } else {
+                queue.large.push_back((place, job.clone()))
             }
         }
         queue
@@ -74,7 +75,8 @@ impl CoordinatorService {
         let mut running = FuturesUnordered::new();
         let mut running_jobs = RunningJobs::new();
         let mut missing = MissingIndexes::new();
-        let (mut queue, mut needs_pass) = (Queue::default(), true);
+        let mut queue = Queue::default();
+        let mut needs_pass = true;
         while !shutdown.is_triggered() {
             let slots = self
                 .options
@@ -264,7 +266,8 @@ impl CoordinatorService {
         // missed.
         let fresh = self.parts.streams.fresh_segments(meta.id.into()).await?;
         let manifests = self.manifests_of(&meta).await?;
-        let (until, rows_min) = (until.map(Timestamp), self.options.index_rows_min);
+        let until = until.map(Timestamp);
+        let rows_min = self.options.index_rows_min;
         let failures = self.index_failures.lock();
         let progress = |index: &IndexMeta| {
             let mut progress =

@@ -181,13 +181,15 @@ fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failu
             .as_ref()
             .ok_or_else(|| collection_not_loaded(&meta.name))
     };
-    let requested = match load.keeps_partitions {
-        true => loaded()?.partitions.clone(),
-        false => ids_of(meta, &load.partitions)?,
+    let requested = if load.keeps_partitions {
+        loaded()?.partitions.clone()
+    } else {
+        ids_of(meta, &load.partitions)?
     };
-    let fields = match load.keeps_fields {
-        true => loaded()?.fields.clone(),
-        false => fields(meta, &load.fields)?,
+    let fields = if load.keeps_fields {
+        loaded()?.fields.clone()
+    } else {
+        fields(meta, &load.fields)?
     };
     let Some(old) = &meta.load else {
         let (replicas, groups) = replicas_and_groups(load, 1, &[])?;
@@ -208,9 +210,10 @@ fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failu
     }
     let new_partitions = old.new_partitions && !partitions.is_empty();
     let (replicas, groups) = replicas_and_groups(load, old.replicas, &old.groups)?;
-    let placed = match replicas == old.replicas && groups == old.groups {
-        true => Arc::clone(&old.placed),
-        false => Arc::default(),
+    let placed = if replicas == old.replicas && groups == old.groups {
+        Arc::clone(&old.placed)
+    } else {
+        Arc::default()
     };
     let mut spec = LoadSpec {
         fields,

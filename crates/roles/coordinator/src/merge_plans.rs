@@ -235,7 +235,8 @@ pub(crate) fn churn(manifest: &Manifest, droppable: Timestamp) -> Option<Timesta
 
 /// The fraction of these segments' rows that a merge leaves behind if it retires its sources.
 fn dead_fraction<'e>(entries: impl IntoIterator<Item = &'e SegmentEntry>) -> f64 {
-    let (mut dead, mut rows) = (0, 0);
+    let mut dead = 0;
+    let mut rows = 0;
     for entry in entries {
         rows += entry.rows;
         if entry.retired_at.is_none() && RetiredSource::pays_off(entry.deleted_rows, entry.rows) {
@@ -278,7 +279,8 @@ fn pack(
     };
     let mut groups = Vec::new();
     let mut group: Vec<Candidate<'_>> = Vec::new();
-    let (mut bytes, mut rows) = (0u64, 0u64);
+    let mut bytes = 0u64;
+    let mut rows = 0u64;
     let mut sparse: Vec<u64> = Vec::new();
     for candidate in candidates {
         sparse.resize(candidate.sparse_bytes.len(), 0);

@@ -515,9 +515,10 @@ impl CoordinatorService {
         let manifests = self.manifests_to_plan(meta).await?;
         let mode = if force { Mode::Forced } else { Mode::Requested };
         let merges = self.worthwhile_merges(meta, &manifests, mode, &dead_rows);
-        let id = match merges.is_empty() {
-            true => None,
-            false => self.add_compaction(meta, Requester::Client, merges).await?,
+        let id = if merges.is_empty() {
+            None
+        } else {
+            self.add_compaction(meta, Requester::Client, merges).await?
         };
         self.request_folds(&manifests, dead_rows.droppable(meta.id));
         self.merge_work.wake();
@@ -556,7 +557,8 @@ impl CoordinatorService {
                     | None => Ok(()),
                 });
             }
-            let (done, all) = (progress.completed, progress.plans.len() as u64);
+            let done = progress.completed;
+            let all = progress.plans.len() as u64;
             if done > saved && claim.save(|job| job.set_percent(done, all)).await.is_ok() {
                 saved = done;
             }

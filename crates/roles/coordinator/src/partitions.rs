@@ -66,7 +66,8 @@ impl CoordinatorService {
         let Some(found) = meta.partition(partition) else {
             return self.parts.catalog.confirm(meta.id).await;
         };
-        let (collection, id) = (meta.id, found.id);
+        let collection = meta.id;
+        let id = found.id;
 
         let changed = self
             .parts

@@ -207,9 +207,12 @@ fn plan(
             ))
         })?;
         *size += segment.bytes;
-        let nodes = segment.nodes.iter().map(|old| match *old == what.from {
-            true => node.as_str().into(),
-            false => old.as_str().into(),
+        let nodes = segment.nodes.iter().map(|old| {
+            if *old == what.from {
+                node.as_str().into()
+            } else {
+                old.as_str().into()
+            }
         });
         placed.insert(id, nodes.collect());
     }

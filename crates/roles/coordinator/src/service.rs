@@ -112,7 +112,8 @@ impl CoordinatorService {
             hlc.observe(meta.updated);
         }
         hlc.observe(parts.catalog.snapshot().last_change());
-        let (min, max) = (options.retry_min, options.retry_max);
+        let min = options.retry_min;
+        let max = options.retry_max;
         let service = Arc::new_cyclic(|this| Self {
             restore: restores::service(&options, &parts, &hlc, this.clone()),
             hlc,

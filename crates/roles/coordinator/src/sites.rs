@@ -16,7 +16,8 @@ impl CoordinatorService {
         executors: &[Arc<dyn Executor>],
         shutdown: &Shutdown,
     ) {
-        let (catalog, clock) = (&self.parts.catalog, &self.parts.clock);
+        let catalog = &self.parts.catalog;
+        let clock = &self.parts.clock;
         loop {
             let becoming_primary = catalog.wait_for_topology(|now| !maintained(now).is_empty());
             let became = shutdown.token().run_until_cancelled_owned(becoming_primary);
@@ -39,7 +40,8 @@ impl CoordinatorService {
                     Ok(()) = catalog.wait_for_topology(|now| maintained(now) != groups) => term.trigger(),
                 }
             };
-            let (catalog, clock) = (Arc::clone(catalog), Arc::clone(clock));
+            let catalog = Arc::clone(catalog);
+            let clock = Arc::clone(clock);
             tokio::join!(
                 ending,
                 term.token()

@@ -62,7 +62,8 @@ fn check_addition(schema: &CollectionSchema, add: &AddStruct) -> Result<(), Fail
 
 /// Removes a struct with its fields and their indexes.
 pub(crate) fn remove(meta: &mut CollectionMeta, parent: &StructSchema) -> Result<(), Failure> {
-    let (id, version) = (parent.id, meta.schema.version);
+    let id = parent.id;
+    let version = meta.schema.version;
     if meta.schema.vectors().all(|f| f.parent == Some(id)) {
         return Err(Failure::invalid(format!(
             "cannot drop struct array field {}: it would leave no vector field in the collection",

@@ -202,7 +202,8 @@ impl Maintenance {
                 }
                 ::metrics::counter!(metrics::OBJECTS_DELETED).increment(1);
             }
-            let (log, segment) = (folder.log, folder.segment);
+            let log = folder.log;
+            let segment = folder.segment;
             tracing::info!(
                 %log, %segment, folder = folder.path,
                 "deleted unused objects of a log segment"

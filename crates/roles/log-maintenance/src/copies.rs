@@ -131,7 +131,8 @@ impl Maintenance {
             let names: Vec<&str> = copies.holders.iter().map(|h| &*h.node).collect();
             names.join(" ")
         };
-        let (from, to) = (names(&descriptor.copies), names(&copies));
+        let from = names(&descriptor.copies);
+        let to = names(&copies);
         let options = SegmentRepairOptions {
             cluster: self.cluster,
             owner: self.owner.clone(),
@@ -178,9 +179,10 @@ impl Maintenance {
                     %error,
                     "an entry on this disk is damaged or cannot be read: looking for another copy"
                 );
-                match self.repair_here(log, segment, from).await {
-                    true => self.device.read(read).await,
-                    false => Err(error),
+                if self.repair_here(log, segment, from).await {
+                    self.device.read(read).await
+                } else {
+                    Err(error)
                 }
             }
             read => read,

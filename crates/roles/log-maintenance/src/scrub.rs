@@ -75,7 +75,8 @@ impl Maintenance {
         first: Lsn,
         through: Lsn,
     ) -> Result<u64, ()> {
-        let (mut next, mut all) = (first, 0);
+        let mut next = first;
+        let mut all = 0;
         while next <= through {
             let entries = match self.read_whole(log, segment, next).await {
                 Ok(entries) => entries,

@@ -57,7 +57,8 @@ pub(crate) fn answer_queue(caller: Caller) -> (AnswerSender, Answers) {
 impl AnswerSender {
     /// The reply itself, or "busy" if it contains entries and too many bytes are waiting already.
     pub(crate) fn or_busy(&self, reply: Reply) -> Reply {
-        let (waiting, bytes) = (self.bytes.load(Ordering::Relaxed), bytes_of(&reply));
+        let waiting = self.bytes.load(Ordering::Relaxed);
+        let bytes = bytes_of(&reply);
         if waiting == 0 || bytes == 0 || waiting + bytes <= BYTES_MAX {
             return reply;
         }

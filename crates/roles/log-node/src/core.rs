@@ -186,7 +186,8 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let (inputs, caller) = (self.inputs.clone(), self.caller);
+        let inputs = self.inputs.clone();
+        let caller = self.caller;
         // `drop` cannot wait. Until the message arrives, the entry in `callers` costs little.
         if inputs.try_send(Input::Left(caller)).is_err()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -438,21 +439,21 @@ impl Task {
         let is_full = free_space == FreeSpace::Full;
         metrics::gauge!("holdfast_log_node_disk_full").set(f64::from(u8::from(is_full)));
         if free_space != self.free_space {
-            let (free, total) = (space.free, space.total);
-            match is_full {
-                true => tracing::warn!(
+            let free = space.free;
+            let total = space.total;
+            if is_full {
+                tracing::warn!(
                     free,
                     total,
                     "the disk is full: this log-node takes no entries until there is free space"
-                ),
-                false => {
-                    tracing::info!(
-                        ?free_space,
-                        free,
-                        total,
-                        "the free space on the disk has changed"
-                    );
-                }
+                );
+            } else {
+                tracing::info!(
+                    ?free_space,
+                    free,
+                    total,
+                    "the free space on the disk has changed"
+                );
             }
             self.free_space = free_space;
         }

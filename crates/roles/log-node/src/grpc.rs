@@ -151,9 +151,10 @@ impl log_node_server::LogNode for Service {
         let status = self.node.status().await?;
         let space = self.device.space();
         let space = space.map_err(|e| Status::internal(format!("cannot measure the disk: {e}")))?;
-        let logs = match request.into_inner().without_logs {
-            true => Vec::new(),
-            false => inspected(&status),
+        let logs = if request.into_inner().without_logs {
+            Vec::new()
+        } else {
+            inspected(&status)
         };
         let NodeStatus {
             options,

@@ -124,12 +124,14 @@ pub(crate) async fn admit(
 ) -> Result<(Caller, Box<dyn AnyRequest>, Option<audit::Pending>), Status> {
     let admission = &proxy.admission;
     let caller = admission.caller(call, request.metadata(), request.extensions());
-    let (caller, request) = (caller.await?, request.into_inner());
+    let caller = caller.await?;
+    let request = request.into_inner();
     if !cut_off {
         // Before the privilege is checked, because that depends on which collection has a name.
         catch_up::before(proxy, call, &*request).await;
     }
-    let ((class, privilege), target) = (request.kind(), request.subject());
+    let (class, privilege) = request.kind();
+    let target = request.subject();
     let event = admission.event(call, class, &caller, || request.names(&caller));
     if !cut_off
         && let Some(privilege) = privilege

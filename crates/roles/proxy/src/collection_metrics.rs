@@ -117,7 +117,8 @@ impl Proxy {
         // Not from one snapshot, which would lack a collection that was created in between.
         let exists = |id| names(&self.snapshot(), id).is_some();
         let named = metrics.prune(exists, self.clock.monotonic());
-        let (snapshot, mut samples) = (self.snapshot(), BTreeMap::new());
+        let snapshot = self.snapshot();
+        let mut samples = BTreeMap::new();
         for (id, slot) in named {
             if let Some(names) = names(&snapshot, id).filter(|it| is_visible(it.0, it.1)) {
                 slot.series.write_totals(names, &mut samples);

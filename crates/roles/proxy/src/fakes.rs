@@ -202,7 +202,8 @@ impl fake::Coordinator for FakeComponents {
         name: &CollectionName,
         to: &CollectionName,
     ) -> Result<(), Failure> {
-        let (a, b) = (&name.database, &to.database);
+        let a = &name.database;
+        let b = &to.database;
         self.changed(format!(
             "rename_collection {a}.{} {b}.{}",
             name.collection, to.collection
@@ -228,7 +229,9 @@ impl fake::Coordinator for FakeComponents {
     }
 
     async fn create_index(&self, create: &CreateIndexRequest) -> Result<(), Failure> {
-        let (field, index, params) = (&create.field, &create.index, Pair::tuples(&create.params));
+        let field = &create.field;
+        let index = &create.index;
+        let params = Pair::tuples(&create.params);
         self.changed(format!("create_index {field} {index:?} {params:?}"))
     }
 

@@ -333,7 +333,8 @@ impl<'p> Attempts<'p> {
     }
 
     async fn forward(&self, address: &str) -> Result<Bytes, Unanswered> {
-        let (proxy, group) = (self.proxy, &*self.route.group);
+        let proxy = self.proxy;
+        let group = &*self.route.group;
         let sites = proxy.sites().map_err(Unanswered::Failed)?;
         let channel = sites.channel(address).map_err(Unanswered::Failed)?;
         let term_of = |topology: Option<&Topology>| Some(topology?.group(group)?.term);

@@ -178,7 +178,9 @@ pub(crate) fn import_of(work: &Work) -> Option<&Import> {
 /// Opens a file that may be imported, on a dedicated thread, because it may wait for a disk or a
 /// bucket.
 async fn open(proxy: &Proxy, database: &str, name: &str) -> Result<Source, Failure> {
-    let (files, database, name) = (proxy.files.clone(), database.to_owned(), name.to_owned());
+    let files = proxy.files.clone();
+    let database = database.to_owned();
+    let name = name.to_owned();
     let opened = tokio::task::spawn_blocking(move || files.open(&database, &name)).await;
     opened.unwrap_or_else(|e| Err(Failure::internal(format!("opening a file: {e}"))))
 }

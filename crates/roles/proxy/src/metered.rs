@@ -141,9 +141,10 @@ impl Shared {
             .admission
             .sign_in(name, authorization, &parts.extensions)
             .await?;
-        let kind = match WRITES.contains(&name) {
-            true => MemoryKind::Incoming,
-            false => MemoryKind::Query,
+        let kind = if WRITES.contains(&name) {
+            MemoryKind::Incoming
+        } else {
+            MemoryKind::Query
         };
         let (body, _memory) = match known {
             Some((_, Route::UnbuiltStream)) => (BufferedBody::empty(), None),

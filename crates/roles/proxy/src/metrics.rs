@@ -84,7 +84,8 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.series.in_flight.decrement(1.0);
-        let (rpc, outcome) = (self.rpc, self.outcome);
+        let rpc = self.rpc;
+        let outcome = self.outcome;
         let find = || counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => outcome);
         match outcome {
             "ok" => self.series.succeeded.get_or_init(find).increment(1),

@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn calls_that_wait_leave_half_of_the_memory_to_others() {
-        let (budget, waits) = (MemoryBudget::new(4_000), ModelWaits::default());
+        let budget = MemoryBudget::new(4_000);
+        let waits = ModelWaits::default();
         let kind = MemoryKind::Incoming;
         let _little = budget.charge(kind, 400);
         let first = waits.admit(&budget, kind).unwrap();

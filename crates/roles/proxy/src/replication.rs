@@ -128,7 +128,8 @@ fn source<'t>(
             ))
         })
     };
-    let (mut sources, mut targets) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut targets = Vec::new();
     for edge in &configuration.cross_cluster_topology {
         sources.push(find(&edge.source_cluster_id)?);
         targets.push(find(&edge.target_cluster_id)?);

@@ -52,11 +52,9 @@ pub(crate) async fn connect(
     }
     proxy.snapshot().database(database)?;
     let info = request.client_info.unwrap_or_default();
-    let (sdk, version, host) = (
-        short(&info.sdk_type),
-        short(&info.sdk_version),
-        short(&info.host),
-    );
+    let sdk = short(&info.sdk_type);
+    let version = short(&info.sdk_version);
+    let host = short(&info.host);
     tracing::debug!(sdk, version, host, "client connected");
     let server_info = common::ServerInfo {
         build_tags: SERVER_VERSION.to_owned(),

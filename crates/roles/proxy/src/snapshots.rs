@@ -68,7 +68,8 @@ pub(crate) async fn create(
         name: request.name.clone(),
         description: request.description,
     });
-    let (id, mut pause) = (start(proxy, task).await?, POLL_MIN);
+    let id = start(proxy, task).await?;
+    let mut pause = POLL_MIN;
     loop {
         tokio::time::sleep(pause).await;
         pause = POLL_MAX.min(pause * 3 / 2);
@@ -304,7 +305,8 @@ pub(crate) async fn list_restores(
     caller: &Caller,
     request: milvus::ListRestoreSnapshotJobsRequest,
 ) -> Result<milvus::ListRestoreSnapshotJobsResponse, Failure> {
-    let (database, name) = (caller.database(&request.db_name), &request.collection_name);
+    let database = caller.database(&request.db_name);
+    let name = &request.collection_name;
     check_name(NameOf::Database, database)?;
     let jobs = proxy.catalog.jobs().await?.into_iter();
     let jobs = jobs.filter_map(|job| info(proxy, job));
@@ -435,9 +437,10 @@ async fn check_all_arrived(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), F
 
 /// Refuses if snapshots may have followed the name to another collection before they were read.
 async fn check_none_left(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), Failure> {
-    match proxy.catalog.keeps_name(meta).await? {
-        true => Ok(()),
-        false => Err(replaced(meta)),
+    if proxy.catalog.keeps_name(meta).await? {
+        Ok(())
+    } else {
+        Err(replaced(meta))
     }
 }
 

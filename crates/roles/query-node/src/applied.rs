@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn a_position_that_the_log_skipped_counts_only_after_the_shard_caught_up_again() {
-        let (log, applied) = (watch::Sender::new(Lsn(5)), AppliedLog::default());
+        let log = watch::Sender::new(Lsn(5));
+        let applied = AppliedLog::default();
         let mut fifth = Box::pin(applied.wait_for(Lsn(5)));
         assert!(fifth.as_mut().now_or_never().is_none());
         applied.follow(log.subscribe());

@@ -230,7 +230,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_log_is_read_twice_at_most_however_many_shards_start() {
-        let (backlog, reads) = (Backlog::default(), watch::Sender::new(0));
+        let backlog = Backlog::default();
+        let reads = watch::Sender::new(0);
         let shards: Vec<_> = (0..20).map(shard).collect();
         let all = shards.iter();
         let all = all.map(|shard| deliver(&backlog, shard, Lsn(1), &reads, |_| ReadOutcome::All));
@@ -241,7 +242,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_log_is_read_once_for_shards_that_were_announced() {
-        let (backlog, reads) = (Backlog::default(), watch::Sender::new(0));
+        let backlog = Backlog::default();
+        let reads = watch::Sender::new(0);
         let shards: Vec<_> = (0..20).map(shard).collect();
         let arrivals: Vec<_> = shards.iter().map(|_| backlog.announce()).collect();
         let all = shards.iter().zip(arrivals).zip(1..);
@@ -259,7 +261,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_shard_that_takes_long_to_open_is_not_waited_for() {
-        let (backlog, reads) = (Backlog::default(), watch::Sender::new(0));
+        let backlog = Backlog::default();
+        let reads = watch::Sender::new(0);
         let _never_opens = backlog.announce();
         deliver(&backlog, &shard(0), Lsn(1), &reads, |_| ReadOutcome::All).await;
         assert_eq!(*reads.borrow(), 1);
@@ -268,12 +271,18 @@ mod tests {
     #[tokio::test]
     async fn only_shards_that_lack_trimmed_records_are_told_of_the_trim() {
         const FIRST: Lsn = Lsn(5);
-        let (backlog, reads) = (Backlog::default(), watch::Sender::new(0));
-        let read = |missing: &[Missing]| match missing.iter().any(|m| m.next < FIRST) {
-            true => ReadOutcome::Trimmed { first: FIRST },
-            false => ReadOutcome::All,
+        let backlog = Backlog::default();
+        let reads = watch::Sender::new(0);
+        let read = |missing: &[Missing]| {
+            if missing.iter().any(|m| m.next < FIRST) {
+                ReadOutcome::Trimmed { first: FIRST }
+            } else {
+                ReadOutcome::All
+            }
         };
-        let (one, old, new) = (shard(0), shard(1), shard(2));
+        let one = shard(0);
+        let old = shard(1);
+        let new = shard(2);
         let outcomes = tokio::join!(
             deliver(&backlog, &one, Lsn(7), &reads, read),
             deliver(&backlog, &old, Lsn(1), &reads, read),
@@ -286,7 +295,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_that_is_dropped_leaves_reading_to_the_others() {
-        let (backlog, reads) = (Backlog::default(), watch::Sender::new(0));
+        let backlog = Backlog::default();
+        let reads = watch::Sender::new(0);
         let shards: Vec<_> = (0..3).map(shard).collect();
         let deliver =
             |at: usize| deliver(&backlog, &shards[at], Lsn(1), &reads, |_| ReadOutcome::All);

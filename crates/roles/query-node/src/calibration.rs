@@ -25,15 +25,14 @@ impl Node {
         let Some(turn) = turn else { return };
         // A segment that waits may be closed meanwhile.
         let lacking: Vec<_> = lacking.map(Arc::downgrade).collect();
-        let (node, spec) = (
-            Arc::clone(self),
-            SearchSpec {
-                queries: Arc::new([]),
-                ..spec.clone()
-            },
-        );
+        let node = Arc::clone(self);
+        let spec = SearchSpec {
+            queries: Arc::new([]),
+            ..spec.clone()
+        };
         self.shutdown.spawn(async move {
-            let (_turn, stopping) = (turn, node.shutdown.token());
+            let _turn = turn;
+            let stopping = node.shutdown.token();
             for segment in lacking {
                 let Some(segment) = segment.upgrade() else {
                     continue;

@@ -141,13 +141,14 @@ impl Node {
                 spares_at = now() + self.options.spare_linger / 8;
             }
             let unsettled = self.unsettled.take();
-            let shards = match closes_spares {
+            let shards = if closes_spares {
                 // Any shard may have a segment that was not read for a long time.
-                true => self.all_shards(),
-                false => unsettled
+                self.all_shards()
+            } else {
+                unsettled
                     .into_iter()
                     .filter_map(|id| self.shard(id))
-                    .collect(),
+                    .collect()
             };
             for shard in shards {
                 // Until then it may still get older versions.

@@ -153,9 +153,10 @@ impl Follower {
         };
         let state = self.state.lock();
         state.check_unlocked(shard.id)?;
-        Ok(match state.caught_up(shard, from, upto) {
-            true => CaughtUp::From(from),
-            false => CaughtUp::NewerManifest,
+        Ok(if state.caught_up(shard, from, upto) {
+            CaughtUp::From(from)
+        } else {
+            CaughtUp::NewerManifest
         })
     }
 
@@ -331,7 +332,8 @@ impl Follower {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Ok(());
         };
-        let (first, last) = (first.lsn, last.lsn);
+        let first = first.lsn;
+        let last = last.lsn;
         self.batches_delivered.fetch_add(1, Ordering::Relaxed);
         let is_wanted = match to {
             Receivers::Lagging(_) => true,
@@ -340,7 +342,8 @@ impl Follower {
         if is_wanted {
             let bytes = entries.iter().map(|entry| entry.payload.len() as u64).sum();
             let in_use = self.budget.charge(MemoryKind::Wal, bytes);
-            let (follower, to) = (Arc::clone(self), to.clone());
+            let follower = Arc::clone(self);
+            let to = to.clone();
             let decoder = Decoder::for_all(self.manifests.store().keys(), &entries).await;
             let applied = move || follower.apply(&decoder, &entries, first, last, &to);
             self.pool.run(applied).await??;
@@ -362,7 +365,8 @@ impl Follower {
         last: Lsn,
         to: &Receivers,
     ) -> Result<(), Failure> {
-        let (mut records, mut locked) = (Vec::with_capacity(entries.len()), Vec::new());
+        let mut records = Vec::with_capacity(entries.len());
+        let mut locked = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_lost()) {
             match decoder.read(self.channel, entry)? {
                 Decoded::Record(record) => records.push((entry.lsn, record)),

@@ -92,13 +92,15 @@ impl Loader {
         mut pin: Share,
         purpose: Purpose,
     ) -> Result<Vec<OpenSegment>, Failure> {
-        let at_once = match purpose == Purpose::Read && self.reads_by_ranges() {
-            true => AT_ONCE_BY_RANGES,
-            false => AT_ONCE,
+        let at_once = if purpose == Purpose::Read && self.reads_by_ranges() {
+            AT_ONCE_BY_RANGES
+        } else {
+            AT_ONCE
         };
         let mut opening = Vec::with_capacity(entries.len());
         for (entry, extent) in entries {
-            let (loader, meta) = (self.clone(), Arc::clone(meta));
+            let loader = self.clone();
+            let meta = Arc::clone(meta);
             let pin = pin.split(self.bytes_to_open(&entry, &meta, &extent));
             opening.push(Box::pin(loader.open_one(
                 entry,
@@ -193,7 +195,8 @@ impl Loader {
         mut pin: Share,
         purpose: Purpose,
     ) -> Result<OpenSegment, Failure> {
-        let (store, pool) = (&*self.store, &*self.pool);
+        let store = &*self.store;
+        let pool = &*self.pool;
         let segment = match &extent {
             Extent::Whole => {
                 let _room = self.room_for(pin.bytes()).await;

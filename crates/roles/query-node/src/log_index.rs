@@ -48,9 +48,10 @@ impl Positions {
 
     /// The first and the last position that may have a record at or after `next`.
     fn range(&self, next: Lsn) -> Option<(Lsn, Lsn)> {
-        let first = match next > self.earlier {
-            true => next.max(self.first),
-            false => next,
+        let first = if next > self.earlier {
+            next.max(self.first)
+        } else {
+            next
         };
         (first <= self.last).then_some((first, self.last))
     }
@@ -72,9 +73,10 @@ impl LogIndex {
         for (lsn, record) in records {
             let change = Change::of(record);
             for part in &change.parts {
-                match part.is_empty() {
-                    true => self.cut(part.shard, *lsn),
-                    false => self.add_position(part.shard, *lsn),
+                if part.is_empty() {
+                    self.cut(part.shard, *lsn)
+                } else {
+                    self.add_position(part.shard, *lsn)
                 }
             }
             if change.truncates {
@@ -189,7 +191,8 @@ mod tests {
     fn no_record_is_left_out_in_whatever_order_they_come() {
         // Every sequence of five records and flushes at four positions.
         for sequence in 0..8_u64.pow(5) {
-            let (mut index, mut added) = (LogIndex::after(Lsn(0)), Vec::new());
+            let mut index = LogIndex::after(Lsn(0));
+            let mut added = Vec::new();
             for step in (0..5).map(|at| (sequence >> (3 * at)) & 7) {
                 let lsn = step % 4 + 1;
                 if step < 4 {

@@ -100,7 +100,8 @@ impl Node {
 
     /// Whether enough time has passed to log another waiting read.
     pub(crate) fn may_log_waiting(&self) -> bool {
-        let (now, mut last_logged) = (self.components.clock.monotonic(), self.last_logged.lock());
+        let now = self.components.clock.monotonic();
+        let mut last_logged = self.last_logged.lock();
         let is_due = last_logged.is_none_or(|at| now.saturating_sub(at) >= LOG_EVERY);
         if is_due {
             *last_logged = Some(now);
@@ -147,7 +148,8 @@ impl Node {
     }
 
     pub(crate) fn activate(self: &Arc<Self>, collections: &mut Collections, meta: &CollectionMeta) {
-        let (budget, now) = (&self.components.budget, self.components.clock.monotonic());
+        let budget = &self.components.budget;
+        let now = self.components.clock.monotonic();
         let mut shards = Vec::with_capacity(meta.shards.len());
         for (id, &channel) in meta.shard_ids().zip(&meta.shards) {
             let shard = Arc::new(ServedShard::new(id, channel, budget, &self.unsettled));

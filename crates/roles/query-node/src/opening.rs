@@ -155,9 +155,10 @@ impl Node {
             };
             let is_same_schema = open.schema_version >= view.schema_version;
             let new = with_new_indexes(&open, entry);
-            let bytes = match is_same_schema {
-                true => index_bytes(&new),
-                false => pinned_bytes(entry, meta, &Extent::Whole),
+            let bytes = if is_same_schema {
+                index_bytes(&new)
+            } else {
+                pinned_bytes(entry, meta, &Extent::Whole)
             };
             if bytes > self.room.free() {
                 shard.close(entry.id);
@@ -199,7 +200,8 @@ impl Node {
         extent: &Extent,
         purpose: Purpose,
     ) -> Opened {
-        let (mut left, mut all) = (wanted.to_vec(), Vec::with_capacity(wanted.len()));
+        let mut left = wanted.to_vec();
+        let mut all = Vec::with_capacity(wanted.len());
         while !left.is_empty() {
             let some = self.open_some(shard, view, meta, &left, extent, purpose);
             let some = some.await?;
@@ -222,7 +224,8 @@ impl Node {
         purpose: Purpose,
     ) -> Opened {
         let is_ranged_read = purpose == Purpose::Read && *extent != Extent::Whole;
-        let (mut attempts, mut failed) = (0, None);
+        let mut attempts = 0;
+        let mut failed = None;
         while attempts < ATTEMPTS_MAX {
             let open = shard.lookup(view, wanted, extent, self.components.clock.monotonic())?;
             if !open.is_empty() {
@@ -275,7 +278,8 @@ impl Node {
         meta: &CollectionMeta,
         extent: &Extent,
     ) -> &'w [&'e SegmentEntry] {
-        let (bytes_max, mut bytes) = (self.room.batch_bytes_max(), 0);
+        let bytes_max = self.room.batch_bytes_max();
+        let mut bytes = 0;
         let beyond = wanted.iter().position(|entry| {
             bytes += self.loader.bytes_to_open(entry, meta, extent);
             bytes > bytes_max
@@ -300,7 +304,9 @@ impl Node {
             generation: view.generation,
             keys,
         };
-        let (node, view, meta) = (Arc::clone(self), Arc::clone(view), Arc::clone(meta));
+        let node = Arc::clone(self);
+        let view = Arc::clone(view);
+        let meta = Arc::clone(meta);
         self.shutdown.spawn(async move {
             let shard = &guard.shard;
             let opened = tokio::select! {

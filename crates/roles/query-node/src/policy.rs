@@ -55,13 +55,16 @@ impl Policy {
         default: Warmup,
         prewarmed: &BTreeSet<FieldId>,
     ) -> Option<Self> {
-        let (mut columns, mut indexes) = (BTreeSet::new(), BTreeSet::new());
-        let (mut is_whole, mut is_sync) = (true, false);
+        let mut columns = BTreeSet::new();
+        let mut indexes = BTreeSet::new();
+        let mut is_whole = true;
+        let mut is_sync = false;
         for field in &meta.schema.fields {
             let mut add = |warm: &mut BTreeSet<FieldId>, stated: Option<Warmup>| {
-                let warmup = match is_loaded(meta, field) {
-                    true => stated.unwrap_or(default),
-                    false => Warmup::Disable,
+                let warmup = if is_loaded(meta, field) {
+                    stated.unwrap_or(default)
+                } else {
+                    Warmup::Disable
                 };
                 is_sync |= warmup == Warmup::Sync;
                 if warmup != Warmup::Disable || prewarmed.contains(&field.id) {
@@ -70,9 +73,10 @@ impl Policy {
                     is_whole = false;
                 }
             };
-            let (of_fields, of_indexes) = match field.data_type.has_vectors() {
-                true => ("warmup.vectorField", "warmup.vectorIndex"),
-                false => ("warmup.scalarField", "warmup.scalarIndex"),
+            let (of_fields, of_indexes) = if field.data_type.has_vectors() {
+                ("warmup.vectorField", "warmup.vectorIndex")
+            } else {
+                ("warmup.scalarField", "warmup.scalarIndex")
             };
             let parent = field.parent.and_then(|id| meta.schema.struct_by_id(id));
             let own = among(&field.type_params).or_else(|| among(&parent?.type_params));
@@ -82,10 +86,12 @@ impl Policy {
                 add(&mut indexes, stated);
             }
         }
-        let extent = match is_whole {
-            true => Extent::Whole,
-            false if columns.is_empty() && indexes.is_empty() => return None,
-            false => Extent::Ranges { columns, indexes },
+        let extent = if is_whole {
+            Extent::Whole
+        } else if columns.is_empty() && indexes.is_empty() {
+            return None;
+        } else {
+            Extent::Ranges { columns, indexes }
         };
         Some(Self { extent, is_sync })
     }

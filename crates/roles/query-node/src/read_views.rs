@@ -51,14 +51,15 @@ impl Node {
         };
         let ready = self.with_timeout(ready, || {
             let is_loading = matches!(*shard.phase.borrow(), Phase::Loading);
-            match is_loading {
-                true => format!("shard {} is still being loaded", shard.id),
-                false => format!(
+            if is_loading {
+                format!("shard {} is still being loaded", shard.id)
+            } else {
+                format!(
                     "newly flushed segments are not served yet: shard {} is at manifest version \
                      {}, and {at_least} is needed",
                     shard.id,
                     newest()
-                ),
+                )
             }
         });
         match ready.await? {
@@ -109,12 +110,13 @@ impl Node {
 
     /// What a read needs of a segment that is not open. `searched` is its vector field.
     fn extent_of_read(&self, searched: Option<FieldId>) -> Extent {
-        match self.loader.reads_by_ranges() {
-            true => Extent::Ranges {
+        if self.loader.reads_by_ranges() {
+            Extent::Ranges {
                 columns: BTreeSet::new(),
                 indexes: searched.into_iter().collect(),
-            },
-            false => Extent::Whole,
+            }
+        } else {
+            Extent::Whole
         }
     }
 
@@ -209,7 +211,8 @@ impl Node {
     ) -> Result<Vec<Arc<OpenSegment>>, Failure> {
         let shards = self.shards_to_read(view.collection)?;
         let wanted: HashSet<SegmentId> = rows.iter().map(|row| row.segment).collect();
-        let (mut found, extent) = (Vec::new(), self.extent_of_read(None));
+        let mut found = Vec::new();
+        let extent = self.extent_of_read(None);
         for requested in view.shards.iter() {
             if found.len() == wanted.len() {
                 break;

@@ -30,8 +30,11 @@ impl QueryNodeService {
         summary: T,
         result: fn(T) -> R,
     ) -> Result<R, Failure> {
-        let (view, share, spec) = (&query.view, &query.segment_filter, &query.spec);
-        let (meta, components) = (self.0.meta(view.collection)?, &self.0.components);
+        let view = &query.view;
+        let share = &query.segment_filter;
+        let spec = &query.spec;
+        let meta = self.0.meta(view.collection)?;
+        let components = &self.0.components;
         let mut total = Summarizer::new(summary, &meta.schema, &components.budget);
         let mut reading = self.0.read(view, share, spec.at, None).await?;
         while let Some((truncated, segments)) = reading.next().await? {
@@ -135,8 +138,10 @@ impl Reader for QueryNodeService {
 
     async fn term_statistics(&self, terms: NodeTerms) -> Result<TermStatistics, Failure> {
         let mut parts = Vec::new();
-        let (view, share) = (&terms.view, &terms.segment_filter);
-        let (at, field) = (terms.spec.at, terms.spec.field);
+        let view = &terms.view;
+        let share = &terms.segment_filter;
+        let at = terms.spec.at;
+        let field = terms.spec.field;
         let mut reading = self.0.read(view, share, at, Some(field)).await?;
         while let Some((truncated, segments)) = reading.next().await? {
             let spec = Arc::new(TermSpec {

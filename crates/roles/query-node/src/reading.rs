@@ -85,7 +85,9 @@ impl Reading {
                 return Ok(None);
             }
         }
-        let (node, meta, extent) = (&self.node, &self.meta, &self.extent);
+        let node = &self.node;
+        let meta = &self.meta;
+        let extent = &self.extent;
         let truncated = self.parts.first().and_then(|part| part.truncated);
         let now = node.components.clock.monotonic();
         let mut closed = Vec::new();
@@ -105,7 +107,9 @@ impl Reading {
         // A read that waited for room while it holds segments could wait for itself.
         if !closed.is_empty() && bytes <= node.room.free() {
             let opened = closed.into_iter().map(|part| async move {
-                let (shard, view, entries) = (&part.shard, &part.view, part.entries());
+                let shard = &part.shard;
+                let view = &part.view;
+                let entries = part.entries();
                 let opened = node.open_all(shard, view, meta, &entries, extent, Purpose::Read);
                 let opened = opened.await?;
                 part.left.clear();
@@ -115,7 +119,9 @@ impl Reading {
             let opened = try_join_all(opened).await?;
             self.held.extend(opened.into_iter().flatten());
         } else if let Some(part) = closed.pop().filter(|_| self.held.is_empty()) {
-            let (shard, view, entries) = (&part.shard, &part.view, part.entries());
+            let shard = &part.shard;
+            let view = &part.view;
+            let entries = part.entries();
             let opened = node.open_some(shard, view, meta, &entries, extent, Purpose::Read);
             self.held = Box::pin(opened).await?;
             part.remove(&self.held);

@@ -26,7 +26,8 @@ impl Chunks {
     /// Waits for the next record, and takes those after it that are ready.
     pub(crate) async fn next(&mut self) -> Option<Result<Vec<WalEntry>, WalError>> {
         let mut next = Some(self.0.next().await?);
-        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         while let Some(entry) = next.take() {
             match entry {
                 Ok(entry) => {

@@ -204,7 +204,8 @@ impl QueryNode for QueryNodeService {
         until: Timestamp,
     ) -> Result<LoadProgress, Failure> {
         let meta = self.0.meta(collection)?;
-        let (mut loaded, mut total) = (0, 0);
+        let mut loaded = 0;
+        let mut total = 0;
         for shard in &self.0.shards_to_read(collection)? {
             if let Phase::Failed(failure) = &*shard.phase.borrow() {
                 return Err(failure.clone());
@@ -259,9 +260,10 @@ impl QueryNode for QueryNodeService {
             .collect();
         let assignment = self.0.assignment(&meta);
         let was_idle = self.0.is_idle(collection);
-        let shards = match was_idle {
-            true => self.0.shards_to_read(collection)?,
-            false => self.0.shards(collection)?,
+        let shards = if was_idle {
+            self.0.shards_to_read(collection)?
+        } else {
+            self.0.shards(collection)?
         };
         for shard in shards.iter().filter(|_| was_idle) {
             self.0.wait_for_version(shard, ManifestVersion(0)).await?;

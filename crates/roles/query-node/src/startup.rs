@@ -61,9 +61,10 @@ impl StartingShard {
                     .failure
                     .as_ref()
                     .is_some_and(|f| matches!(f.code, Code::Corrupt | Code::Locked));
-                match warm_up.is_pending && !is_refused {
-                    true => WaitsFor::WarmUp,
-                    false => WaitsFor::Nothing,
+                if warm_up.is_pending && !is_refused {
+                    WaitsFor::WarmUp
+                } else {
+                    WaitsFor::Nothing
                 }
             }
             Phase::Serving => WaitsFor::Log,

@@ -69,9 +69,10 @@ impl Node {
     ) -> Result<(), Failure> {
         let follower = self.follower(shard.channel).await?;
         // The futures of the rare work are boxed: most shards only wait, and there are many.
-        match shard.applied.has_caught_up() {
-            true => drop(Box::pin(self.refresh(shard)).await?),
-            false => Box::pin(self.reload_shard(shard, &follower)).await?,
+        if shard.applied.has_caught_up() {
+            drop(Box::pin(self.refresh(shard)).await?);
+        } else {
+            Box::pin(self.reload_shard(shard, &follower)).await?;
         }
         loop {
             self.start_warm_up(shard);

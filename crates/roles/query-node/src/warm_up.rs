@@ -196,7 +196,8 @@ impl Node {
             return;
         }
         drop(state);
-        let (node, shard) = (Arc::clone(self), Arc::clone(shard));
+        let node = Arc::clone(self);
+        let shard = Arc::clone(shard);
         self.shutdown.spawn(async move {
             tokio::select! {
                 () = shard.released.cancelled() => {}

@@ -202,8 +202,10 @@ impl Archiver {
     /// The next file's records, from the log. Records that it no longer has are skipped, and then
     /// there may be none.
     async fn read_log(&self) -> Result<Vec<ArchivedRecord>, Failure> {
-        let (from, upto) = (self.backlog.archived().next(), self.backlog.last());
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let from = self.backlog.archived().next();
+        let upto = self.backlog.last();
+        let mut records = Vec::new();
+        let mut bytes = 0;
         let reading = async {
             let wal = &self.channel.node.components.wal;
             // Closed before the put: an open reader reads ahead.

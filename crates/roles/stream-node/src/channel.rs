@@ -182,9 +182,10 @@ impl Channel {
             confirmed: Confirmed::default(),
             symptoms: Symptoms::default(),
         });
-        let applier = match role.is_home {
-            true => tokio::spawn(Arc::clone(&channel).apply_all(pending)),
-            false => tokio::spawn(Arc::clone(&channel).apply_followed()),
+        let applier = if role.is_home {
+            tokio::spawn(Arc::clone(&channel).apply_all(pending))
+        } else {
+            tokio::spawn(Arc::clone(&channel).apply_followed())
         };
         (channel, applier)
     }

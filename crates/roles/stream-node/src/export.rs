@@ -110,7 +110,8 @@ impl Flusher {
             let log = delete_log::read(self.store(), entry).await?;
             all.extend(log.runs());
         }
-        let (deletes, segments) = (unflushed.deletes.clone(), unflushed.segments.clone());
+        let deletes = unflushed.deletes.clone();
+        let segments = unflushed.segments.clone();
         let pool = &self.channel.node.components.pool;
         let found = pool.run(move || {
             all.extend(deletes.iter().map(|d| (d.ts, d.keys.clone())));
@@ -154,7 +155,8 @@ impl Flusher {
         if entry.is_retired_by(deletes.all.at) {
             return Ok(None);
         }
-        let (mut past, pool) = (entry.clone(), &self.channel.node.components.pool);
+        let mut past = entry.clone();
+        let pool = &self.channel.node.components.pool;
         let bounds = self.store().bounds(entry).await?;
         if deletes.may_change(entry, &bounds)
             && let Some(PastDeletes { file, rows }) =
@@ -163,7 +165,8 @@ impl Flusher {
             if rows == entry.rows {
                 return Ok(None);
             }
-            let (epoch, role) = (self.channel.epoch, FileRole::Deletes);
+            let epoch = self.channel.epoch;
+            let role = FileRole::Deletes;
             // A worker that merged this segment has used attempt 0, and may have had the same epoch.
             let name = |attempt| {
                 paths::segment_file(shard, entry.id, epoch, FIRST_ATTEMPT | attempt, role)
@@ -177,7 +180,8 @@ impl Flusher {
 /// The smallest and the greatest of these keys.
 fn span(mut keys: impl Iterator<Item = Pk>) -> Option<(Pk, Pk)> {
     let first = keys.next()?;
-    let (mut least, mut greatest) = (first.clone(), first);
+    let mut least = first.clone();
+    let mut greatest = first;
     for key in keys {
         if key < least {
             least = key;

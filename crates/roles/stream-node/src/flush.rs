@@ -215,7 +215,8 @@ impl Flusher {
         // The end of the log is noted twice within the age, so records up to the note before the last
         // are old enough.
         let half_age = self.channel.node.options.unflushed_age_max / 2;
-        let (mut noted_at, mut noted) = (self.clock().monotonic(), self.channel.applied().lsn);
+        let mut noted_at = self.clock().monotonic();
+        let mut noted = self.channel.applied().lsn;
         let mut aged = Lsn(0);
         let mut inserts = LastInserts::new();
         loop {

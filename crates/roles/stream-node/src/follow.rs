@@ -56,7 +56,8 @@ pub(crate) async fn follow(
     let put_back = |position| Some(StateAt::upto(Arc::clone(&state), position));
     let mut is_behind = true;
     // Up to this one, the state's highest timestamp may be that of a manifest or of a read.
-    let (known_ts, mut applied_ts) = (state.last_ts(), Timestamp::ZERO);
+    let known_ts = state.last_ts();
+    let mut applied_ts = Timestamp::ZERO;
     let mut manifests = match node.components.manifests.watch(None).await {
         Ok(manifests) => manifests,
         Err(error) => {

@@ -100,7 +100,8 @@ impl Options {
         if self.maintenance_interval.is_zero() {
             return Err("maintenance_interval: it must not be zero".to_owned());
         }
-        let (least, most) = (Duration::from_millis(10), Duration::from_secs(3_600));
+        let least = Duration::from_millis(10);
+        let most = Duration::from_secs(3_600);
         if !(least..=most).contains(&self.archive_interval) {
             return Err(format!(
                 "archive_interval: {:?} is not in 10ms..=1h; to turn the archive off, set archive = false",

@@ -320,7 +320,8 @@ mod tests {
             let channels: Vec<ChannelId> = (0..count).map(ChannelId).collect();
             let planned = balance_channels(members, &channels);
             assert_eq!(planned.len(), channels.len());
-            let (no_owners, no_overrides) = (BTreeMap::new(), BTreeMap::new());
+            let no_owners = BTreeMap::new();
+            let no_overrides = BTreeMap::new();
             for (id, assignment) in plan(members, &channels, &no_owners, &no_overrides, "stream-1")
             {
                 let is_owner = &*planned[&id].node == "stream-1";
@@ -349,7 +350,8 @@ mod tests {
     #[test]
     fn a_single_node_owns_everything() {
         let alone = members(&["a"]);
-        let (no_owners, no_overrides) = (BTreeMap::new(), BTreeMap::new());
+        let no_owners = BTreeMap::new();
+        let no_overrides = BTreeMap::new();
         let assignments = plan(&alone, &channels(), &no_owners, &no_overrides, "stream-0");
         assert!(
             assignments

@@ -78,7 +78,8 @@ impl StreamNodeService {
         is_settled: bool,
         mut may_rebalance: bool,
     ) -> bool {
-        let (members, owners) = (members.now(), owners.now());
+        let members = members.now();
+        let owners = owners.now();
         let me = self.name();
         let mut rebalanced = false;
         for (id, assignment) in plan(&members, channels, &owners, &overridden.owners, me) {

@@ -661,7 +661,8 @@ impl Shard {
     /// Drops segments that were flushed or truncated at least `linger` ago.
     pub(crate) fn drop_expired(&self, now: Duration, linger: Duration) {
         let mut state = self.state.write();
-        let (mut oldest, mut forgotten_truncation) = (state.oldest, state.forgotten_truncation);
+        let mut oldest = state.oldest;
+        let mut forgotten_truncation = state.forgotten_truncation;
         state.frozen.retain(|f| {
             let over = |since: Duration| now.saturating_sub(since) >= linger;
             if let Some((version, at)) = f.flushed_in

@@ -73,7 +73,8 @@ impl ChannelSupervisor {
         if newest() < part.version && self.demand.is_recent() {
             // The query-node of this process has read it. The first manifest of a restored collection
             // is learnt in no other way: it was committed before the collection existed.
-            let (shard, parts) = (state.shard_or_empty(id), &state.node.components);
+            let shard = state.shard_or_empty(id);
+            let parts = &state.node.components;
             let learning = flush::learn(&parts.manifests, &shard, part.version, &*parts.clock);
             drop(timeout(WAIT_MAX, Box::pin(learning)).await);
         }

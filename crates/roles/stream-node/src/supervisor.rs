@@ -89,7 +89,8 @@ impl OwnedChannel {
             channel, applier, ..
         } = opened;
         let flusher = Arc::new(Flusher::new(Arc::clone(&channel)));
-        let (full, stop) = (Arc::new(Notify::new()), shutdown.child());
+        let full = Arc::new(Notify::new());
+        let stop = shutdown.child();
         drop(shutdown.spawn(Arc::clone(&flusher).run(Arc::clone(&full), stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).run_maintenance(stop.clone())));
         drop(shutdown.spawn(Arc::clone(&flusher).watch_manifests(stop.clone())));
@@ -529,7 +530,8 @@ mod tests {
         let opened = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
         let owned = OwnedChannel::start(opened, &shutdown);
         let supervisor = ChannelSupervisor::new(CHANNEL, &node, Some(Arc::clone(&owned)));
-        let (meta, key) = (&*node.components.meta, keys::channel_epoch(CHANNEL));
+        let meta = &*node.components.meta;
+        let key = keys::channel_epoch(CHANNEL);
         claim_epoch(meta, &key, "another").await.unwrap();
         let broken = Failure::new(Code::Unavailable, "the test");
         owned.channel.stop_writes(StopReason::Broken(broken));

@@ -68,7 +68,8 @@ pub(crate) async fn take_over(
     held: &mut Option<StateAt>,
 ) -> Result<Opened, TakeOverFailure> {
     let mut watch = Stopwatch::start(node);
-    let (meta, role) = (&node.components.meta, node.site_role(id));
+    let meta = &node.components.meta;
+    let role = node.site_role(id);
     let (mut claim, before) = Claim::take_from(meta, id, &node.owner, role.first_epoch).await?;
     let opened = async {
         claim.read_last_move().await?;
@@ -129,10 +130,11 @@ async fn open(
     state.forget_dropped_partitions()?;
     state.observe(replay_after.ts);
     let floor = watermark.ceiling().max(role.since);
-    match role.is_home {
-        true => state.observe(floor),
+    if role.is_home {
+        state.observe(floor);
+    } else {
         // Records of the primary may still come below it.
-        false => node.hlc.observe(floor),
+        node.hlc.observe(floor);
     }
     let (channel, applier) = Channel::start(ChannelParts {
         state_at: StateAt::upto(state, last),

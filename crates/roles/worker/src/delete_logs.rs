@@ -112,7 +112,8 @@ impl WorkerService {
         let bounds = self.parts.store.bounds(entry).await?;
         let first = all.partition_point(|delete| delete.key < bounds.pk_min);
         let end = all.partition_point(|delete| delete.key <= bounds.pk_max);
-        let (all, own) = (Arc::clone(all), entry.deletes_lsn);
+        let all = Arc::clone(all);
+        let own = entry.deletes_lsn;
         let pending = pool.run(move || pending(&all[first..end], own)).await?;
         if pending.is_empty() {
             return Ok(None);

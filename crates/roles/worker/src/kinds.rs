@@ -46,9 +46,10 @@ pub(crate) fn of_merge(
             .filter(has_lists)
             .map(SegmentEntry::live_rows)
             .sum();
-        let kind = match in_lists > all / 2 {
-            true => IndexKind::AUTO_LISTS,
-            false => IndexKind::AUTO_COMPACT,
+        let kind = if in_lists > all / 2 {
+            IndexKind::AUTO_LISTS
+        } else {
+            IndexKind::AUTO_COMPACT
         };
         chosen = of_build(chosen, index.id, Some(kind));
     }

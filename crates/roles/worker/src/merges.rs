@@ -129,9 +129,11 @@ impl WorkerService {
         let segments: Vec<_> = segments.into_iter().map(|(_, segment)| segment).collect();
         let deletes: usize = segments.iter().map(|s| s.memory_bytes()).sum();
         memory.resize(needed + deletes as u64);
-        let (collection, schema) = (meta.id, Arc::clone(&meta.schema));
-        let (drop_before, expired, count) =
-            (job.drop_deleted_before, job.expired_before, job.parts);
+        let collection = meta.id;
+        let schema = Arc::clone(&meta.schema);
+        let drop_before = job.drop_deleted_before;
+        let expired = job.expired_before;
+        let count = job.parts;
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
@@ -297,7 +299,8 @@ impl WorkerService {
         part: Part,
     ) -> Result<SegmentEntry, Failure> {
         let shard = manifest.shard;
-        let (id, SegmentFiles { files, stats }) = (part.id, part.files);
+        let id = part.id;
+        let SegmentFiles { files, stats } = part.files;
         let stats = stats.ok_or_else(|| Failure::internal("a merged segment has no rows"))?;
         let mut stored = Vec::with_capacity(files.len());
         for file in files {

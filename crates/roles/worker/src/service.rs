@@ -192,7 +192,8 @@ impl WorkerService {
             }
         };
         let index = job.index;
-        let (field, rows) = (definition.field(), entry.rows);
+        let field = definition.field();
+        let rows = entry.rows;
         let graph_builder = matches!(build, IndexBuild::Hnsw { .. }).then(|| builder.name());
         let options = self.graph_options();
         let done = options.progress.clone();
@@ -246,7 +247,9 @@ impl WorkerService {
 #[async_trait]
 impl Worker for WorkerService {
     async fn build_index(&self, job: IndexJob) -> Result<JobOutcome, Failure> {
-        let (shard, segment, index) = (job.shard, job.segment, job.index);
+        let shard = job.shard;
+        let segment = job.segment;
+        let index = job.index;
         tokio::select! {
             built = self.build(job) => built,
             locked = self.locked(shard.collection) => Err(locked),

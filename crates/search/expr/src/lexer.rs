@@ -301,9 +301,10 @@ impl<'a> Lexer<'a> {
             return Ok(Token::Int(int));
         }
         if let Some(float) = self.hexadecimal_float() {
-            return match float.is_finite() {
-                true => Ok(Token::Float(float)),
-                false => Err(ExprError::new(at, "the number does not fit a 64-bit float")),
+            return if float.is_finite() {
+                Ok(Token::Float(float))
+            } else {
+                Err(ExprError::new(at, "the number does not fit a 64-bit float"))
             };
         }
         let start = self.rest;

@@ -40,7 +40,9 @@ const COPIED_VALUE_BYTES: u64 = 96;
 pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     let mut copies: HashMap<&str, u64> = HashMap::new();
     let mut lexer = Lexer::new(text);
-    let (mut total, mut before, mut is_pattern) = (0_u64, None, false);
+    let mut total = 0_u64;
+    let mut before = None;
+    let mut is_pattern = false;
     let mut is_regex = false;
     let mut is_geometry = false;
     let mut lists = ListsOfIn::default();
@@ -147,7 +149,8 @@ fn geometry_bytes(token: &Token<'_>, params: &HashMap<String, Value>, is_next: &
 
 /// The memory of one use of a template.
 fn copy_bytes(value: &Value) -> u64 {
-    let (mut bytes, mut lists) = (0, vec![std::slice::from_ref(value).iter()]);
+    let mut bytes = 0;
+    let mut lists = vec![std::slice::from_ref(value).iter()];
     while let Some(list) = lists.last_mut() {
         match list.next() {
             None => drop(lists.pop()),

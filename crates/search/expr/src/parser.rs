@@ -150,7 +150,8 @@ pub(crate) fn parse<'a>(
 
 /// Parses a name and its path steps, with nothing after them.
 pub(crate) fn parse_path(text: &str) -> Result<(String, Vec<PathStep>), ExprError> {
-    let (params, blobs) = (HashMap::new(), Blobs::new());
+    let params = HashMap::new();
+    let blobs = Blobs::new();
     let mut parser = Parser::new(text, &params, &blobs)?;
     let Token::Word(name) = parser.token else {
         return Err(parser.expected("the name of a field"));

@@ -196,10 +196,12 @@ impl Operand {
             Self::Literal(value) => literal_type(value),
             Self::Column(access) => access.result_type(),
             Self::Arith { left, right, .. } => {
-                let (left, right) = (left.result_type()?, right.result_type()?);
-                match left.is_integer() && right.is_integer() {
-                    true => Some(&DataType::Int64),
-                    false => Some(&DataType::Double),
+                let left = left.result_type()?;
+                let right = right.result_type()?;
+                if left.is_integer() && right.is_integer() {
+                    Some(&DataType::Int64)
+                } else {
+                    Some(&DataType::Double)
                 }
             }
             Self::ArrayLength(_) => Some(&DataType::Int64),
@@ -244,9 +246,10 @@ impl FieldAccess {
     /// differ from row to row.
     #[must_use]
     pub fn result_type(&self) -> Option<&DataType> {
-        match self.path.is_empty() && self.data_type != DataType::Json {
-            true => Some(&self.data_type),
-            false => self.data_type.element(),
+        if self.path.is_empty() && self.data_type != DataType::Json {
+            Some(&self.data_type)
+        } else {
+            self.data_type.element()
         }
     }
 

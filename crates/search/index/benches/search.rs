@@ -96,7 +96,8 @@ fn scans(c: &mut Criterion) {
 
 fn graphs(c: &mut Criterion) {
     let mut rng = StdRng::seed_from_u64(2);
-    let (n, dim) = (10_000, 96);
+    let n = 10_000;
+    let dim = 96;
     let base = clustered(&mut rng, n + 100, dim);
     let (queries, base) = base.split_at(100 * dim);
     let data = VectorData::F32 { dim, data: base };

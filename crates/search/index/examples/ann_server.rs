@@ -119,7 +119,8 @@ fn build(to: &Arguments, base: &[f32], data: &VectorData<'_>) {
         })
         .collect();
     let before = memory_mib("VmRSS:");
-    let (start, clock) = (cpu_seconds(), Instant::now());
+    let start = cpu_seconds();
+    let clock = Instant::now();
     let build = HnswBuild {
         builder: to.builder,
         merged: &merged,
@@ -139,7 +140,8 @@ fn build(to: &Arguments, base: &[f32], data: &VectorData<'_>) {
     if to.layout == HnswLayout::Fast {
         bytes = lay_out_fast(bytes, data, &Cancel::new()).expect("the index can be laid out");
     }
-    let (spent, seconds) = (cpu_seconds() - start, clock.elapsed().as_secs_f64());
+    let spent = cpu_seconds() - start;
+    let seconds = clock.elapsed().as_secs_f64();
     let peak = memory_mib("VmHWM:") - before;
     fs::write(&to.index, &bytes).expect("the index can be written");
     println!("{{\"cpu_seconds\": {spent:.6}, \"seconds\": {seconds:.6}, \"peak_mib\": {peak:.1}}}");
@@ -166,7 +168,8 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
         let &[ef, top_k, filter] = words.as_slice() else {
             panic!("`{line}` is not EF TOP_K FILTER");
         };
-        let (ef, top_k) = (number(ef), number(top_k));
+        let ef = number(ef);
+        let top_k = number(top_k);
         let filter =
             (filter != "100").then(|| read_filter(&to.set.join(format!("filter_{filter}.u8"))));
         let allow = filter.as_ref().map_or(AllowedRows::All, AllowedRows::Bits);
@@ -186,9 +189,11 @@ fn serve(to: &Arguments, data: &VectorData<'_>) {
             }
             Index::Ivf(lists) => lists.search(data, query, &in_lists, &cancel),
         };
-        let (start, clock) = (cpu_seconds(), Instant::now());
+        let start = cpu_seconds();
+        let clock = Instant::now();
         let hits: Vec<_> = queries.par_iter().with_max_len(8).map(search).collect();
-        let (spent, seconds) = (cpu_seconds() - start, clock.elapsed().as_secs_f64());
+        let spent = cpu_seconds() - start;
+        let seconds = clock.elapsed().as_secs_f64();
         let mut distances = 0;
         let mut found = Vec::with_capacity(queries.len() * top_k);
         for hits in hits {

@@ -46,7 +46,8 @@ impl BitSet {
     #[must_use]
     pub fn from_rows(rows: &RoaringBitmap, len: usize) -> Self {
         let mut bits = Self::new(len);
-        let (mut rows, mut buffer) = (rows.iter(), [0; 256]);
+        let mut rows = rows.iter();
+        let mut buffer = [0; 256];
         while let some @ [_, ..] = rows.next_many(&mut buffer) {
             for &row in some.iter().take_while(|&&row| (row as usize) < len) {
                 bits.words[row as usize / 64] |= 1 << (row % 64);
@@ -191,12 +192,14 @@ impl BitSet {
         /// Positions are written in groups, whether they exist or not: the number of bits in a word
         /// can't be predicted.
         const GROUP: usize = 8;
-        let (mut positions, mut len) = (vec![0; self.count() + GROUP], 0);
+        let mut positions = vec![0; self.count() + GROUP];
+        let mut len = 0;
         with_wide_vectors(
             #[inline(always)]
             || {
                 for (first, &word) in (0_u32..).step_by(64).zip(&self.words) {
-                    let (mut rest, mut at) = (word, len);
+                    let mut rest = word;
+                    let mut at = len;
                     len += word.count_ones() as usize;
                     while at < len {
                         for position in &mut positions[at..at + GROUP] {

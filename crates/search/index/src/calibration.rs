@@ -149,7 +149,8 @@ impl Rule {
     }
 
     fn towards(self, other: Self, part: f32) -> Self {
-        let (from, to) = (self.numbers(), other.numbers());
+        let from = self.numbers();
+        let to = other.numbers();
         Self::of_numbers(from_fn(|i| from[i] + part * (to[i] - from[i])))
     }
 
@@ -200,12 +201,15 @@ impl Calibration {
         if recall >= RecallTarget::SCAN {
             return Rule::of_numbers([0.0, 0.0, SCAN_STEP, SCAN_STEP]);
         }
-        let (missed, limit) = ((1.0 - recall).max(f32::EPSILON), limit as f32);
+        let missed = (1.0 - recall).max(f32::EPSILON);
+        let limit = limit as f32;
         let limits = LIMITS.map(|limit| limit as f32);
-        let ((row, down), (column, right)) = (locate(&limits, limit), locate(&MISSED, missed));
+        let (row, down) = locate(&limits, limit);
+        let (column, right) = locate(&MISSED, missed);
         let in_row =
             |row: usize| self.rules[row][column].towards(self.rules[row][column + 1], right);
-        let (fewer, more) = (MISSED[0] / missed, limit / limits[LIMITS.len() - 1]);
+        let fewer = MISSED[0] / missed;
+        let more = limit / limits[LIMITS.len() - 1];
         let rule = in_row(row).towards(in_row(row + 1), down);
         rule.extrapolated(fewer.max(1.0), more.max(1.0))
     }
@@ -220,9 +224,10 @@ impl Calibration {
         // Only a part of the expected steps, because going too far can't be undone.
         let expected = (needed - seen.confidence) / (CONFIDENCE_PER_WIDTH * STEP);
         let next = step.saturating_add(((0.7 * expected) as usize).max(1));
-        match next > last_step {
-            true => Next::Scan,
-            false => Next::Widen(next),
+        if next > last_step {
+            Next::Scan
+        } else {
+            Next::Widen(next)
         }
     }
 

@@ -238,7 +238,8 @@ impl Reader {
                 return Err(damaged("section table", entry, "section at a wrong offset"));
             }
             // Both fit a usize, because they are not larger than `size`.
-            let (at, len) = (at as usize, len as usize);
+            let at = at as usize;
+            let len = len as usize;
             zeros(&bytes, end.min(bytes.len()), at.min(bytes.len()))?;
             let checksum = bytes.get(at..at + len).map(crc32c::crc32c);
             if checksum.is_some_and(|checksum| checksum != u32_at(&bytes, entry + 4)) {
@@ -324,9 +325,10 @@ impl Reader {
     /// Like [`Self::place`], for a section whose bytes are read.
     fn find(&self, tag: u32, name: &'static str) -> Result<(usize, usize), DamagedIndex> {
         let (at, len) = self.place(tag, name)?;
-        match at + len <= self.bytes.len() {
-            true => Ok((at, len)),
-            false => Err(damaged(name, at, "section is not in the head of the file")),
+        if at + len <= self.bytes.len() {
+            Ok((at, len))
+        } else {
+            Err(damaged(name, at, "section is not in the head of the file"))
         }
     }
 

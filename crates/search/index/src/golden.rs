@@ -94,7 +94,8 @@ fn the_fast_layout_is_still_written_as_version_two() {
 
 /// Rows with a list of each form: dense, packed in blocks, and short.
 fn many_rows() -> (Vec<i32>, Vec<u8>) {
-    let (mut offsets, mut bytes) = (vec![0], Vec::new());
+    let mut offsets = vec![0];
+    let mut bytes = Vec::new();
     for row in 0..1200_u32 {
         for (dim, every) in [(2, 3), (5, 9), (70_000, 500)] {
             if row % every == 0 {

@@ -120,7 +120,8 @@ pub(crate) fn greater<const N: usize>(a: &[f32; N], b: &[f32; N]) -> u32 {
         use std::arch::x86_64::{_mm_cmpgt_ps, _mm_loadu_ps, _mm_movemask_ps};
         // SAFETY: every x86-64 processor has SSE, and both arrays have four elements from here.
         let four = unsafe {
-            let (a, b) = (a.as_ptr().add(4 * i), b.as_ptr().add(4 * i));
+            let a = a.as_ptr().add(4 * i);
+            let b = b.as_ptr().add(4 * i);
             _mm_movemask_ps(_mm_cmpgt_ps(_mm_loadu_ps(a), _mm_loadu_ps(b)))
         };
         mask |= four.cast_unsigned() << (4 * i);

@@ -39,7 +39,8 @@ impl ListQuery {
     /// `list` holds dense vectors of `dim` dimensions, one after the other.
     #[must_use]
     pub fn new(list: &QueryVector, dim: usize, metric: Metric) -> Self {
-        let (vectors, metric) = (list.split(dim), metric.of_vectors());
+        let vectors = list.split(dim);
+        let metric = metric.of_vectors();
         let mut panels = Vec::new();
         if !matches!(list, QueryVector::Binary(_)) && vectors.len() * SINGLE_COST >= LANES {
             panels.resize(vectors.len().div_ceil(LANES) * dim, Lanes([0.0; LANES]));
@@ -67,9 +68,10 @@ impl ListQuery {
     /// The time that comparing the list with one vector takes, in distances of a full tile.
     #[must_use]
     pub fn cost(&self) -> usize {
-        match self.panels.is_empty() {
-            true => self.vectors.len() * SINGLE_COST,
-            false => self.vectors.len().next_multiple_of(LANES),
+        if self.panels.is_empty() {
+            self.vectors.len() * SINGLE_COST
+        } else {
+            self.vectors.len().next_multiple_of(LANES)
         }
     }
 
@@ -127,7 +129,8 @@ impl ListQuery {
         // The last row fills the tile.
         let last = elements.len() - dim;
         let rows: [&[f32]; ROWS] = from_fn(|row| &elements[last.min(row * dim)..][..dim]);
-        let (is_l2, is_cosine) = (self.metric == Metric::L2, self.metric == Metric::Cosine);
+        let is_l2 = self.metric == Metric::L2;
+        let is_cosine = self.metric == Metric::Cosine;
         let mut factors = [if is_l2 { 1.0 } else { -1.0 }; ROWS];
         if is_cosine {
             for (factor, row) in factors.iter_mut().zip(rows) {
@@ -141,9 +144,10 @@ impl ListQuery {
         }
         let least = if is_cosine { -1.0 } else { f32::NEG_INFINITY };
         for (panel, nearest) in self.panels.chunks_exact(dim).zip(nearest) {
-            let sums = match is_l2 {
-                true => tile::sums::<true>(panel, rows),
-                false => tile::sums::<false>(panel, rows),
+            let sums = if is_l2 {
+                tile::sums::<true>(panel, rows)
+            } else {
+                tile::sums::<false>(panel, rows)
             };
             for (sums, factor) in sums.iter().zip(factors) {
                 for (nearest, sum) in nearest.iter_mut().zip(sums.0) {
@@ -240,7 +244,8 @@ mod tests {
 
     #[test]
     fn a_distance_is_the_sum_of_the_nearest_for_every_type_metric_and_length() {
-        let (dim, rows) = (DIM, numbers(40, 5));
+        let dim = DIM;
+        let rows = numbers(40, 5);
         let floats = |x: &[i8]| x.iter().map(|x| f32::from(*x)).collect::<Vec<_>>();
         let halves = |x: &[i8]| x.iter().map(|x| f16::from(*x)).collect::<Vec<_>>();
         let brains = |x: &[i8]| x.iter().map(|x| bf16::from(*x)).collect::<Vec<_>>();
@@ -248,17 +253,22 @@ mod tests {
         for vectors in [1, 3, 4, 16, 17, 33] {
             let query = numbers(vectors, 11);
             for metric in [Metric::MaxSimCosine, Metric::MaxSimIp, Metric::MaxSimL2] {
-                let (data, list) = (&floats(&rows), QueryVector::F32(floats(&query)));
+                let data = &floats(&rows);
+                let list = QueryVector::F32(floats(&query));
                 check(&VectorData::F32 { dim, data }, &list, metric);
-                let (data, list) = (&halves(&rows), QueryVector::F16(halves(&query)));
+                let data = &halves(&rows);
+                let list = QueryVector::F16(halves(&query));
                 check(&VectorData::F16 { dim, data }, &list, metric);
-                let (data, list) = (&brains(&rows), QueryVector::Bf16(brains(&query)));
+                let data = &brains(&rows);
+                let list = QueryVector::Bf16(brains(&query));
                 check(&VectorData::Bf16 { dim, data }, &list, metric);
-                let (data, list) = (&rows, QueryVector::I8(query.clone()));
+                let data = &rows;
+                let list = QueryVector::I8(query.clone());
                 check(&VectorData::I8 { dim, data }, &list, metric);
             }
             for metric in [Metric::MaxSimHamming, Metric::MaxSimJaccard] {
-                let (data, list) = (&bytes(&rows), QueryVector::Binary(bytes(&query)));
+                let data = &bytes(&rows);
+                let list = QueryVector::Binary(bytes(&query));
                 check(&VectorData::Binary { dim: 8 * dim, data }, &list, metric);
             }
         }

@@ -109,8 +109,9 @@ pub fn read_unverified(
         crc32c: None,
     };
     let mut bytes = vec![0; block.len];
-    match bytes.is_empty() || file.read(block, 0, &mut bytes) {
-        true => Ok(bytes),
-        false => Err(MissingBlocks::of(file, [block])),
+    if bytes.is_empty() || file.read(block, 0, &mut bytes) {
+        Ok(bytes)
+    } else {
+        Err(MissingBlocks::of(file, [block]))
     }
 }

@@ -53,7 +53,10 @@ fn hadamard(x: &mut [f32]) {
     // The loop below is slow for short distances. These two steps stay in registers.
     for c in x.as_chunks_mut::<32>().0 {
         for i in 0..8 {
-            let (a, b, d, e) = (c[i], c[i + 8], c[i + 16], c[i + 24]);
+            let a = c[i];
+            let b = c[i + 8];
+            let d = c[i + 16];
+            let e = c[i + 24];
             let (a, b, d, e) = (a + b, a - b, d + e, d - e);
             (c[i], c[i + 8], c[i + 16], c[i + 24]) = (a + d, b + e, a - d, b - e);
         }

@@ -74,7 +74,8 @@ fn rounded_outwards(bounds: &Bounds) -> [f32; 4] {
         near if f64::from(near) > x => near.next_down(),
         near => near,
     };
-    let ([left, bottom], [right, top]) = (bounds.min, bounds.max);
+    let [left, bottom] = bounds.min;
+    let [right, top] = bounds.max;
     [down(left), down(bottom), -down(-right), -down(-top)]
 }
 
@@ -101,7 +102,8 @@ impl RTreeIndex {
         let mut nodes = meta.get()[1] as usize;
         let rows = file.array::<u32>(tag::ROWS, "rows", nodes)?;
         rows.check_below(segment_rows)?;
-        let (mut starts, mut end) = (vec![0, nodes], nodes);
+        let mut starts = vec![0, nodes];
+        let mut end = nodes;
         while nodes > 1 {
             nodes = nodes.div_ceil(FANOUT);
             end += nodes;

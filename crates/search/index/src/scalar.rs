@@ -133,7 +133,8 @@ impl ScalarIndex {
         offsets.check_offsets(rows.get().len())?;
         rows.check_below(len)?;
         for list in offsets.get().windows(2) {
-            let (from, to) = (list[0] as usize, list[1] as usize);
+            let from = list[0] as usize;
+            let to = list[1] as usize;
             if from == to {
                 return Err(rows.damaged(from, "a value without rows"));
             }
@@ -289,7 +290,8 @@ impl ScalarIndex {
 
     /// The rows that have one of these values, given as ranges of positions.
     fn lists(&self, values: impl Iterator<Item = Range<usize>>) -> RowLists<'_> {
-        let (offsets, rows) = (self.offsets.get(), self.rows.get());
+        let offsets = self.offsets.get();
+        let rows = self.rows.get();
         let lists = values.map(|run| &rows[offsets[run.start] as usize..offsets[run.end] as usize]);
         RowLists {
             lists: lists.collect(),

@@ -239,7 +239,8 @@ impl<'a> SparseRows<'a> {
                 SparseOffsets::Small(offsets) => (offsets[row].into(), offsets[row + 1].into()),
                 SparseOffsets::Large(offsets) => (offsets[row], offsets[row + 1]),
             };
-            let (from, to) = (usize::try_from(from).ok()?, usize::try_from(to).ok()?);
+            let from = usize::try_from(from).ok()?;
+            let to = usize::try_from(to).ok()?;
             let is_whole = from <= to && (to - from).is_multiple_of(Self::PAIR_BYTES);
             (is_whole && to <= self.bytes.len()).then_some(())
         };
@@ -264,7 +265,8 @@ impl<'a> SparseRows<'a> {
     /// # Panics
     /// If `row` is not below [`Self::len`].
     pub fn row(&self, row: usize) -> impl ExactSizeIterator<Item = (u32, f32)> + 'a {
-        let (from, to) = (self.offsets.get(row), self.offsets.get(row + 1));
+        let from = self.offsets.get(row);
+        let to = self.offsets.get(row + 1);
         self.bytes[from..to]
             .chunks_exact(Self::PAIR_BYTES)
             .map(|pair| {

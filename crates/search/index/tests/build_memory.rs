@@ -97,7 +97,8 @@ fn a_build_needs_about_what_it_says() {
         let data = VectorData::F32 { dim, data: &values };
         let before = NOW.load(Relaxed);
         PEAK.store(before, Relaxed);
-        let (progress, cancel) = (BuildProgress::new(), Cancel::new());
+        let progress = BuildProgress::new();
+        let cancel = Cancel::new();
         build_ivf(&data, Metric::L2, params, &progress, &cancel).unwrap();
         let needed = (PEAK.load(Relaxed) - before) as u64;
         let said = params.build_bytes(rows as u64, dim);

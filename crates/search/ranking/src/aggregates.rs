@@ -253,7 +253,8 @@ fn aggregate(
     let function = function(called).ok_or_else(|| {
         format!("field {name} not exist, and the aggregates are count, sum, min, max and avg")
     })?;
-    let (called, is_count) = (called.to_lowercase(), function == AggregateFunction::Count);
+    let called = called.to_lowercase();
+    let is_count = function == AggregateFunction::Count;
     check_not_struct(schema, argument, "aggregated").map_err(|problem| {
         format!("{problem}, or count its elements with count(*) and an element_filter")
     })?;
@@ -281,14 +282,15 @@ fn not_an_aggregate(schema: &CollectionSchema, name: &str, keys: &[&FieldSchema]
     if name != "*" && !is_known && schema.dynamic().is_none() {
         return format!("field {name} not exist");
     }
-    match keys.is_empty() {
-        true => format!(
+    if keys.is_empty() {
+        format!(
             "output field '{name}' is not allowed: when using aggregation functions (e.g., count(*)), output_fields can only contain aggregation expressions, not regular columns"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "output field '{name}' is not allowed: when using GROUP BY, output_fields can only contain group_by fields ({}) or aggregation expressions",
             listed(keys)
-        ),
+        )
     }
 }
 

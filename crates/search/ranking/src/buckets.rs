@@ -144,13 +144,17 @@ pub fn values_of(batch: &RecordBatch, fields: &[FieldSchema]) -> Result<Vec<Vec<
     let mut rows = vec![Vec::new(); batch.num_rows()];
     for field in fields {
         let column = cells::column(batch, field.id)?;
-        let presence = |row| match column.is_valid(row) {
-            true => Cell::Int(1),
-            false => Cell::Null,
+        let presence = |row| {
+            if column.is_valid(row) {
+                Cell::Int(1)
+            } else {
+                Cell::Null
+            }
         };
-        let values = match is_sortable(&field.data_type) {
-            true => Cell::of_column(column)?,
-            false => (0..column.len()).map(presence).collect(),
+        let values = if is_sortable(&field.data_type) {
+            Cell::of_column(column)?
+        } else {
+            (0..column.len()).map(presence).collect()
         };
         for (row, value) in rows.iter_mut().zip(values) {
             row.push(value);

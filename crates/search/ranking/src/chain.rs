@@ -157,9 +157,10 @@ impl Run {
             self.done += 1;
             return self;
         }
-        let steps_max = match self.queries.iter().map(Vec::len).sum::<usize>() > FEW_HITS {
-            true => 1,
-            false => left.len(),
+        let steps_max = if self.queries.iter().map(Vec::len).sum::<usize>() > FEW_HITS {
+            1
+        } else {
+            left.len()
         };
         for step in left
             .iter()

@@ -218,12 +218,13 @@ pub fn check_not_struct(schema: &CollectionSchema, name: &str, usage: &str) -> R
 fn access(schema: &CollectionSchema, name: &str) -> Result<FieldAccess, String> {
     check_not_struct(schema, name, "sorted by")?;
     if let Some(field) = schema.field(name) {
-        return match is_sortable(&field.data_type) {
-            true => Ok(FieldAccess::column(field)),
-            false => Err(format!(
+        return if is_sortable(&field.data_type) {
+            Ok(FieldAccess::column(field))
+        } else {
+            Err(format!(
                 "order_by field '{name}' has unsortable type {}; supported types: bool, int8/16/32/64, float, double, string, varchar; for JSON fields use path syntax like field[\"key\"]",
                 type_name(&field.data_type)
-            )),
+            ))
         };
     }
     let base = name.split('[').next().unwrap_or(name);

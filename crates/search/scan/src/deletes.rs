@@ -40,7 +40,8 @@ impl DeletesAt {
     ) -> Result<Option<PastDeletes>, Failure> {
         let keys = verified_file(store, pool, entry, FileRole::Keys).await?;
         let own = verified_file(store, pool, entry, FileRole::Deletes).await?;
-        let (state, is_cut) = (self.clone(), self.cuts(entry));
+        let state = self.clone();
+        let is_cut = self.cuts(entry);
         let opened = pool.run(move || {
             let stored = StoredDeletes::open(&keys, &own)?;
             let may_differ = is_cut
@@ -70,7 +71,8 @@ async fn verified_file(
     let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
     let object = &found.ok_or_else(missing)?.object;
     let bytes = map_any_size(store, object, Readers::Trusting).await?;
-    let (checked, mapped) = (object.clone(), bytes.clone());
+    let checked = object.clone();
+    let mapped = bytes.clone();
     pool.run(move || checked.check(&mapped)).await??;
     Ok(SegmentFile {
         role,

@@ -26,7 +26,8 @@ pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     let cancel = CancelOnDrop::new();
     let work = Arc::new(work);
     let runs = items.into_iter().map(|item| {
-        let (work, cancel) = (Arc::clone(&work), within_budget(pool, cancel.flag()));
+        let work = Arc::clone(&work);
+        let cancel = within_budget(pool, cancel.flag());
         pool.run(move || work(item, &cancel))
     });
     let results = try_join_all(runs).await?;
@@ -199,7 +200,8 @@ async fn fetch_by_ranges(
     for row in &rows {
         rows_of.entry(row.segment).or_default().push(row.row);
     }
-    let (mut ids, mut reads) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut reads = Vec::new();
     for segment in segments {
         if let Some(own) = rows_of.remove(&segment.id()) {
             ids.push(segment.id());

@@ -88,12 +88,15 @@ pub async fn open_segment(
         }
         files.push(map_noting(store, file, meta, &mut mapped).await?);
     }
-    let (id, partition, schema) = (entry.id, entry.partition, Arc::clone(&meta.schema));
+    let id = entry.id;
+    let partition = entry.partition;
+    let schema = Arc::clone(&meta.schema);
     let segment = pool
         .run(move || {
-            let segment = match mapped.0.is_empty() {
-                true => SealedSegment::open_hashed(id, partition, schema, files, indexes)?,
-                false => SealedSegment::open(id, partition, schema, files, indexes)?,
+            let segment = if mapped.0.is_empty() {
+                SealedSegment::open_hashed(id, partition, schema, files, indexes)?
+            } else {
+                SealedSegment::open(id, partition, schema, files, indexes)?
             };
             mapped.check()?;
             Ok::<_, Failure>(segment)
@@ -161,9 +164,10 @@ async fn map_noting(
     meta: &CollectionMeta,
     mapped: &mut MappedObjects,
 ) -> Result<SegmentFile, Failure> {
-    let readers = match is_checked_while_read(file.role, meta) {
-        true => Readers::Checking,
-        false => Readers::Trusting,
+    let readers = if is_checked_while_read(file.role, meta) {
+        Readers::Checking
+    } else {
+        Readers::Trusting
     };
     let bytes = mapped.map(store, &file.object, readers).await?;
     Ok(SegmentFile {

@@ -50,7 +50,8 @@ impl Query {
         pool: &CpuPool,
         segments: Vec<Arc<S>>,
     ) -> Result<Rows, Failure> {
-        let (spec, limit) = (&self.spec, self.spec.limit);
+        let spec = &self.spec;
+        let limit = self.spec.limit;
         let found = query_each(pool, segments.clone(), spec, S::find, SealedSegment::find).await?;
         if let Some(segments) = ranges::if_any(segments.iter()) {
             let found = pool.run(move || newest_of_each_key(found, limit)).await?;
@@ -195,8 +196,10 @@ impl Query {
         let mut next = by_segment(&found[step.end..found.len().min(step.end + ROWS_AHEAD)]);
         let mut reads = Vec::new();
         for (at, rows) in by_segment(&found[step]) {
-            let (segment, next) = (Arc::clone(&segments[at]), next.remove(&at));
-            let (next, columns) = (next.unwrap_or_default(), self.spec.columns(&self.schema));
+            let segment = Arc::clone(&segments[at]);
+            let next = next.remove(&at);
+            let next = next.unwrap_or_default();
+            let columns = self.spec.columns(&self.schema);
             reads.push(ranges::fetch(pool, segment, rows, next, columns));
         }
         let batches = ranges::together(reads).await?;
@@ -212,7 +215,8 @@ impl Query {
 /// How many of the rows with these sizes are read next, and the size of the largest. That many of this
 /// size fit into `step_bytes`, unless it is a single one.
 fn next_step(sizes: impl Iterator<Item = u64>, step_bytes: u64) -> (u64, u64) {
-    let (mut count, mut largest) = (0, 0);
+    let mut count = 0;
+    let mut largest = 0;
     for size in sizes {
         let bytes = size.max(largest);
         if count > 0 && (count + 1) * bytes > step_bytes {

@@ -74,10 +74,12 @@ async fn in_rounds<T: Send + 'static>(
     segments: Vec<Arc<SealedSegment>>,
     read: impl Fn(&Cancel) -> Result<T, SegmentError> + Send + Sync + 'static,
 ) -> Result<T, Failure> {
-    let (cancel, mut pinned) = (CancelOnDrop::new(), PinnedBlocks::default());
+    let cancel = CancelOnDrop::new();
+    let mut pinned = PinnedBlocks::default();
     let shared = Arc::new((segments, read));
     loop {
-        let (shared, cancel) = (Arc::clone(&shared), within_budget(pool, cancel.flag()));
+        let shared = Arc::clone(&shared);
+        let cancel = within_budget(pool, cancel.flag());
         let round = pool.run(move || {
             let (segments, read) = &*shared;
             let segments: Vec<&SealedSegment> = segments.iter().map(|s| &**s).collect();
@@ -119,7 +121,8 @@ pub(crate) async fn read_each<T: Send + 'static>(
     let read = Arc::new(read);
     let mut reads = Vec::with_capacity(segments.len());
     for segment in segments {
-        let (read, own) = (Arc::clone(&read), vec![Arc::clone(&segment)]);
+        let read = Arc::clone(&read);
+        let own = vec![Arc::clone(&segment)];
         reads.push(in_rounds(pool, own, move |cancel| read(&segment, cancel)));
     }
     together(reads).await
@@ -136,9 +139,12 @@ pub async fn prewarm(
     columns: &[FieldId],
     indexes: &[FieldId],
 ) -> Result<(), Failure> {
-    let (segment, columns, indexes) = (Arc::clone(segment), columns.to_vec(), indexes.to_vec());
+    let segment = Arc::clone(segment);
+    let columns = columns.to_vec();
+    let indexes = indexes.to_vec();
     let listed = pool.run(move || blocks_of(segment.blocks_of_fields(&columns, &indexes)));
-    let (mut part, mut bytes) = (Vec::new(), 0);
+    let mut part = Vec::new();
+    let mut bytes = 0;
     let mut blocks = listed.await??.into_iter().peekable();
     // One part at a time, so that reads get their turn.
     while let Some((object, block)) = blocks.next() {
@@ -166,7 +172,8 @@ pub(crate) async fn fetch(
     let mut left = Vec::from([(0, rows.len())]);
     let shared = Arc::new((segment, rows, next, fields));
     while let Some((start, end)) = left.pop() {
-        let (own, shared) = (vec![Arc::clone(&shared.0)], Arc::clone(&shared));
+        let own = vec![Arc::clone(&shared.0)];
+        let shared = Arc::clone(&shared);
         let read = in_rounds(pool, own, move |_| {
             let (segment, rows, next, fields) = &*shared;
             match segment.fetch(&rows[start..end], fields) {

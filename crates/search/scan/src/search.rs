@@ -175,7 +175,8 @@ impl<S: Readable> Search<S> {
 
     /// Searches one more segment. After the last one, `best` is complete.
     fn add(&self, segment: Arc<S>, cancel: &Cancel) -> Result<(), Failure> {
-        let (spec, prefetcher) = (&*self.spec, Prefetcher::default());
+        let spec = &*self.spec;
+        let prefetcher = Prefetcher::default();
         let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
         let started = self.start_timing();
         let found = if let (Some(sealed), None) = (segment.sealed(), &spec.group_by) {

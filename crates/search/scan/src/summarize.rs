@@ -181,7 +181,8 @@ impl Steps {
         mut part: Counted<T>,
     ) -> Result<Counted<T>, Failure> {
         let ranged = ranges::if_any(std::iter::once(segment)).and_then(|mut only| only.pop());
-        let (id, holder) = (matching.segment, matching.holder);
+        let id = matching.segment;
+        let holder = matching.holder;
         let mut left = matching.rows.count() as u64;
         let mut first = 0;
         while left > 0 {
@@ -196,13 +197,16 @@ impl Steps {
             let fetched = match &ranged {
                 None => None,
                 Some(ranged) => {
-                    let (ranged, fields) = (Arc::clone(ranged), self.fields.to_vec());
+                    let ranged = Arc::clone(ranged);
+                    let fields = self.fields.to_vec();
                     let fetch = ranges::fetch(pool, ranged, rows.clone(), Vec::new(), fields);
                     Some(Box::pin(fetch).await?)
                 }
             };
-            let (segment, fields) = (Arc::clone(segment), Arc::clone(&self.fields));
-            let (schema, by_element) = (Arc::clone(&self.schema), self.by_element.clone());
+            let segment = Arc::clone(segment);
+            let fields = Arc::clone(&self.fields);
+            let schema = Arc::clone(&self.schema);
+            let by_element = self.by_element.clone();
             let step = move || {
                 let batch = match fetched {
                     Some(batch) => batch,

@@ -86,7 +86,8 @@ pub(crate) fn elements_of(lists: &Lists, rows: &BitSet) -> BitSet {
     for row in rows.ones() {
         let mut left = lists.elements(row);
         while !left.is_empty() {
-            let (word, bit) = (left.start / 64, left.start % 64);
+            let word = left.start / 64;
+            let bit = left.start % 64;
             let count = left.len().min(64 - bit);
             words[word] |= u64::MAX >> (64 - count) << bit;
             left.start += count;

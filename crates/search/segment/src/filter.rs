@@ -218,7 +218,8 @@ impl<'a> Evaluation<'a> {
         let is_selected = |row: &usize| selected[row / 64] >> (row % 64) & 1 == 1;
         let mut rows = (0..self.rows).filter(is_selected).peekable();
         while rows.peek().is_some() {
-            let (mut part, mut bytes) = (vec![0; selected.len()], 0);
+            let mut part = vec![0; selected.len()];
+            let mut bytes = 0;
             while let Some(row) = rows.next_if(|_| bytes < EXTRACTED_BYTES_MAX) {
                 part[row / 64] |= 1 << (row % 64);
                 bytes += row_bytes[row];

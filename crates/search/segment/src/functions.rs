@@ -61,7 +61,8 @@ pub fn min_hasher(
             || SegmentError::Internal(format!("function {} lacks a field", function.name));
         schema.field_by_id(id).ok_or_else(missing)
     };
-    let (input, output) = (field(function.input)?, field(function.output)?);
+    let input = field(function.input)?;
+    let output = field(function.output)?;
     let params = MinHashFunction::of(&function.params, output).map_err(SegmentError::Invalid)?;
     let hasher = MinHasher::new(params, input)
         .map_err(|e| SegmentError::Invalid(format!("field {}: {e}", input.name)))?;
@@ -94,7 +95,8 @@ pub fn function_output(
     let (analyzers, by) = analyzers(field, schema)?;
     let names = by.map(text).transpose()?;
     let mut rows = BinaryBuilder::with_capacity(texts.len(), 0);
-    let (mut row, mut bytes) = (Vec::new(), 0);
+    let mut row = Vec::new();
+    let mut bytes = 0;
     for i in 0..texts.len() {
         row.clear();
         // A null text is like an empty one: a row without terms.

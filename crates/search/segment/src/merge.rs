@@ -99,8 +99,10 @@ impl Merge {
         // The rows of each segment are already sorted. The stable sort detects such runs and merges
         // them.
         source_rows.sort_by(|a, b| {
-            let (x, y) = (&segments[a.source as usize], &segments[b.source as usize]);
-            let (i, j) = (a.row as usize, b.row as usize);
+            let x = &segments[a.source as usize];
+            let y = &segments[b.source as usize];
+            let i = a.row as usize;
+            let j = b.row as usize;
             x.keys()
                 .compare_with(i, y.keys(), j)
                 .then_with(|| x.timestamp(i).cmp(&y.timestamp(j)))
@@ -125,7 +127,8 @@ impl Merge {
         for row in self.parts.iter().flatten() {
             dead[row.source as usize].extend(row.deleted.map(|ts| (row.row, ts)));
         }
-        let (mut retired, mut is_retired) = (Vec::new(), vec![false; dead.len()]);
+        let mut retired = Vec::new();
+        let mut is_retired = vec![false; dead.len()];
         for (source, (dead, &rows)) in dead.into_iter().zip(&self.lengths).enumerate() {
             if !may_retire(source) || !RetiredSource::pays_off(dead.len() as u64, rows as u64) {
                 continue;

@@ -257,7 +257,8 @@ impl World {
         let rows_with = TERMS.map(|term| texts.iter().filter(has(term)).count() as u64);
 
         let field = self.schema.field("terms").unwrap();
-        let (at, ttl_before) = (Timestamp(at), ttl_before.map(|ts| Timestamp(ts).into()));
+        let at = Timestamp(at);
+        let ttl_before = ttl_before.map(|ts| Timestamp(ts).into());
         let spec = TermSpec {
             field: field.id,
             terms: TERMS.into(),

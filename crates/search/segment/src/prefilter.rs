@@ -112,7 +112,9 @@ mod tests {
             prefilter.for_each_term(text, true, &mut |term| terms.push(term.to_owned()));
             terms
         };
-        let (path, min_gram, max_gram) = (Vec::new(), 2, 9);
+        let path = Vec::new();
+        let min_gram = 2;
+        let max_gram = 9;
         let grams = Prefilter::Ngram {
             path,
             min_gram,

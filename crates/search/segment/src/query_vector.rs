@@ -50,7 +50,8 @@ pub fn query_vector(
                 pairs
                     .iter()
                     .map(|p| {
-                        let (index, value) = (&p[..4], &p[4..]);
+                        let index = &p[..4];
+                        let value = &p[4..];
                         let word = |b: &[u8]| b.try_into().expect("4 bytes");
                         (
                             u32::from_le_bytes(word(index)),

@@ -35,9 +35,10 @@ pub(crate) fn check_search<'s>(
     }
     let dim = field.dim.unwrap_or(0) as usize;
     for query in spec.queries.iter() {
-        let fits = match is_max_sim {
-            true => query.dim() > 0 && query.dim().is_multiple_of(dim),
-            false => query.dim() == dim,
+        let fits = if is_max_sim {
+            query.dim() > 0 && query.dim().is_multiple_of(dim)
+        } else {
+            query.dim() == dim
         };
         if Some(query.data_type()) != vector || !fits {
             return Err(SegmentError::Invalid(format!(

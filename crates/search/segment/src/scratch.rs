@@ -76,9 +76,10 @@ pub(crate) fn joined<'a>(
         Ok(())
     })?;
     let is_aligned = (bytes.as_ptr() as usize).is_multiple_of(align_of::<f32>());
-    Ok(match is_aligned {
-        true => Buffer::from(bytes),
-        false => Buffer::from_slice_ref(&bytes),
+    Ok(if is_aligned {
+        Buffer::from(bytes)
+    } else {
+        Buffer::from_slice_ref(&bytes)
     })
 }
 

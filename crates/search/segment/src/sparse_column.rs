@@ -74,9 +74,10 @@ fn gather_up_to(
             .map(|(column, row)| columns[*column].value(*row))
     };
     let bytes = values().flatten().map(<[u8]>::len).sum();
-    Ok(match bytes <= small_bytes_max {
-        true => Arc::new(joined::<i32>(values(), places.len(), bytes)),
-        false => Arc::new(joined::<i64>(values(), places.len(), bytes)),
+    Ok(if bytes <= small_bytes_max {
+        Arc::new(joined::<i32>(values(), places.len(), bytes))
+    } else {
+        Arc::new(joined::<i64>(values(), places.len(), bytes))
     })
 }
 

@@ -61,7 +61,8 @@ pub(crate) fn text_bytes<P: RowChunk>(chunks: &[P], field: FieldId, row: u32) ->
     let row = row as usize;
     let chunk = chunks[..chunks.partition_point(|chunk| chunk.base() <= row)].last()?;
     let column = columns::column(chunk.scalars(), field)?;
-    let (texts, at) = (downcast::<StringArray>(&**column).ok()?, row - chunk.base());
+    let texts = downcast::<StringArray>(&**column).ok()?;
+    let at = row - chunk.base();
     (at < texts.len()).then(|| texts.value(at).len() as u64)
 }
 

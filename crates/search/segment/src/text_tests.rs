@@ -85,9 +85,10 @@ impl Condition {
             Self::And(sides) | Self::Or(sides) => {
                 let decisive = matches!(self, Self::Or(_));
                 let [a, b] = [0, 1].map(|side| sides[side].holds(analyzer, key, body));
-                match a == Some(decisive) || b == Some(decisive) {
-                    true => Some(decisive),
-                    false => a.and(b).map(|_| !decisive),
+                if a == Some(decisive) || b == Some(decisive) {
+                    Some(decisive)
+                } else {
+                    a.and(b).map(|_| !decisive)
                 }
             }
         }
@@ -185,7 +186,8 @@ fn a_text_index_of_other_rows_is_refused() {
         segment.append(&rows, Timestamp(10), Lsn(1)).unwrap();
         open(&schema, 2, segment.seal(&Cancel::new()).unwrap())
     };
-    let (file, other) = (with_text_index(&sealed(5)), sealed(6));
+    let file = with_text_index(&sealed(5));
+    let other = sealed(6);
     let bytes = file.files().find(|(name, _)| *name == "text index");
     let refused = other.with_index(IndexFile {
         index: IndexId(-BODY.0),

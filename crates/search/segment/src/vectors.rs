@@ -285,7 +285,9 @@ impl VectorColumn {
         allow: AllowedRows<'_>,
         cancel: &Cancel,
     ) -> Result<Vec<Vec<Neighbor>>, SegmentError> {
-        let (queries, k, within) = (&*spec.queries, spec.top_k, &spec.within);
+        let queries = &*spec.queries;
+        let k = spec.top_k;
+        let within = &spec.within;
         if self.is_ranged() || spec.params.minhash.is_some() || self.data_type == VectorType::Sparse
         {
             // All query vectors need the same blocks, so the first error names them all.
@@ -440,9 +442,10 @@ pub(crate) fn gather(
             found.unwrap_or((parts.len(), 0))
         })
         .collect();
-    match field.data_type.is_dense_vector() {
-        false => sparse_column::gather(&arrays, &addresses),
-        true => Ok(interleave(&arrays, &addresses)?),
+    if field.data_type.is_dense_vector() {
+        Ok(interleave(&arrays, &addresses)?)
+    } else {
+        sparse_column::gather(&arrays, &addresses)
     }
 }
 

@@ -274,8 +274,10 @@ impl Scalars {
         let (_, keys) = all
             .find(|(field, _)| columns::field_id(field) == primary)
             .ok_or_else(wrong)?;
-        let (mut ints, mut texts) = (Vec::new(), Vec::new());
-        let (mut min, mut max) = (u64::MAX, 0);
+        let mut ints = Vec::new();
+        let mut texts = Vec::new();
+        let mut min = u64::MAX;
+        let mut max = 0;
         for addresses in self.addresses.chunks(KEYS_AT_ONCE) {
             match PkList::from_array(&*gathered(keys, addresses)?).ok_or_else(wrong)? {
                 PkList::Int(keys) => ints.extend(keys),
@@ -400,7 +402,8 @@ fn vector_file(
         .collect();
     let from: Vec<&VectorColumn> = columns.iter().map(|(_, _, c)| *c).collect();
     let places = source_rows.iter().map(|source_row| {
-        let (source, at) = (source_row.source as usize, source_row.row as usize);
+        let source = source_row.source as usize;
+        let at = source_row.row as usize;
         let part = columns
             .partition_point(|(s, base, _)| (*s, *base) <= (source, at))
             .checked_sub(1)

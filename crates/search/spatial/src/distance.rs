@@ -54,8 +54,10 @@ fn reaches(
     metres: f64,
 ) -> Result<bool, SpatialError> {
     let angle = (metres / EARTH_RADIUS_METRES).min(std::f64::consts::PI);
-    let (centre, reach) = (in_space(point.into()), 2.0 * (angle / 2.0).sin() + ROUNDING);
-    let (mut halves, mut divisions) = (Vec::<Line>::new(), 0);
+    let centre = in_space(point.into());
+    let reach = 2.0 * (angle / 2.0).sin() + ROUNDING;
+    let mut halves = Vec::<Line>::new();
+    let mut divisions = 0;
     while let Some(piece) = halves.pop().or_else(|| edges.next()) {
         let bulge = (piece.dx().abs() + piece.dy().abs()).to_radians().powi(2) / 8.0;
         let distance = to_chord(centre, in_space(piece.start), in_space(piece.end));
@@ -102,12 +104,13 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
     };
     let angle = metres / EARTH_RADIUS_METRES;
     let height = angle.to_degrees();
-    let width = match latitude.abs() + height < 89.0 {
-        true => (angle.sin() / latitude.to_radians().cos())
+    let width = if latitude.abs() + height < 89.0 {
+        (angle.sin() / latitude.to_radians().cos())
             .asin()
-            .to_degrees(),
+            .to_degrees()
+    } else {
         // Near a pole it reaches every longitude.
-        false => 180.0,
+        180.0
     };
     let mut windows =
         Vec::from([0.0, -360.0, 360.0].map(|turn| around(longitude + turn, width, height)));
@@ -117,7 +120,8 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
             min: [f64::MIN; 2],
             max: [f64::MAX; 2],
         };
-        let (mut below, mut above) = (everything, everything);
+        let mut below = everything;
+        let mut above = everything;
         (below.max[axis], above.min[axis]) = (-end.next_up(), end.next_up());
         windows.extend([below, above]);
     }
@@ -125,7 +129,8 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
 }
 
 fn haversine(a: [f64; 2], b: [f64; 2]) -> f64 {
-    let (a, b) = (a.map(f64::to_radians), b.map(f64::to_radians));
+    let a = a.map(f64::to_radians);
+    let b = b.map(f64::to_radians);
     let [across, up] = [0, 1].map(|axis| ((b[axis] - a[axis]) / 2.0).sin().powi(2));
     let half_chord_squared = (up + a[1].cos() * b[1].cos() * across).clamp(0.0, 1.0);
     2.0 * EARTH_RADIUS_METRES * half_chord_squared.sqrt().asin()

@@ -22,7 +22,8 @@ pub(crate) fn relate(a: &Segments, b: &Segments) -> Meeting {
     let mut boundary = [boundary(a), boundary(b)].concat();
     boundary.sort_unstable_by(order);
     let is_inside = |point: Coord| boundary.binary_search_by(|p| order(p, &point)).is_err();
-    let (mut meet, mut interiors) = (false, Dimensions::Empty);
+    let mut meet = false;
+    let mut interiors = Dimensions::Empty;
     let mut overlaps = [Overlaps::new(), Overlaps::new()];
     for (of_a, of_b) in a.near_pairs(b) {
         let Some(intersection) = line_intersection(*of_a, *of_b) else {

@@ -47,7 +47,8 @@ impl Size {
 
     /// The memory for both.
     pub(crate) fn bytes(self, other: Self, with_graphs: bool) -> u64 {
-        let (vertices, lines) = (self.vertices + other.vertices, self.lines + other.lines);
+        let vertices = self.vertices + other.vertices;
+        let lines = self.lines + other.lines;
         let crossings = (vertices.saturating_pow(2) / 2).min(MEETINGS_MAX as u64);
         let graphs = VERTEX_BYTES * vertices + LINE_BYTES * lines + CROSSING_BYTES * crossings;
         ITEM_BYTES * (self.items + other.items + vertices) + u64::from(with_graphs) * graphs

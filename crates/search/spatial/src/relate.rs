@@ -42,7 +42,8 @@ impl Contact {
     }
 
     pub(crate) fn is(&self, relation: Relation) -> bool {
-        let ([of_row, of_given], [is_within, contains]) = (self.dimensions, self.is_covered);
+        let [of_row, of_given] = self.dimensions;
+        let [is_within, contains] = self.is_covered;
         let interiors_meet = self.interiors != Empty;
         let are_lines = self.dimensions == [OneDimensional; 2];
         match relation {

@@ -111,9 +111,10 @@ impl Shape {
         let mut segments = self.lines.iter().flat_map(LineString::lines);
         let is_inside = segments.any(|segment| segment.intersects(&point))
             || self.points.binary_search_by(|p| order(p, &point)).is_ok();
-        match is_inside {
-            true => CoordPos::Inside,
-            false => CoordPos::Outside,
+        if is_inside {
+            CoordPos::Inside
+        } else {
+            CoordPos::Outside
         }
     }
 
@@ -264,9 +265,10 @@ pub(crate) fn check_coordinates(bounds: Option<Bounds>) -> Result<(), SpatialErr
         min: [-COORDINATE_MAX; 2],
         max: [COORDINATE_MAX; 2],
     };
-    match bounds.is_none_or(|bounds| allowed.covers(&bounds)) {
-        true => Ok(()),
-        false => Err(SpatialError::TooLarge),
+    if bounds.is_none_or(|bounds| allowed.covers(&bounds)) {
+        Ok(())
+    } else {
+        Err(SpatialError::TooLarge)
     }
 }
 

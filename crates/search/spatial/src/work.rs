@@ -22,9 +22,10 @@ const FEW_PAIRS: usize = 1_024;
 
 /// Refuses a loop of `inner` steps inside one of `outer` steps, if that is too long.
 pub(crate) fn check_steps(outer: usize, inner: usize) -> Result<(), SpatialError> {
-    match outer.saturating_mul(inner) <= STEPS_MAX {
-        true => Ok(()),
-        false => Err(SpatialError::TooComplex),
+    if outer.saturating_mul(inner) <= STEPS_MAX {
+        Ok(())
+    } else {
+        Err(SpatialError::TooComplex)
     }
 }
 
@@ -50,7 +51,8 @@ pub(crate) struct Segments {
 
 impl Segments {
     pub(crate) fn new<'l>(lines: impl Iterator<Item = &'l LineString>) -> Self {
-        let (mut edges, mut ends) = (Vec::new(), Vec::new());
+        let mut edges = Vec::new();
+        let mut ends = Vec::new();
         for line in lines {
             edges.extend(line.lines());
             ends.extend(line.0.first().into_iter().chain(line.0.last()).copied());
@@ -84,7 +86,8 @@ impl Segments {
         other: &'s Self,
     ) -> Box<dyn Iterator<Item = (&'s Line, &'s Line)> + 's> {
         if self.count().saturating_mul(other.count()) > FEW_PAIRS {
-            let (own, others) = (self.tree(), other.tree());
+            let own = self.tree();
+            let others = other.tree();
             return Box::new(own.intersection_candidates_with_other_tree(others));
         }
         let own = self.edges.iter();
@@ -109,7 +112,8 @@ impl Segments {
     /// Counts crossings until there are `enough`.
     fn crossings(&self, other: &Self, enough: usize) -> Result<usize, SpatialError> {
         let meetings_max = MEETINGS_MAX + MEETINGS_PER_EDGE * self.count().max(other.count());
-        let (mut meetings, mut crossings) = (0, 0);
+        let mut meetings = 0;
+        let mut crossings = 0;
         for (near_pairs, (a, b)) in self.near_pairs(other).enumerate() {
             if let Some(meeting) = line_intersection(*a, *b) {
                 meetings += 1;

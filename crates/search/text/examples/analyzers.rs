@@ -88,9 +88,10 @@ fn measure_index() {
         ("object store", 0, true),
         ("of the log", 2, true),
     ] {
-        let query = match phrase {
-            true => TextQuery::phrase(&analyzer, text, number).expect("it is short"),
-            false => TextQuery::any_of(&analyzer, text, number),
+        let query = if phrase {
+            TextQuery::phrase(&analyzer, text, number).expect("it is short")
+        } else {
+            TextQuery::any_of(&analyzer, text, number)
         };
         let started = Instant::now();
         let rows = (0..20).map(|_| black_box(index.rows(&query)).len()).max();

@@ -59,9 +59,10 @@ impl Analyzer {
     }
 
     pub(crate) fn from_chain(chain: Chain, version: Version) -> Self {
-        let numbering = match version > Version::One && chain.traits().has_extents {
-            true => Numbering::Extents,
-            false => Numbering::Positions,
+        let numbering = if version > Version::One && chain.traits().has_extents {
+            Numbering::Extents
+        } else {
+            Numbering::Positions
         };
         Self {
             chain: Arc::new(chain),
@@ -115,12 +116,13 @@ impl Analyzer {
         }
         let mut last = 0;
         self.analyze(text, |token| last = last.max(Extent::of(token).start.word));
-        match last <= max {
-            true => Ok(()),
-            false => Err(format!(
+        if last <= max {
+            Ok(())
+        } else {
+            Err(format!(
                 "the text has more than {} words, which is the most that enable_match takes with an analyzer that finds parts of words",
                 u64::from(max) + 1
-            )),
+            ))
         }
     }
 
@@ -158,7 +160,8 @@ impl Analyzer {
         let composed = Composed::new(text);
         // Tokenizers count words only. Which symbols take a position as well is known here, after
         // all filters.
-        let (mut symbols, mut symbol_start) = (0_u32, None);
+        let mut symbols = 0_u32;
+        let mut symbol_start = None;
         let mut finish = |token: &mut Token| {
             let found = (token.start, token.end, token.position);
             if symbol_start.is_some_and(|start| start != token.start) {
@@ -176,13 +179,15 @@ impl Analyzer {
 
     /// Calls `each` with the tokens that a query means: without spaces and punctuation, unless it has nothing else.
     pub(crate) fn analyze_query(&self, text: &str, mut each: impl FnMut(&Token)) {
-        let (mut has_words, mut has_others) = (false, false);
-        self.analyze(text, |token| match token.kind.takes_place() {
-            true => {
+        let mut has_words = false;
+        let mut has_others = false;
+        self.analyze(text, |token| {
+            if token.kind.takes_place() {
                 has_words = true;
                 each(token);
+            } else {
+                has_others = true;
             }
-            false => has_others = true,
         });
         if has_others && !has_words {
             let mut has_punctuation = false;

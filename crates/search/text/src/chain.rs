@@ -119,7 +119,8 @@ impl Tokenizer for Chain {
         self.tokenizer.tokenize(text, stop, &mut filter);
         let mut next = 0;
         while next < tokens.len() && !stop.is_set() {
-            let (mut len, mut stays) = (1, true);
+            let mut len = 1;
+            let mut stays = true;
             if let Some((mut whole, found, sequence)) = synonyms.sequence_at(&tokens[next..]) {
                 let later = &self.filters[at + 1..];
                 replace(
@@ -210,7 +211,9 @@ fn derive(
     stop: Option<&Stop>,
     each: Each<'_>,
 ) {
-    let (part, form, len) = (token.part, token.form, token.text.chars().count());
+    let part = token.part;
+    let form = token.form;
+    let len = token.text.chars().count();
     for derived in terms {
         token.text = derived.term;
         token.part = part.narrowed(derived.characters.start, derived.characters.end, len);

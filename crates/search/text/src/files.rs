@@ -58,7 +58,8 @@ pub(crate) fn insert(
     path: &str,
     contents: &Contents,
 ) -> Result<(), InvalidAnalyzer> {
-    let (mut bytes, mut refusal) = (0, None);
+    let mut bytes = 0;
+    let mut refusal = None;
     let mut lines = |file: &Value| -> Result<Value, String> {
         let name = NamedFile::read(file)?.resource_name;
         let content = contents.get(&name);

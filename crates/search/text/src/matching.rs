@@ -194,15 +194,17 @@ impl TextQuery {
         if !is_enough(u32::MAX) {
             return None;
         }
-        let (mut low, mut high) = (0, 0_u32);
+        let mut low = 0;
+        let mut high = 0_u32;
         while high < u32::MAX && !is_enough(high) {
             (low, high) = (high + 1, high.saturating_mul(2).max(1));
         }
         while low < high {
             let middle = low + (high - low) / 2;
-            match is_enough(middle) {
-                true => high = middle,
-                false => low = middle + 1,
+            if is_enough(middle) {
+                high = middle;
+            } else {
+                low = middle + 1;
             }
         }
         Some(high)

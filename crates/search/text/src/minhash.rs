@@ -64,7 +64,8 @@ impl MinHasher {
         let minima = match self.function.tokens {
             TokenLevel::Byte => self.minima(text.as_bytes(), text.len(), |token| token),
             TokenLevel::Word => {
-                let (mut joined, mut starts) = (Vec::new(), vec![0]);
+                let mut joined = Vec::new();
+                let mut starts = vec![0];
                 self.analyzer.for_each_token(text, |term, _| {
                     joined.extend_from_slice(term.as_bytes());
                     starts.push(joined.len());
@@ -181,7 +182,8 @@ mod tests {
     #[test]
     fn signatures_never_change() {
         let text = "The quick brown fox, naïve as ever";
-        let (bytes, sha1) = (("token_level", "char"), ("hash_function", "SHA1"));
+        let bytes = ("token_level", "char");
+        let sha1 = ("hash_function", "SHA1");
         assert_eq!(signature(&[], text), [534_354_451, 61_252_675]);
         assert_eq!(
             signature(&[bytes, ("seed", "-1")], text),

@@ -52,9 +52,10 @@ impl Kind {
 
     /// Of the text between the delimiters that a definition chose.
     pub(crate) fn of_delimited(piece: &str) -> Self {
-        match piece.chars().any(char::is_alphanumeric) {
-            true => Self::Word,
-            false => Self::Symbol,
+        if piece.chars().any(char::is_alphanumeric) {
+            Self::Word
+        } else {
+            Self::Symbol
         }
     }
 
@@ -107,9 +108,10 @@ impl Part {
     pub(crate) fn narrowed(self, from: usize, to: usize, len: usize) -> Self {
         let within = |at: usize, last: u8| (usize::from(self.from) + at).min(last.into()) as u8;
         let from = within(from, self.to - 1);
-        let to = match to == len {
-            true => self.to,
-            false => within(to, self.to).max(from + 1),
+        let to = if to == len {
+            self.to
+        } else {
+            within(to, self.to).max(from + 1)
         };
         Self { from, to }
     }

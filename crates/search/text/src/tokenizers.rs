@@ -75,9 +75,10 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
 
 /// Runs of letters and digits.
 pub(crate) fn standard(rules: Rules) -> Chain {
-    match rules.is_first() {
-        true => Chain::new(Runs(char::is_alphanumeric, rules)),
-        false => Chain::new(Words(rules)),
+    if rules.is_first() {
+        Chain::new(Runs(char::is_alphanumeric, rules))
+    } else {
+        Chain::new(Words(rules))
     }
 }
 
@@ -112,9 +113,10 @@ impl<'a> Output<'a> {
 
     /// Passes on the next piece. In the first version each is a word.
     fn next(&mut self, bytes: Range<usize>, kind: impl FnOnce(&str) -> Kind) {
-        let kind = match self.rules.is_first() {
-            true => Kind::Word,
-            false => kind(&self.text[bytes.clone()]),
+        let kind = if self.rules.is_first() {
+            Kind::Word
+        } else {
+            kind(&self.text[bytes.clone()])
         };
         self.set(bytes, kind, self.position, 1);
         (self.each)(&mut self.token);

@@ -28,9 +28,10 @@ pub(crate) fn is_typographic(c: char) -> bool {
 
 /// The composed form of a text.
 pub(crate) fn composed(text: &str) -> Cow<'_, str> {
-    match text.is_ascii() || text.chars().all(is_always_composed) {
-        true => Cow::Borrowed(text),
-        false => ComposingNormalizerBorrowed::new_nfc().normalize(text),
+    if text.is_ascii() || text.chars().all(is_always_composed) {
+        Cow::Borrowed(text)
+    } else {
+        ComposingNormalizerBorrowed::new_nfc().normalize(text)
     }
 }
 
@@ -70,7 +71,8 @@ impl<'a> Composed<'a> {
         let starts = original.char_indices().filter(|&(_, c)| !can_combine(c));
         let mut start = 0;
         for end in starts.map(|(at, _)| at).chain([original.len()]) {
-            let (piece, at) = (&original[start..end], text.len());
+            let piece = &original[start..end];
+            let at = text.len();
             text.push_str(&composed(piece));
             if text[at..] != *piece {
                 changes.push((at..text.len(), start..end));

@@ -70,9 +70,10 @@ pub(crate) fn wrap_as(version: Version, sent: Option<&str>, files: &Contents) ->
     let pairs = files
         .iter()
         .map(|(name, content)| vec![name.as_str(), content.as_str()]);
-    let files = match files.is_empty() {
-        true => String::new(),
-        false => format!("{FILES}{}", Value::from_iter(pairs)),
+    let files = if files.is_empty() {
+        String::new()
+    } else {
+        format!("{FILES}{}", Value::from_iter(pairs))
     };
     match sent {
         Some(sent) => format!("{OPENING}{number}{files}{DEFINITION}{sent}}}"),

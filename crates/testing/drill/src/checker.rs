@@ -184,7 +184,8 @@ impl Checker {
     fn check_read(&mut self, reading: &Reading, result: &ReadResult) {
         match result {
             ReadResult::Count(count) => {
-                let (rows_min, rows_max) = (reading.rows_min, reading.rows_max);
+                let rows_min = reading.rows_min;
+                let rows_max = reading.rows_max;
                 if !i64::try_from(*count).is_ok_and(|c| (rows_min..=rows_max).contains(&c)) {
                     let text = format!(
                         "{count} rows were counted, but there were {rows_min} to {rows_max}"
@@ -291,7 +292,8 @@ fn rows(steps: &[KeyChange]) -> (i64, i64) {
     let base = steps.iter().rposition(|step| step.certain.is_some());
     let first = base.is_some_and(|at| steps[at].holds.is_some());
     let later = &steps[base.map_or(0, |at| at + 1)..];
-    let (mut rows_min, mut rows_max) = (first, first);
+    let mut rows_min = first;
+    let mut rows_max = first;
     for step in later {
         rows_min &= step.holds.is_some();
         rows_max |= step.holds.is_some();

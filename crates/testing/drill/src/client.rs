@@ -446,10 +446,8 @@ impl Client {
     /// The server's error.
     pub async fn query(&mut self, name: &str, filter: &str) -> Result<Vec<Row>, ClientError> {
         let found = self.query_raw(name, filter, &["id", "serial"]).await?;
-        let (keys, serials) = (
-            int_column(&found.fields_data, "id"),
-            int_column(&found.fields_data, "serial"),
-        );
+        let keys = int_column(&found.fields_data, "id");
+        let serials = int_column(&found.fields_data, "serial");
         rows(keys, serials)
     }
 
@@ -552,10 +550,12 @@ fn from_answer_status(address: &str, status: &ApiStatus) -> Option<ClientError> 
         return None;
     }
     let text = format!("{address}: {} ({})", status.reason, status.code);
-    Some(match REFUSALS.contains(&status.code) {
-        true => ClientError::Refused(text),
-        false if status.extra_info.contains_key("is_input_error") => ClientError::Invalid(text),
-        false => ClientError::Unknown(text),
+    Some(if REFUSALS.contains(&status.code) {
+        ClientError::Refused(text)
+    } else if status.extra_info.contains_key("is_input_error") {
+        ClientError::Invalid(text)
+    } else {
+        ClientError::Unknown(text)
     })
 }
 

@@ -34,9 +34,11 @@ impl ClientStats {
     #[must_use]
     pub fn between(events: &[(Instant, Event)], from: Instant, until: Instant) -> Self {
         let mut noticed = Self::default();
-        let (mut writes, mut reads) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut reads = Vec::new();
         let mut acked: HashMap<u32, Instant> = HashMap::new();
-        let (mut latencies, mut write_latencies) = (Vec::new(), Vec::new());
+        let mut latencies = Vec::new();
+        let mut write_latencies = Vec::new();
         for (at, event) in events.iter().take_while(|(at, _)| *at <= until) {
             let within = *at >= from;
             match event {

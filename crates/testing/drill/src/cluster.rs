@@ -519,7 +519,8 @@ impl Cluster {
                 .process
                 .id()
                 .map_or("-".to_owned(), |id| id.to_string());
-            let (name, zone) = (&member.spec.name, member.spec.zone);
+            let name = &member.spec.name;
+            let zone = member.spec.zone;
             let addresses: Vec<String> = addresses.collect();
             let line = writeln!(
                 table,

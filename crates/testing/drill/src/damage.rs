@@ -102,7 +102,8 @@ async fn read(client: &mut Client, rows: &[Row]) -> Read {
                 Ok(mut found) => {
                     found.sort_unstable();
                     if found != expect {
-                        let (rows, of) = (found.len(), expect.len());
+                        let rows = found.len();
+                        let of = expect.len();
                         let text = format!("{rows} rows instead of {of}, or others, from {near:?}");
                         read.wrong.push(text);
                     }
@@ -130,9 +131,10 @@ async fn files_below(testbed: &mut Testbed, folder: &Path) -> anyhow::Result<Vec
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let path = entry?.path();
-                match path.is_dir() {
-                    true => folders.push(path),
-                    false => files.push(path),
+                if path.is_dir() {
+                    folders.push(path)
+                } else {
+                    files.push(path)
                 }
             }
         }

@@ -100,10 +100,12 @@ pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (path, copy) = (entry.path(), to.join(entry.file_name()));
-        let copied = match path.is_dir() {
-            true => copy_folder(&path, &copy),
-            false => fs::copy(&path, &copy).map(drop),
+        let path = entry.path();
+        let copy = to.join(entry.file_name());
+        let copied = if path.is_dir() {
+            copy_folder(&path, &copy)
+        } else {
+            fs::copy(&path, &copy).map(drop)
         };
         match copied {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

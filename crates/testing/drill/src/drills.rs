@@ -409,7 +409,8 @@ mod tests {
 
     #[test]
     fn every_injection_must_fulfil_each_condition() {
-        let (good, bad) = (figures(ms(10), 0), figures(ms(11), 1));
+        let good = figures(ms(10), 0);
+        let bad = figures(ms(11), 1);
         for expect in [
             Expect::WriteGap(ms(10), ms(10)),
             Expect::NoFailedWrite,
@@ -429,7 +430,8 @@ mod tests {
     #[test]
     fn median_and_worst_gap_have_separate_limits() {
         let expect = Expect::WriteGap(ms(10), ms(20));
-        let (short, long) = (figures(ms(10), 0), figures(ms(20), 0));
+        let short = figures(ms(10), 0);
+        let long = figures(ms(20), 0);
         assert_eq!(
             expect.check(&[long.clone(), short.clone(), short.clone()]),
             None

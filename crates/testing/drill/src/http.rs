@@ -49,7 +49,8 @@ async fn fetch(
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
     connection.write_all(request.as_bytes()).await?;
     connection.flush().await?;
-    let (mut page, mut length) = (String::new(), None);
+    let mut page = String::new();
+    let mut length = None;
     loop {
         let start = page.len();
         let read = connection.read_line(&mut page).await?;

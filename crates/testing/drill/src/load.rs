@@ -178,9 +178,12 @@ async fn read_all(
             Some(end) => format!("{field} >= {start} && {field} < {end}"),
             None => format!("{field} >= {start}"),
         };
-        let found = retry(client, async |client| match search {
-            true => client.search(name, 0, &page, 2 * PAGE).await,
-            false => client.query(name, &page).await,
+        let found = retry(client, async |client| {
+            if search {
+                client.search(name, 0, &page, 2 * PAGE).await
+            } else {
+                client.query(name, &page).await
+            }
         });
         rows.extend(found.await?);
     }

@@ -229,9 +229,10 @@ async fn log_faults(plan: &faults::Plan, json: Option<PathBuf>) -> anyhow::Resul
 }
 
 fn exit_code(holds: bool) -> ExitCode {
-    match holds {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if holds {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 

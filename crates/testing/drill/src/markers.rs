@@ -67,7 +67,8 @@ mod tests {
             key.encode_to_vec(),
             key.to_string().into(),
         ] {
-            let (dir, half) = (tempfile::tempdir().unwrap(), &value[..value.len() / 2]);
+            let dir = tempfile::tempdir().unwrap();
+            let half = &value[..value.len() / 2];
             for (folder, bytes) in [("log", &value[..]), ("cache", &value), ("other", half)] {
                 let folder = dir.path().join("node").join(folder);
                 fs::create_dir_all(&folder).unwrap();

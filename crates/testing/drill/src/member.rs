@@ -235,9 +235,10 @@ impl Member {
         self.ensure_stopped()?;
         for entry in fs::read_dir(&self.data)? {
             let path = entry?.path();
-            match path.is_dir() {
-                true => fs::remove_dir_all(path)?,
-                false => fs::remove_file(path)?,
+            if path.is_dir() {
+                fs::remove_dir_all(path)?
+            } else {
+                fs::remove_file(path)?
             }
         }
         Ok(())

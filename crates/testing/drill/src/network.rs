@@ -136,7 +136,8 @@ impl Namespace {
     /// `ip` fails.
     pub fn make(switch: &Switch, index: u8) -> anyhow::Result<Self> {
         let pid = std::process::id();
-        let (near, far) = (format!("hfd{pid}n{index}"), format!("hfd{pid}f{index}"));
+        let near = format!("hfd{pid}n{index}");
+        let far = format!("hfd{pid}f{index}");
         let name = format!("hfdrill-{pid}-{index}");
         run("ip", &["netns", "add", &name], "")?;
         let this = Self {

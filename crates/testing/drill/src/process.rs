@@ -119,7 +119,8 @@ impl Process {
             return Ok(None);
         };
         self.child = None;
-        let (name, said) = (&self.name, self.log_tail());
+        let name = &self.name;
+        let said = self.log_tail();
         Ok(Some(format!("{name} ended with {status}: {said}")))
     }
 

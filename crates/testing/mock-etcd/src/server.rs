@@ -39,7 +39,8 @@ pub(crate) async fn serve(etcd: MockEtcd, listener: TcpListener) {
     let changed = Arc::new(Notify::new());
     etcd.state.lock().changed = Arc::clone(&changed);
     etcd.state.lock().restart();
-    let (mut connections, mut start) = (JoinSet::new(), 0);
+    let mut connections = JoinSet::new();
+    let mut start = 0;
     loop {
         let (starts, expiry) = {
             let mut state = etcd.state.lock();

@@ -112,9 +112,10 @@ impl State {
     }
 
     pub(crate) fn check_lease(&self, id: i64) -> Result<(), Status> {
-        match self.data.leases.contains_key(&id) {
-            true => Ok(()),
-            false => Err(Status::not_found("etcdserver: requested lease not found")),
+        if self.data.leases.contains_key(&id) {
+            Ok(())
+        } else {
+            Err(Status::not_found("etcdserver: requested lease not found"))
         }
     }
 

@@ -72,7 +72,8 @@ impl State {
                 "etcdserver: too many operations in txn request",
             ));
         }
-        let (success, failure) = (operations(success)?, operations(failure)?);
+        let success = operations(success)?;
+        let failure = operations(failure)?;
         let succeeded = compare.iter().all(|condition| self.holds(condition));
         let chosen = if succeeded { success } else { failure };
         // Nothing may fail once the first operation is applied.

@@ -118,7 +118,8 @@ impl WatchStream {
                         "filters, previous values and chosen ids of watches",
                     ));
                 }
-                let (id, keys) = (self.next_id, &state.data.keys);
+                let id = self.next_id;
+                let keys = &state.data.keys;
                 self.next_id += 1;
                 self.send(
                     state,
@@ -177,7 +178,8 @@ impl WatchStream {
     }
 
     fn send_events(&self, state: &State, id: i64, watch: &Watch, changes: &[Version]) {
-        let (mut response, mut bytes) = (PbWatchResponse::default(), 0);
+        let mut response = PbWatchResponse::default();
+        let mut bytes = 0;
         for kv in changes {
             if kv.mod_revision < watch.first_revision
                 || !contains(&watch.start, &watch.end, &kv.key)

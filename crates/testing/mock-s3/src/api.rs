@@ -71,7 +71,8 @@ fn get(objects: &Objects, request: &Request) -> Result<Response, Refusal> {
         ("last-modified", httpdate::fmt_http_date(object.modified)),
     ];
     headers.extend(object.class.clone().map(|class| (STORAGE_CLASS, class)));
-    let (mut status, mut range) = (200, 0..object.size);
+    let mut status = 200;
+    let mut range = 0..object.size;
     if let Some(asked) = request.header("range") {
         status = 206;
         range = parse_range(asked, object.size).ok_or(Refusal(416, "InvalidRange"))?;

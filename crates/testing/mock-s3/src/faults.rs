@@ -44,7 +44,8 @@ fn happens(share: f64) -> bool {
 }
 
 pub(crate) async fn answer(bucket: MockS3, mut request: Request) -> Result<Response, Refusal> {
-    let (operation, is_write) = (request.operation(), !request.method.is_safe());
+    let operation = request.operation();
+    let is_write = !request.method.is_safe();
     let faults = {
         let mut state = bucket.state.lock();
         *state.requests.entry(operation).or_default() += 1;

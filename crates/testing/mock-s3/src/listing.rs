@@ -18,8 +18,12 @@ pub(crate) fn page(objects: &Objects, request: &Request) -> Response {
     let limit = request.parameter("max-keys").and_then(|it| it.parse().ok());
     let limit = limit.unwrap_or(PAGE_MAX).min(PAGE_MAX);
 
-    let (mut contents, mut folders, mut token) = (String::new(), String::new(), String::new());
-    let (mut count, mut last_key, mut last_folder) = (0, "", None);
+    let mut contents = String::new();
+    let mut folders = String::new();
+    let mut token = String::new();
+    let mut count = 0;
+    let mut last_key = "";
+    let mut last_folder = None;
     for (key, object) in objects.list(prefix, after.unwrap_or("")) {
         if last_folder.is_some_and(|folder: &str| key.starts_with(folder)) {
             last_key = key;

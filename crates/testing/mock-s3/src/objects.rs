@@ -67,11 +67,13 @@ pub(crate) struct Objects {
 impl Objects {
     pub(crate) fn in_folder(folder: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
-        let (mut by_key, mut prefixes) = (BTreeMap::new(), vec![String::new()]);
+        let mut by_key = BTreeMap::new();
+        let mut prefixes = vec![String::new()];
         while let Some(prefix) = prefixes.pop() {
             for entry in fs::read_dir(folder.join(&prefix))? {
                 let entry = entry?;
-                let (path, metadata) = (entry.path(), entry.metadata()?);
+                let path = entry.path();
+                let metadata = entry.metadata()?;
                 let key = format!("{prefix}{}", entry.file_name().display());
                 if metadata.is_dir() {
                     prefixes.push(key + "/");
@@ -123,7 +125,8 @@ impl Objects {
             None => Content::Memory(bytes),
             Some(folder) => {
                 // Renamed, so that a kill leaves no partial object.
-                let (path, staged) = (folder.join(key), folder.with_extension("staged"));
+                let path = folder.join(key);
+                let staged = folder.with_extension("staged");
                 fs::create_dir_all(path.parent().unwrap_or(folder))
                     .and_then(|()| fs::write(&staged, bytes))
                     .and_then(|()| fs::rename(&staged, &path))

@@ -266,7 +266,8 @@ async fn long_listings_come_in_pages() {
             .mock
             .put(&format!("a/{:04} & é/{number}", number / 2), "x");
     }
-    let (bucket, prefix) = (bucket(&options(&server)), Path::from("a"));
+    let bucket = bucket(&options(&server));
+    let prefix = Path::from("a");
     let keys = bucket
         .list(Some(&prefix))
         .map_ok(|it| it.location.to_string());
@@ -322,7 +323,8 @@ async fn a_fork_and_a_folder_keep_their_objects() {
     for key in ["a/1", "a/2"] {
         bucket.put(&Path::from(key), "aaa".into()).await.unwrap();
     }
-    let (fork, (send, deleted)) = (server.mock.fork(), std::sync::mpsc::channel());
+    let fork = server.mock.fork();
+    let (send, deleted) = std::sync::mpsc::channel();
     server
         .mock
         .on_delete(move |key| send.send(key.to_owned()).unwrap());

@@ -139,9 +139,10 @@ impl Kernel {
             })
         };
         let events: Vec<_> = changed.iter().filter_map(event).collect();
-        match events.is_empty() {
-            true => Err(libc::EAGAIN),
-            false => Ok(events),
+        if events.is_empty() {
+            Err(libc::EAGAIN)
+        } else {
+            Ok(events)
         }
     }
 

@@ -188,8 +188,11 @@ impl Kernel {
     /// Writes at an offset, or else at the file's position.
     pub(crate) fn write_file(&mut self, fd: Fd, bytes: &[u8], at: Option<u64>) -> SysResult<usize> {
         let open = &self.files.open[&fd];
-        let (mut file, inode, flags) = (&open.file, open.inode, open.flags);
-        let (len, old_file_len) = (bytes.len() as u64, file.metadata().map_err(errno)?.len());
+        let mut file = &open.file;
+        let inode = open.inode;
+        let flags = open.flags;
+        let len = bytes.len() as u64;
+        let old_file_len = file.metadata().map_err(errno)?.len();
         let offset = match at {
             _ if flags & libc::O_APPEND != 0 => old_file_len,
             Some(offset) => offset,
@@ -263,9 +266,10 @@ impl Kernel {
         let writes = std::mem::take(&mut self.inode(metadata.ino()).unsynced);
         let kept = self.rng.random_range(0..=writes.len());
         for (index, write) in writes.iter().enumerate().skip(kept).rev() {
-            let written = match index == kept {
-                true => self.rng.random_range(0..write.len),
-                false => 0,
+            let written = if index == kept {
+                self.rng.random_range(0..write.len)
+            } else {
+                0
             };
             let from = ((write.offset + written) / SECTOR_BYTES * SECTOR_BYTES).max(write.offset);
             let old_bytes = write.old_bytes.get((from - write.offset) as usize..);

@@ -105,7 +105,8 @@ impl Kernel {
     pub(crate) fn record(&mut self, what: &str, number: u64, bytes: &[u8]) {
         (self.now, what, number, bytes).hash(&mut self.trace);
         if let Some(mut file) = self.trace_file.as_ref() {
-            let (now, process) = (self.now, &self.processes[self.process().0].name);
+            let now = self.now;
+            let process = &self.processes[self.process().0].name;
             let line = format!(
                 "{now:?} {process} {what} {number} {}\n",
                 bytes.escape_ascii()

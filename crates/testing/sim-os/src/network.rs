@@ -193,9 +193,10 @@ impl Kernel {
     /// Begins a connection. Its far end is created at once, as the target of its packets.
     pub(crate) fn connect(&mut self, fd: Fd, address: SocketAddrV4) -> SysResult<()> {
         let machine = self.machine_at(*address.ip()).ok_or(libc::ENETUNREACH)?;
-        let source = match address.ip().is_loopback() {
-            true => Ipv4Addr::LOCALHOST,
-            false => self.machine().ip(),
+        let source = if address.ip().is_loopback() {
+            Ipv4Addr::LOCALHOST
+        } else {
+            self.machine().ip()
         };
         self.bind(fd, SocketAddrV4::new(source, 0))?;
         let mut far_end = Socket::new(machine, None);
@@ -326,7 +327,8 @@ impl Kernel {
         let (machine, address) = self.socket(fd).map(|it| (it.machine, it.address)).ok()?;
         let listener_fd = *self.network.listeners.get(&(machine, address.port()))?;
         let listener = self.socket(listener_fd).ok()?;
-        let (ip, owner) = (*listener.address.ip(), listener.owner);
+        let ip = *listener.address.ip();
+        let owner = listener.owner;
         match &mut listener.state {
             State::Listening(backlog) if ip.is_unspecified() || ip == *address.ip() => {
                 backlog.push_back(fd);

@@ -210,7 +210,8 @@ impl Kernel {
         let from = complete(output);
         output.extend_from_slice(bytes);
         self.echo_output.then(|| {
-            let (seconds, name) = (self.now.as_secs_f64(), &state.name);
+            let seconds = self.now.as_secs_f64();
+            let name = &state.name;
             let text = String::from_utf8_lossy(&output[from..complete(output)]);
             let lines = text.lines();
             lines

@@ -125,9 +125,10 @@ impl Kernel {
 
     /// Gives a thread its turn a little after `time`. The delays decide the order of threads.
     pub(crate) fn run_after(&mut self, time: Duration, id: ThreadId) -> EventId {
-        let longest = match self.rng.random_ratio(1, LATE_ONE_IN) {
-            true => LATE_MAX,
-            false => DELAY_MAX,
+        let longest = if self.rng.random_ratio(1, LATE_ONE_IN) {
+            LATE_MAX
+        } else {
+            DELAY_MAX
         };
         let delay = Duration::new(0, self.rng.random_range(1..=longest.subsec_nanos()));
         self.schedule(time.max(self.now).saturating_add(delay), Event::Run(id))

@@ -115,7 +115,8 @@ fn runtimes_and_pools_repeat() {
 }
 
 fn links_delay_and_break() {
-    let (here, there) = (Process::current().machine(), Machine::new("server"));
+    let here = Process::current().machine();
+    let there = Machine::new("server");
     let connect = || TcpStream::connect_timeout(&(there.ip(), 7).into(), SECOND);
     assert_eq!(connect().unwrap_err().kind(), ErrorKind::ConnectionRefused);
     let server = echo_server(there);

@@ -133,9 +133,10 @@ impl Client {
         };
         let connected = Box::pin(self.connect()).await;
         let mut grpc = connected.map_err(|error| failed(Outcome::Rejected, NO_ANSWER, &error))?;
-        let path = match call.contains('/') {
-            true => format!("/holdfast.admin.{call}"),
-            false => format!("/milvus.proto.milvus.MilvusService/{call}"),
+        let path = if call.contains('/') {
+            format!("/holdfast.admin.{call}")
+        } else {
+            format!("/milvus.proto.milvus.MilvusService/{call}")
         };
         let mut request = tonic::Request::new(request);
         let login = STANDARD

@@ -234,14 +234,12 @@ impl Context {
     }
 
     async fn private_table_with(&self, client: &Client, auto_id: bool) -> anyhow::Result<Table> {
-        let (name, spec) = (
-            self.new_name("private"),
-            Spec {
-                shards: self.range(1..3),
-                auto_id,
-                partition_key: false,
-            },
-        );
+        let name = self.new_name("private");
+        let spec = Spec {
+            shards: self.range(1..3),
+            auto_id,
+            partition_key: false,
+        };
         let table = self
             .model
             .add_table("default", &name, spec, Contents::new());
@@ -291,7 +289,8 @@ impl Context {
     /// Starts a few of these operations and gives each a moment, so that they meet the caller's.
     pub(crate) async fn provoke(&self, names: &[&'static str]) -> Done {
         for _ in 0..self.range(0..5) {
-            let (cx, name) = (self.clone(), *self.pick(names)?);
+            let cx = self.clone();
+            let name = *self.pick(names)?;
             let running = spawn_local(async move {
                 if let Ok(_shared) = cx.clients.try_read() {
                     drop(cx.run(name).await);

@@ -182,7 +182,9 @@ impl Layout {
     pub fn draw(rng: &mut StdRng, encryption: Encryption) -> Self {
         use Shape::{Bucket, Combined, Folder, Separate};
         let mut single = || pick(rng, &[Folder, Bucket]);
-        let (a, b, c) = (single(), single(), single());
+        let a = single();
+        let b = single();
+        let c = single();
         let mut layout = match rng.random_range(0..100) {
             0..36 => Self::of(&[a]),
             36..58 => Self::of(&[Combined]),

@@ -93,12 +93,16 @@ fn sweep(flags: &Flags) -> anyhow::Result<bool> {
         .seeds
         .unwrap_or(if flags.minutes.is_some() { u64::MAX } else { 1 });
     let mut next = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let (mut runs, mut hash, mut failed) = (0, 0_u64, Vec::new());
-    let (mut simulated, mut cpu) = (Duration::ZERO, Duration::ZERO);
+    let mut runs = 0;
+    let mut hash = 0_u64;
+    let mut failed = Vec::new();
+    let mut simulated = Duration::ZERO;
+    let mut cpu = Duration::ZERO;
     let mut coverage = Coverage::default();
     let is_drawn = flags.scenario.is_none() && flags.steps.is_none();
     let is_full = |runs: u64| runs >= FULL_SWEEP && is_drawn && flags.only.is_empty();
-    let (mut is_time_up, mut extra_seeds) = (false, 0);
+    let mut is_time_up = false;
+    let mut extra_seeds = 0;
     while failed.is_empty() || flags.keep_going {
         let seed = if runs < count && !is_time_up {
             find_seed(next, &flags.only)?

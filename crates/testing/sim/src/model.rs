@@ -370,7 +370,8 @@ impl Model {
 
     /// Checks the number of rows of a collection.
     pub fn check_count(&self, table: &Table, count: usize, view: &View) -> Result<(), String> {
-        let (mut least, mut most) = (0, 0);
+        let mut least = 0;
+        let mut most = 0;
         for key in self.keys(table) {
             let possible = self.possible(Some(table), &Item::Row(key), view);
             least += usize::from(!possible.contains(&None) && !may_be_released(table, key));

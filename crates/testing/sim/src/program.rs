@@ -125,10 +125,11 @@ impl Recorder for ProcessRecorder {
     }
 
     fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        match key.name().ends_with("_seconds") {
-            true => recorder().register_histogram(key, metadata),
+        if key.name().ends_with("_seconds") {
+            recorder().register_histogram(key, metadata)
+        } else {
             // The others are summaries of the last minute, by the CPU's own clock.
-            false => Histogram::noop(),
+            Histogram::noop()
         }
     }
 }

@@ -112,7 +112,9 @@ impl Row {
     pub fn from_columns(columns: &[FieldData]) -> anyhow::Result<Vec<Self>> {
         let named = |name: &str| columns.iter().find(|column| column.field_name == name);
         let numbers = |name: &str| named(name).map(integers).unwrap_or_default();
-        let (keys, serials, notes) = (numbers("key"), numbers("serial"), numbers("note"));
+        let keys = numbers("key");
+        let serials = numbers("serial");
+        let notes = numbers("note");
         if keys.is_empty() {
             return Ok(Vec::new());
         }

@@ -151,7 +151,8 @@ async fn run_step(cx: Context, step: Step) {
 
 /// Restarts servers as systemd would, and looks for panics and for background work in their logs.
 async fn monitor(cx: &Context) {
-    let (mut read, mut last_exit) = (BTreeMap::new(), String::new());
+    let mut read = BTreeMap::new();
+    let mut last_exit = String::new();
     loop {
         sleep(Duration::from_millis(250)).await;
         check_panics(cx);

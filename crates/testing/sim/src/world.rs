@@ -227,7 +227,8 @@ impl Output {
 impl Context {
     /// Runs `holdfast ARGS` against a server: adds `--server`, and the login.
     pub async fn command(&self, server: &Node, args: &[&str]) -> Output {
-        let (address, token_file) = (server.address().to_string(), self.token_file());
+        let address = server.address().to_string();
+        let token_file = self.token_file();
         let mut flags = vec!["--server", &address];
         if self.layout.logins {
             flags.extend(["--token-file", &token_file]);
@@ -254,7 +255,8 @@ impl Context {
                 process.kill();
                 -1
             });
-        let (stdout, stderr) = (process.stdout(), process.stderr());
+        let stdout = process.stdout();
+        let stderr = process.stderr();
         let complaint = stderr
             .lines()
             .last()

@@ -69,7 +69,8 @@ impl Nodes {
     /// # Errors
     /// Those of the nodes; after ten conflicts without a newer manifest, the last one.
     pub async fn read(&self, guarantee: Guarantee) -> Result<Seen, Failure> {
-        let (mut tries, mut commits_seen) = (0, 0);
+        let mut tries = 0;
+        let mut commits_seen = 0;
         loop {
             let (ts, view) = self.view(guarantee).await?;
             // Replaced versions linger only briefly here, so each commit may end a slow read.
@@ -231,7 +232,8 @@ impl Nodes {
         };
         let (mut fresh, mut flushed) =
             tokio::try_join!(self.fleet.search(search.clone()), self.reads.search(search))?;
-        let (fresh, flushed) = (fresh.remove(0), flushed.remove(0));
+        let fresh = fresh.remove(0);
+        let flushed = flushed.remove(0);
         let hits = merge_hits(vec![fresh, flushed], top_k, None);
         let mut found = BTreeMap::new();
         for from_memory in [true, false] {

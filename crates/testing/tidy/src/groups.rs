@@ -37,7 +37,8 @@ pub fn check(metadata: &str, groups: &[&str]) -> Result<Vec<String>, String> {
     let mut findings = Vec::new();
     let mut levels = BTreeMap::new();
     for package in packages {
-        let (name, manifest) = (text(package, "name")?, text(package, "manifest_path")?);
+        let name = text(package, "name")?;
+        let manifest = text(package, "manifest_path")?;
         let is_in = |group: &&str| {
             let folders = [root.join("crates").join(group), root.join(group)];
             folders.iter().any(|f| Path::new(manifest).starts_with(f))
@@ -55,7 +56,8 @@ pub fn check(metadata: &str, groups: &[&str]) -> Result<Vec<String>, String> {
                 && other > own
                 && dependency.get("kind").and_then(Value::as_str) != Some("dev")
             {
-                let (own, other) = (groups[own], groups[other]);
+                let own = groups[own];
+                let other = groups[other];
                 findings.push(format!("{name} uses {used}, but {other} is above {own}"));
             }
         }

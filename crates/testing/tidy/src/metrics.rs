@@ -60,7 +60,8 @@ pub type Metrics = BTreeMap<String, Metric>;
 /// be a literal or a constant of the same crate.
 #[must_use]
 pub fn recorded(files: &[Source<'_>]) -> (Metrics, Vec<String>) {
-    let (mut metrics, mut findings) = (Metrics::new(), Vec::new());
+    let mut metrics = Metrics::new();
+    let mut findings = Vec::new();
     for file in files {
         for (word, arguments) in calls(file.text) {
             let Some(name) = name_of(file, arguments, files) else {

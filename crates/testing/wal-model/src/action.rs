@@ -210,7 +210,8 @@ pub fn describe(scope: &Scope, before: &State, action: Action, after: &State) ->
         Action::Sync { node } => format!("node {node}: sync returns; acknowledges"),
         Action::Commit { writer } => {
             let p = &after.writers[writer];
-            let (lsn, segment) = (p.committed, p.segment);
+            let lsn = p.committed;
+            let segment = p.segment;
             let append = after.segments[usize::from(segment)].entry(lsn);
             let writer = who(writer);
             format!(
@@ -219,8 +220,10 @@ pub fn describe(scope: &Scope, before: &State, action: Action, after: &State) ->
         }
         Action::Roll { writer, node_set } => {
             let opened = &after.segments[usize::from(after.writers[writer].segment)];
-            let (last, carried) = (opened.first - 1, opened.written + 1 - opened.first);
-            let (writer, nodes) = (who(writer), set(node_set));
+            let last = opened.first - 1;
+            let carried = opened.written + 1 - opened.first;
+            let writer = who(writer);
+            let nodes = set(node_set);
             format!(
                 "{writer}: roll, sealed at {last}, {carried} carried over, now on nodes {nodes}"
             )
@@ -231,7 +234,8 @@ pub fn describe(scope: &Scope, before: &State, action: Action, after: &State) ->
         }
         Action::Seal { writer, node } => {
             let r = after.nodes[node].replies[writer];
-            let (certain, possible) = (r.len_certain, r.len_possible);
+            let certain = r.len_certain;
+            let possible = r.len_possible;
             let caller = who(writer);
             format!("node {node}: Seal of {caller}: len_certain {certain}, len_possible {possible}")
         }
@@ -249,7 +253,8 @@ pub fn describe(scope: &Scope, before: &State, action: Action, after: &State) ->
         Action::FinishCas { writer, node_set } => {
             let at = usize::from(before.writers[writer].segment);
             let end = after.segments[at].last.unwrap_or(0);
-            let (writer, nodes) = (who(writer), set(node_set));
+            let writer = who(writer);
+            let nodes = set(node_set);
             format!("{writer}: segment {at} SEALED at {end}, the next is OPEN on nodes {nodes}")
         }
         Action::Finish { node, segment } => format!("node {node}: Finish of segment {segment}"),

@@ -53,7 +53,8 @@ impl Node {
 #[must_use]
 pub fn append(log: &QuorumLog, before: &State, n: usize, segment: u8) -> Option<State> {
     let at = usize::from(segment);
-    let (node, opened) = (&before.nodes[n], &before.segments[at]);
+    let node = &before.nodes[n];
+    let opened = &before.segments[at];
     let copy = &node.copies[at];
     if !node.can_answer(segment)
         || copy.closed

@@ -47,14 +47,25 @@ impl Faults {
                 rng.range(most / 20, most)
             }
         };
-        let (drop, duplicate, slow) = (rate(100_000), rate(100_000), rate(50_000));
-        let (partition, unblock) = (rate(60_000), 100_000);
-        let (node_crash, node_pause) = (rate(60_000), rate(40_000));
-        let (process_crash, process_pause) = (rate(40_000), rate(40_000));
-        let (disk_stall, disk_error, disk_full) = (rate(10_000), rate(10_000), rate(10_000));
-        let (wipe, restore, rot) = (rate(400_000), rate(400_000), rate(400_000));
-        let (misdirect, store_outage) = (rate(10_000), rate(20_000));
-        let (meta_outage, meta_lost) = (rate(20_000), rate(200_000));
+        let drop = rate(100_000);
+        let duplicate = rate(100_000);
+        let slow = rate(50_000);
+        let partition = rate(60_000);
+        let unblock = 100_000;
+        let node_crash = rate(60_000);
+        let node_pause = rate(40_000);
+        let process_crash = rate(40_000);
+        let process_pause = rate(40_000);
+        let disk_stall = rate(10_000);
+        let disk_error = rate(10_000);
+        let disk_full = rate(10_000);
+        let wipe = rate(400_000);
+        let restore = rate(400_000);
+        let rot = rate(400_000);
+        let misdirect = rate(10_000);
+        let store_outage = rate(20_000);
+        let meta_outage = rate(20_000);
+        let meta_lost = rate(200_000);
         let zone_crash = rate(15_000);
         let spurious_promotion = rate(20_000);
         let mut longest = |low: u64, high: u64| {

@@ -62,7 +62,8 @@ fn replay(seed: u64, all: bool) -> ExitCode {
 
 fn sweep(from: u64, seeds: u64) -> ExitCode {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let (next, failed) = (AtomicU64::new(from), AtomicBool::new(false));
+    let next = AtomicU64::new(from);
+    let failed = AtomicBool::new(false);
     let outcomes: Vec<Vec<Outcome>> = std::thread::scope(|scope| {
         let work = || {
             let mut outcomes = Vec::new();

@@ -134,7 +134,9 @@ impl World {
         if !self.is_current(tag) {
             return Ok(());
         }
-        let (n, log, now) = (tag.process, tag.log, self.now);
+        let n = tag.process;
+        let log = tag.log;
+        let now = self.now;
         let health = self.health(n, log, &view);
         let logs = BTreeMap::from([(log, view)]);
         let planned = plan(&logs, &health, self.rule, now);
@@ -165,7 +167,8 @@ impl World {
                     resend_after: Duration::from_millis(80),
                 };
                 if let Some((repair, actions)) = SegmentRepair::start(options, now) {
-                    let (repair, txn) = (Box::new(repair), 0);
+                    let repair = Box::new(repair);
+                    let txn = 0;
                     self.maintenance(n, log).work = Some(Work::Copy {
                         segment,
                         repair,
@@ -256,8 +259,10 @@ impl World {
         }
         // A journal counts every start. The other kind of disk does not count the starts of a node
         // with data loss, so the folder's name uses the process's number instead.
-        let (storage, life) = (disk.storage, self.nodes[n].life);
-        let (since, is_down) = (self.now, self.now < self.objects.down_until);
+        let storage = disk.storage;
+        let life = self.nodes[n].life;
+        let since = self.now;
+        let is_down = self.now < self.objects.down_until;
         let maintenance = self.maintenance(n, log);
         if is_down {
             maintenance.store_failed = Some(since);
@@ -289,7 +294,8 @@ impl World {
 
     /// The last objects of an upload arrive.
     pub(crate) fn uploaded(&mut self, tag: Tag, upload: Upload) {
-        let (n, log) = (tag.process, tag.log);
+        let n = tag.process;
+        let log = tag.log;
         let is_down = self.now < self.objects.down_until;
         let Upload {
             folder,
@@ -326,7 +332,9 @@ impl World {
         if !self.is_current(tag) {
             return;
         }
-        let (n, log, now) = (tag.process, tag.log, self.now);
+        let n = tag.process;
+        let log = tag.log;
+        let now = self.now;
         let maintenance = self.maintenance(n, log);
         match &mut maintenance.work {
             Some(Work::Upload { folder, .. }) if maintenance.attempts == id => {
@@ -353,7 +361,9 @@ impl World {
         if !self.is_current(tag) {
             return;
         }
-        let (n, log, now) = (tag.process, tag.log, self.now);
+        let n = tag.process;
+        let log = tag.log;
+        let now = self.now;
         if let Some(Work::Copy { repair, .. }) = &mut self.maintenance(n, log).work {
             let actions = repair.step(SegmentRepairEvent::Reply { from, reply }, now);
             self.repair_act(n, log, actions);

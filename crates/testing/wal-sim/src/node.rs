@@ -246,7 +246,8 @@ impl World {
         let Some((through, _)) = node.pending.back().filter(|_| !node.syncing) else {
             return;
         };
-        let (through, life) = (*through, node.life);
+        let through = *through;
+        let life = node.life;
         self.nodes[n].syncing = true;
         let mut delay = self.delay(self.faults.disk_delay_max);
         if self.rng.chance(self.faults.disk_stall) {
@@ -287,7 +288,8 @@ impl World {
                         (read.from, through),
                         read.bytes_max,
                     );
-                    let (log, segment) = (read.log, read.segment);
+                    let log = read.log;
+                    let segment = read.segment;
                     let answer = match entries {
                         Ok(entries) => Answer::Entries(Entries {
                             log,

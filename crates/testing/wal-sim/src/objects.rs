@@ -94,7 +94,8 @@ impl World {
         if self.log_of(tag).is_none() || self.now < self.objects.down_until {
             return Ok(());
         }
-        let (p, log) = (tag.process, tag.log);
+        let p = tag.process;
+        let log = tag.log;
         let Some(entries) = self.objects.get(manifest) else {
             // The segment was trimmed meanwhile. The reader will see that in the metadata.
             let caller = tag.caller();

@@ -223,7 +223,8 @@ impl World {
         if self.log_of(tag).is_none() {
             return Ok(());
         }
-        let (p, log) = (tag.process, tag.log);
+        let p = tag.process;
+        let log = tag.log;
         match tag.component {
             Component::Writer => self.drive_writer(p, log, WriterEvent::Reply { from, reply }),
             Component::Recoverer => {
@@ -244,7 +245,8 @@ impl World {
         if self.log_of(tag).is_none() {
             return Ok(());
         }
-        let (p, log) = (tag.process, tag.log);
+        let p = tag.process;
+        let log = tag.log;
         match tag.component {
             Component::Writer => self.drive_writer(p, log, WriterEvent::Txn { id, outcome }),
             Component::Recoverer => self.drive_recoverer(p, log, RecoverEvent::Txn { id, outcome }),
@@ -266,7 +268,8 @@ impl World {
         if self.log_of(tag).is_none() {
             return Ok(());
         }
-        let (p, log) = (tag.process, tag.log);
+        let p = tag.process;
+        let log = tag.log;
         match tag.component {
             Component::Writer => {
                 self.drive_writer(p, log, WriterEvent::View(Arc::unwrap_or_clone(view)))

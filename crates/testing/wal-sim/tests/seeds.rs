@@ -50,7 +50,8 @@ fn every_invariant_holds_in_every_seed() {
 #[test]
 fn a_seed_is_the_same_run_every_time() {
     for seed in [3, 77, 1_000] {
-        let (first, second) = (run(seed, false), run(seed, true));
+        let first = run(seed, false);
+        let second = run(seed, true);
         assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");
         assert_eq!(first.counts, second.counts, "seed {seed}");
         assert!(!second.trace.is_empty());

@@ -288,7 +288,8 @@ impl Checker {
     pub(crate) fn metadata(&self, log: ChannelId, view: LogView) {
         let observed = &mut *self.observed();
         if let (Some(head), Some((segment, last))) = (&view.head, view.last()) {
-            let (epoch, phase) = (head.epoch, head.phase);
+            let epoch = head.epoch;
+            let phase = head.phase;
             let first = last.first;
             observed.note(format_args!(
                 "log {log}: epoch {epoch} {phase:?}, segment {segment} from {first}"
@@ -388,7 +389,8 @@ impl Checker {
     pub(crate) fn delivered(&self, log: ChannelId, next: Lsn, given: &WalEntry) {
         let observed = &mut *self.observed();
         observed.counts.read += 1;
-        let (lsn, epoch) = (given.lsn, given.epoch);
+        let lsn = given.lsn;
+        let epoch = given.epoch;
         observed.note(format_args!("log {log}: {lsn} of {epoch} is read"));
         let held = observed.deliver(log, next, given);
         observed.held(held);

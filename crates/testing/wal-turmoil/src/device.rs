@@ -128,7 +128,8 @@ impl SimDevice {
         checker: &Checker,
         (seed, pending_bytes_max): (u64, u64),
     ) -> (Self, OpenJournal) {
-        let (reader, identity) = (journal.reader(), journal.identity());
+        let reader = journal.reader();
+        let identity = journal.identity();
         let opened = OpenJournal(Arc::new(Mutex::new(JournalState {
             journal: Some(journal),
             waiting: VecDeque::new(),
@@ -310,9 +311,10 @@ fn write(journal: &mut Journal, group: &[Submission]) -> Vec<Result<(), AppendEr
     for part in group.chunk_by(|a, b| a.records.is_some() && b.records.is_some()) {
         let records: Vec<&[NodeRecord]> =
             part.iter().filter_map(|s| s.records.as_deref()).collect();
-        match records.is_empty() {
-            true => outcomes.push(journal.raise_generation().map(drop)),
-            false => outcomes.extend(journal.append_groups(&records)),
+        if records.is_empty() {
+            outcomes.push(journal.raise_generation().map(drop))
+        } else {
+            outcomes.extend(journal.append_groups(&records))
         }
     }
     outcomes
@@ -337,7 +339,8 @@ fn entries_of<'a>(
 /// # Errors
 /// An entry that the journal holds intact can't be read.
 pub(crate) fn see_all(journal: &Journal, checker: &Checker) -> Result<(), String> {
-    let (reader, disk) = (journal.reader(), journal.identity().storage);
+    let reader = journal.reader();
+    let disk = journal.identity().storage;
     for (log, image) in &journal.image().logs {
         for (segment, held) in &image.segments {
             let mut next = held.first;

@@ -43,23 +43,38 @@ pub(crate) struct Faults {
 impl Faults {
     /// Draws a mix of faults.
     pub(crate) fn draw(rng: &mut StdRng) -> Self {
-        let mut rate = |most: f64| match rng.random_bool(0.5) {
-            true => 0.0,
-            false => rng.random_range(most / 20.0..most),
+        let mut rate = |most: f64| {
+            if rng.random_bool(0.5) {
+                0.0
+            } else {
+                rng.random_range(most / 20.0..most)
+            }
         };
-        let (partition, hold, slow_link) = (rate(0.06), rate(0.03), rate(0.03));
-        let (node_crash, process_crash, zone_crash) = (rate(0.04), rate(0.02), rate(0.008));
+        let partition = rate(0.06);
+        let hold = rate(0.03);
+        let slow_link = rate(0.03);
+        let node_crash = rate(0.04);
+        let process_crash = rate(0.02);
+        let zone_crash = rate(0.008);
         let power = rate(1.0);
-        let (disk_stall, disk_error, disk_full) = (rate(0.02), rate(0.01), rate(0.01));
-        let (wipe, restore, rot, lie) = (rate(0.4), rate(0.4), rate(0.6), rate(0.01));
-        let (meta_outage, meta_lost) = (rate(0.01), rate(0.3));
-        let (store_outage, store_lost) = (rate(0.01), rate(0.2));
+        let disk_stall = rate(0.02);
+        let disk_error = rate(0.01);
+        let disk_full = rate(0.01);
+        let wipe = rate(0.4);
+        let restore = rate(0.4);
+        let rot = rate(0.6);
+        let lie = rate(0.01);
+        let meta_outage = rate(0.01);
+        let meta_lost = rate(0.3);
+        let store_outage = rate(0.01);
+        let store_lost = rate(0.2);
         let needless_take_over = rate(0.3);
         let mut longest = |low: u64, high: u64| {
             // Usually short, sometimes long.
-            let high = match rng.random_bool(0.7) {
-                true => (low + high) / 4,
-                false => high,
+            let high = if rng.random_bool(0.7) {
+                (low + high) / 4
+            } else {
+                high
             };
             Duration::from_micros(rng.random_range(low..high.max(low + 1)))
         };

@@ -111,8 +111,9 @@ fn many(options: &Options) -> ExitCode {
         );
     }
     println!("{}, {:?}", sweep::summary(&runs), began.elapsed());
-    match failed.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if failed.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }

@@ -152,7 +152,8 @@ impl Nemesis {
             self.hold(sim, until);
         }
         if self.hit(faults.slow_link) {
-            let (latency, until) = (self.millis(5, 1_500), now + self.millis(100, 4_000));
+            let latency = self.millis(5, 1_500);
+            let until = now + self.millis(100, 4_000);
             self.slow(sim, latency, until);
         }
         if self.hit(faults.disk_stall) {

@@ -195,7 +195,8 @@ impl Log {
                     self.life.checker.violated(3, self.log, problem);
                 }
                 Ok(Err(error)) => {
-                    let (log, node) = (self.log, &self.life.owner.node);
+                    let log = self.log;
+                    let node = &self.life.owner.node;
                     self.life
                         .checker
                         .note(format_args!("{node} cannot open log {log}: {error}"));
@@ -288,7 +289,8 @@ impl Log {
         writer: Arc<dyn WalWriter>,
         epoch: Epoch,
     ) -> impl Future<Output = ()> + use<> {
-        let (checker, log) = (self.life.checker.clone(), self.log);
+        let checker = self.life.checker.clone();
+        let log = self.log;
         async move {
             let newest = checker.writer(log);
             if writer.confirm().await.is_ok() {
@@ -307,7 +309,9 @@ impl Log {
         let mut payload = serial.to_le_bytes().to_vec();
         payload.resize(8 + self.rng.random_range(0..2_000), self.log.0 as u8);
         let (_, done) = writer.append(Bytes::from(payload));
-        let (checker, owner, log) = (self.life.checker.clone(), self.life.owner.clone(), self.log);
+        let checker = self.life.checker.clone();
+        let owner = self.life.owner.clone();
+        let log = self.log;
         outcomes.spawn(async move {
             let outcome = done.await;
             checker.decided(log, (epoch, &owner), serial, &outcome);
@@ -323,9 +327,10 @@ impl Log {
             let pause = Duration::from_millis(self.rng.random_range(10..500));
             tokio::time::sleep(pause).await;
             // A reader may go away at any moment.
-            let lasts = match self.life.checker.faults_are_over() {
-                true => WAIT_MAX * 4,
-                false => Duration::from_millis(self.rng.random_range(200..4_000)),
+            let lasts = if self.life.checker.faults_are_over() {
+                WAIT_MAX * 4
+            } else {
+                Duration::from_millis(self.rng.random_range(200..4_000))
             };
             let _ended = timeout(lasts, self.read_some()).await;
         }
@@ -377,7 +382,8 @@ impl Log {
     }
 
     fn note(&self, error: &WalError) {
-        let (log, node) = (self.log, &self.life.owner.node);
+        let log = self.log;
+        let node = &self.life.owner.node;
         self.life
             .checker
             .note(format_args!("{node} reads log {log}: {error}"));

@@ -198,8 +198,10 @@ fn add_nodes(
         .collect();
     nodes[may_lose_data].state.lock().may_lose_data = true;
     for node in &nodes {
-        let (node, meta, checker, seed) =
-            (node.clone(), meta.clone(), checker.clone(), rng.random());
+        let node = node.clone();
+        let meta = meta.clone();
+        let checker = checker.clone();
+        let seed = rng.random();
         let objects = objects.of_logs();
         sim.host(&*node.name.clone(), move || {
             node.clone()
@@ -218,13 +220,17 @@ fn add_processes(
     let writers = rng.random_range(1..=2);
     let mut processes = Vec::new();
     for p in 0..=writers {
-        let name: Arc<str> = match p == writers {
-            true => "reader".into(),
-            false => format!("writer-{p}").into(),
+        let name: Arc<str> = if p == writers {
+            "reader".into()
+        } else {
+            format!("writer-{p}").into()
         };
-        let (lives, seed) = (AtomicU64::new(0), rng.random::<u64>());
-        let (meta, checker) = (meta.clone(), checker.clone());
-        let (needless_take_over, objects) = (faults.needless_take_over, objects.of_logs());
+        let lives = AtomicU64::new(0);
+        let seed = rng.random::<u64>();
+        let meta = meta.clone();
+        let checker = checker.clone();
+        let needless_take_over = faults.needless_take_over;
+        let objects = objects.of_logs();
         let host = Arc::clone(&name);
         sim.host(&*name, move || {
             let incarnation = lives.fetch_add(1, Ordering::Relaxed);
@@ -241,9 +247,10 @@ fn add_processes(
                 zones,
             };
             async move {
-                match p == writers {
-                    true => life.read().await,
-                    false => life.write().await,
+                if p == writers {
+                    life.read().await
+                } else {
+                    life.write().await
                 }
             }
         });

@@ -137,7 +137,8 @@ impl Access {
             export.origin = Bytes::copy_from_slice(&origin);
         }
         for item in &range.items {
-            let (key, value) = (&*item.key, &item.value);
+            let key = &*item.key;
+            let value = &item.value;
             if key.starts_with(User::KEYS) {
                 let mut user: User = codec::decode(key, value)?;
                 let exists = |name: &String, id| directory.role(name).is_some_and(|r| r.id == id);
@@ -225,7 +226,9 @@ impl Access {
         is_same_server: bool,
         restored: &mut Restored,
     ) -> Result<(), Failure> {
-        let (mut sets_password, mut keys, mut is_new) = (false, Vec::new(), false);
+        let mut sets_password = false;
+        let mut keys = Vec::new();
+        let mut is_new = false;
         self.change::<User>(ROOT, |stored| {
             is_new = stored.is_none();
             let mut root = stored.unwrap_or_else(|| User {
@@ -244,9 +247,10 @@ impl Access {
                     root.keys.push(key.clone());
                 }
             }
-            Ok(match is_new || sets_password || !keys.is_empty() {
-                true => Change::Put(root),
-                false => Change::Keep,
+            Ok(if is_new || sets_password || !keys.is_empty() {
+                Change::Put(root)
+            } else {
+                Change::Keep
             })
         })
         .await?;
@@ -288,14 +292,18 @@ fn with_roles_of(present: &Export, user: &User) -> User {
 fn differing(export: &Export, present: &Export) -> Vec<String> {
     let mut found = Vec::new();
     for user in &export.users {
-        let differs = |now: &User| match user.name == ROOT {
-            true => !now.password_hash.is_empty() && now.password_hash != user.password_hash,
-            false => *now != with_roles_of(present, user),
+        let differs = |now: &User| {
+            if user.name == ROOT {
+                !now.password_hash.is_empty() && now.password_hash != user.password_hash
+            } else {
+                *now != with_roles_of(present, user)
+            }
         };
         if present.user(&user.name).is_some_and(differs) {
-            found.push(match user.name == ROOT {
-                true => format!("the password of {ROOT}"),
-                false => format!("user {}", user.name),
+            found.push(if user.name == ROOT {
+                format!("the password of {ROOT}")
+            } else {
+                format!("user {}", user.name)
             });
         }
     }

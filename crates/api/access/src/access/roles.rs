@@ -125,9 +125,10 @@ impl Access {
             };
             let before = changed.grants.len();
             changed.grants.retain(|known| !known.is_same(grant));
-            match changed.grants.len() < before {
-                true => Ok(Change::Put(changed)),
-                false => Ok(Change::Keep),
+            if changed.grants.len() < before {
+                Ok(Change::Put(changed))
+            } else {
+                Ok(Change::Keep)
             }
         })
         .await
@@ -151,10 +152,11 @@ fn is_built_in(name: &str) -> bool {
 }
 
 fn refuse_built_in(name: &str, what: &str) -> Result<(), Failure> {
-    match is_built_in(name) {
-        true => Err(Failure::invalid(format!(
+    if is_built_in(name) {
+        Err(Failure::invalid(format!(
             "the role[{name}] is a default role, which can't be {what}"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

@@ -226,9 +226,10 @@ impl Access {
             let before = changed.keys.len();
             changed.keys.retain(|key| key.id != id);
             existed = changed.keys.len() < before;
-            match existed {
-                true => Ok(Change::Put(changed)),
-                false => Ok(Change::Keep),
+            if existed {
+                Ok(Change::Put(changed))
+            } else {
+                Ok(Change::Keep)
             }
         })
         .await?;

@@ -45,7 +45,8 @@ impl Scope {
 impl Right {
     /// A grant whose privilege does not exist in this version allows nothing.
     pub(super) fn of(grant: &Grant, groups: &BTreeMap<String, Arc<PrivilegeGroup>>) -> Self {
-        let (database, object) = (Scope::of(&grant.database), Scope::of(&grant.object_name));
+        let database = Scope::of(&grant.database);
+        let object = Scope::of(&grant.object_name);
         let privileges = match Privilege::of(&grant.privilege) {
             Some(one) => [one].into_iter().collect(),
             None if grant.privilege == ANY => {
@@ -59,12 +60,13 @@ impl Right {
         // Of a group that is granted for one database or collection, the privileges that are about
         // the whole server do not count.
         let is_everywhere = database == Scope::Any && object == Scope::Any;
-        let privileges = match is_single || is_for_user || is_everywhere {
-            true => privileges,
-            false => privileges
+        let privileges = if is_single || is_for_user || is_everywhere {
+            privileges
+        } else {
+            privileges
                 .iter()
                 .filter(|p| p.level() != Level::Cluster)
-                .collect(),
+                .collect()
         };
         Self {
             is_local: privileges.iter().any(|p| p.level() != Level::Cluster),

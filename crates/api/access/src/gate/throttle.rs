@@ -83,9 +83,10 @@ impl Client {
     /// Waits until no other password of the address is verified. `None` if too many wait already.
     pub(super) async fn turn(self: &Arc<Self>) -> Option<Turn> {
         let is_slowed = self.wrong.load(Ordering::Relaxed) > FREE_FAILURES as usize;
-        let most = match is_slowed {
-            true => WAITING_MAX_WHEN_SLOWED,
-            false => WAITING_MAX,
+        let most = if is_slowed {
+            WAITING_MAX_WHEN_SLOWED
+        } else {
+            WAITING_MAX
         };
         let waiting = Waiting::of(&self.waiting);
         if waiting.others >= most {

@@ -52,7 +52,8 @@ impl Provider {
         let page = &published.discovery.authorization_endpoint;
         let mut url = endpoint("authorization_endpoint", page)?;
         let random = || URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
-        let (state, verifier) = (random(), Secret::new(random()));
+        let state = random();
+        let verifier = Secret::new(random());
         let challenge = challenge_of(&verifier);
         url.query_pairs_mut()
             .append_pair("response_type", "code")

@@ -46,7 +46,8 @@ pub(super) struct Refresher {
 impl Refresher {
     pub(super) fn start(issuer: Arc<Issuer>, options: &OidcOptions, clock: Arc<dyn Clock>) -> Self {
         let (sender, state) = watch::channel(State::default());
-        let (wake, interval) = (Arc::new(Notify::new()), options.keys_refresh_interval);
+        let wake = Arc::new(Notify::new());
+        let interval = options.keys_refresh_interval;
         let running = run(
             issuer,
             sender,

@@ -76,7 +76,8 @@ impl Verifier<Vec<u8>> for RingVerifier {
         let verified = match (&self.scheme, self.key.kind()) {
             (Scheme::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 // Some providers write a sign byte (RFC 7518, 6.3.1.1), which `ring` refuses.
-                let (n, e) = (n.strip_prefix(&[0]).unwrap_or(n), e.as_slice());
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                let e = e.as_slice();
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             (Scheme::Curve(curve), DecodingKeyKind::SecretOrDer(point)) => {

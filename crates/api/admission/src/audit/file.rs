@@ -81,9 +81,10 @@ impl Options {
         if *bytes < 64 << 10 {
             return Err(format!("file_bytes_max: {bytes} is below 65536"));
         }
-        match (1..=1000).contains(files) {
-            true => Ok(()),
-            false => Err(format!("files_max: {files} is not in 1..=1000")),
+        if (1..=1000).contains(files) {
+            Ok(())
+        } else {
+            Err(format!("files_max: {files} is not in 1..=1000"))
         }
     }
 }

@@ -64,7 +64,8 @@ impl Tenant<'_> {
             .usage
             .begin(scope, self.limiter.parts.clock.monotonic())
         {
-            let (shared, database) = (Arc::clone(limiter), self.database.name.clone());
+            let shared = Arc::clone(limiter);
+            let database = self.database.name.clone();
             let measuring = tokio::spawn(measure(shared, database, scope));
             drop(tokio::time::timeout(WAIT_MAX, measuring).await);
         }
@@ -140,7 +141,8 @@ impl Limiter {
         let Some(quota) = self.disk_quota(database) else {
             return Ok(());
         };
-        let (scope, name) = (Scope::Database(database.id), &database.name);
+        let scope = Scope::Database(database.id);
+        let name = &database.name;
         let bytes = Box::pin(measure(Arc::clone(self), name.clone(), scope)).await;
         if (bytes as f64) < quota * MIB {
             return Ok(());

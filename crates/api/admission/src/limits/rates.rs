@@ -41,7 +41,8 @@ impl Buckets {
     ) -> Result<(), Rule> {
         let mut buckets = self.0.lock();
         let tokens = |buckets: &HashMap<(Scope, Limit), Bucket>, rule: &Rule| {
-            let (bucket, rate) = (buckets.get(&(rule.scope, rule.limit)), rule.value * share);
+            let bucket = buckets.get(&(rule.scope, rule.limit));
+            let rate = rule.value * share;
             bucket.map_or(rate, |bucket| bucket.tokens_at(now, rate))
         };
         if let Some(rule) = rules.iter().find(|rule| tokens(&buckets, rule) < 0.0) {

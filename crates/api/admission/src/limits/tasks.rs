@@ -57,7 +57,8 @@ impl Limiter {
     /// # Errors
     /// A limit refuses it; any error of the coordinator.
     pub async fn start_task(self: &Arc<Self>, mut task: BackupTask) -> Result<BackupJob, Failure> {
-        let (snapshot, coordinator) = (self.snapshot(), &self.parts.coordinator);
+        let snapshot = self.snapshot();
+        let coordinator = &self.parts.coordinator;
         if let BackupTask::CreateSnapshot(new) = &task {
             let meta = snapshot.require_collection(new.collection)?;
             if let Some(database) = snapshot.database_by_id(meta.database) {

@@ -52,7 +52,8 @@ pub async fn operate_v2(
     let role = request.role.unwrap_or_default().name;
     let privilege = privilege(request.grantor.as_ref());
     let directory = admission.gate.access().directory();
-    let (database, collection) = (&request.db_name, &request.collection_name);
+    let database = &request.db_name;
+    let collection = &request.collection_name;
     let grant = scoped(&directory, privilege, database, collection)?;
     apply(admission, caller, &role, grant, request.r#type).await
 }
@@ -84,7 +85,8 @@ async fn apply(
 /// Refuses a grant on an alias, which would allow nothing. It is harmless, and accepted, if the role
 /// has the same grant on the collection.
 fn refuse_alias(admission: &Admission, role: &str, grant: &Grant) -> Result<(), Failure> {
-    let (snapshot, alias) = (admission.snapshot(), &grant.object_name);
+    let snapshot = admission.snapshot();
+    let alias = &grant.object_name;
     let collection = match snapshot.resolve(&grant.database, alias) {
         Ok(found) if found.name != *alias && grant.object_type != ObjectType::User => &found.name,
         _ => return Ok(()),
@@ -95,12 +97,13 @@ fn refuse_alias(admission: &Admission, role: &str, grant: &Grant) -> Result<(), 
     };
     let directory = admission.gate.access().directory();
     let mut granted = directory.role(role).into_iter().flat_map(|r| &r.grants);
-    match granted.any(|has| has.is_same(&meant)) {
-        true => Ok(()),
-        false => Err(Failure::invalid(format!(
+    if granted.any(|has| has.is_same(&meant)) {
+        Ok(())
+    } else {
+        Err(Failure::invalid(format!(
             "{alias} is an alias, and privileges are granted on collections: grant it on {collection}, \
              which also holds for calls through its aliases"
-        ))),
+        )))
     }
 }
 
@@ -120,20 +123,18 @@ fn on_object(entity: &GrantEntity) -> Result<Grant, Failure> {
     };
     if !is_known {
         let of = BUILT_IN_GROUPS.iter().any(|(name, ..)| *name == privilege);
-        return Err(Failure::invalid(match of {
-            true => format!("can not operate the built-in privilege group [{privilege}]"),
-            false => format!(
+        return Err(Failure::invalid(if of {
+            format!("can not operate the built-in privilege group [{privilege}]")
+        } else {
+            format!(
                 "not found the privilege name[{}] in object[{object}]",
                 shorten(privilege)
-            ),
+            )
         }));
     }
     // A global object has no name, except for groups, which are granted for a collection.
     let is_global = object_type == ObjectType::Global && built_in_group(privilege).is_none();
-    let object_name = match is_global {
-        true => ANY,
-        false => &entity.object_name,
-    };
+    let object_name = if is_global { ANY } else { &entity.object_name };
     check_scope("object name", object_name)?;
     let database = or_default(&entity.db_name);
     check_scope("database name", database)?;

@@ -57,7 +57,8 @@ pub async fn operate(
     request: milvus::OperateUserRoleRequest,
 ) -> Result<Status, Failure> {
     let access = admission.gate.access();
-    let (user, role) = (&request.username, &request.role_name);
+    let user = &request.username;
+    let role = &request.role_name;
     match OperateUserRoleType::try_from(request.r#type) {
         Ok(OperateUserRoleType::AddUserToRole) => access.add_role(user, role).await?,
         Ok(OperateUserRoleType::RemoveUserFromRole) => access.remove_role(user, role).await?,

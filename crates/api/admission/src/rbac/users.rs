@@ -47,10 +47,8 @@ pub async fn update(
     let gate = &admission.gate;
     let name = &request.username;
     check_user_name(name)?;
-    let (old, new) = (
-        decode("oldPassword", &request.old_password)?,
-        decode("newPassword", &request.new_password)?,
-    );
+    let old = decode("oldPassword", &request.old_password)?;
+    let new = decode("newPassword", &request.new_password)?;
     let changes_password = !new.reveal().is_empty();
     if changes_password {
         check_password(new.reveal())?;
@@ -65,22 +63,24 @@ pub async fn update(
         .filter(|a| a.user.name != *name);
     let is_reset = by_other.is_some_and(|account| account.is_admin());
     let address = caller.peer.map(|peer| peer.ip());
-    let account = match is_reset || !changes_password {
-        true => gate.access().directory().account(name).cloned(),
-        false => match gate.check_password(name, old, address).await {
+    let account = if is_reset || !changes_password {
+        gate.access().directory().account(name).cloned()
+    } else {
+        match gate.check_password(name, old, address).await {
             Ok(account) => Some(account),
             Err(Refused::WrongPassword) => None,
             Err(other) => return Err(Failure::invalid(other.to_string())),
-        },
+        }
     };
     let account: Arc<Account> = account.ok_or_else(|| {
         Failure::invalid(format!(
             "old password not correct for {name}: not authenticated"
         ))
     })?;
-    let hash = match changes_password {
-        true => Some(gate.hash(new.reveal()).await?),
-        false => None,
+    let hash = if changes_password {
+        Some(gate.hash(new.reveal()).await?)
+    } else {
+        None
     };
     let before = &account.user.password_hash;
     let description = request.description.as_deref();

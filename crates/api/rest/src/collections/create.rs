@@ -178,9 +178,10 @@ struct Schema {
 impl Schema {
     fn check_built(&self) -> Result<(), Refusal> {
         let source = self.external_source.as_ref();
-        match source.is_some_and(|source| !keys::asks_for_nothing(source.get())) {
-            true => Err(Refusal::unbuilt("schema.externalSource")),
-            false => Ok(()),
+        if source.is_some_and(|source| !keys::asks_for_nothing(source.get())) {
+            Err(Refusal::unbuilt("schema.externalSource"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -190,26 +191,26 @@ impl Schema {
 pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothing>, Refusal> {
     let mut indexes = std::mem::take(&mut request.index_params);
     let has_no_fields = request.schema.fields.is_empty() && request.schema.struct_fields.is_empty();
-    let schema = match has_no_fields {
-        true => {
-            let schema = from_dimension(&request)?;
-            let vector = &schema.fields[1];
-            if !indexes.iter().any(|index| index.field_name == vector.name) {
-                indexes.push(Index::on_vectors(&vector.name));
-            }
-            let default = Metric::default_for(vector_type(vector)?);
-            let metric = match &*request.metric_type {
-                "" => default.to_string(),
-                metric => metric.to_owned(),
-            };
-            for index in indexes.iter_mut().filter(|i| i.field_name == vector.name) {
-                index.default_metric(&metric)?;
-            }
-            schema
+    let schema = if has_no_fields {
+        let schema = from_dimension(&request)?;
+        let vector = &schema.fields[1];
+        if !indexes.iter().any(|index| index.field_name == vector.name) {
+            indexes.push(Index::on_vectors(&vector.name));
         }
-        false => from_fields(&request)?,
+        let default = Metric::default_for(vector_type(vector)?);
+        let metric = match &*request.metric_type {
+            "" => default.to_string(),
+            metric => metric.to_owned(),
+        };
+        for index in indexes.iter_mut().filter(|i| i.field_name == vector.name) {
+            index.default_metric(&metric)?;
+        }
+        schema
+    } else {
+        from_fields(&request)?
     };
-    let (database, collection) = (request.db_name.clone(), request.collection_name.clone());
+    let database = request.db_name.clone();
+    let collection = request.collection_name.clone();
     for index in &indexes {
         let name = &index.field_name;
         let field = field_named(&schema, name);
@@ -230,9 +231,10 @@ pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothi
     let Err(refusal) = index_and_load(&call, &database, &collection, &indexes).await else {
         return Ok(Done::nothing());
     };
-    match is_new && drop_unused(&call, database, collection).await == Ok(true) {
-        true => Err(refusal),
-        false => Err(refusal.within("the collection exists, but this request did not load it")),
+    if is_new && drop_unused(&call, database, collection).await == Ok(true) {
+        Err(refusal)
+    } else {
+        Err(refusal.within("the collection exists, but this request did not load it"))
     }
 }
 

@@ -129,7 +129,8 @@ pub(crate) async fn describe(
         ..Default::default()
     });
     // The past, `name@time`, can be read at once, and only its schema is known.
-    let (mut state, mut indexes) = ("LoadStateLoaded", Vec::new());
+    let mut state = "LoadStateLoaded";
+    let mut indexes = Vec::new();
     if !request.collection_name.contains('@') {
         state = load.await?.state().as_str_name();
         indexes = indexes::all(&call, &request.db_name, &request.collection_name).await?;

@@ -59,7 +59,8 @@ impl Struct {
     }
 
     fn convert(&self) -> Result<StructArrayFieldSchema, Refusal> {
-        let (given, element) = (&self.data_type, &self.element_data_type);
+        let given = &self.data_type;
+        let element = &self.element_data_type;
         if !given.is_empty() && !is_struct(given, element) {
             return Err(Refusal::invalid(format!(
                 "StructArray field must use ArrayOfStruct or Array with Struct element, got dataType {given} and elementDataType {element}"

@@ -27,7 +27,8 @@ pub(super) fn read(
     text_bytes: usize,
 ) -> Result<Rows, Refusal> {
     let mut all = JsonRows::new(schema, form);
-    let (mut count, mut checked) = (0, 0);
+    let mut count = 0;
+    let mut checked = 0;
     json::each_item(rows, |row, value| {
         all.add(row, value).map_err(|problem| {
             // A problem of a single field begins with its name.

@@ -106,9 +106,10 @@ impl RowsReply {
         rows.highlights = found.highlight_results;
         rows.scores = found.scores;
         let counts: Vec<String> = found.topks.iter().map(i64::to_string).collect();
-        let recalls = match found.recalls.is_empty() {
-            true => String::new(),
-            false => format!(",\"recalls\":{:?}", found.recalls),
+        let recalls = if found.recalls.is_empty() {
+            String::new()
+        } else {
+            format!(",\"recalls\":{:?}", found.recalls)
         };
         rows.tail = format!("],\"topks\":[{}]{recalls}}}", counts.join(","));
         Self::new(call, rows).await
@@ -250,7 +251,8 @@ impl Rows {
         wanted: &[String],
         mut memory: Reservation,
     ) -> Self {
-        let (mut columns, mut dynamic) = (Vec::with_capacity(fields.len()), None);
+        let mut columns = Vec::with_capacity(fields.len());
+        let mut dynamic = None;
         let mut names = HashSet::new();
         for field in fields {
             if field.is_dynamic && field.r#type() == DataType::Json {

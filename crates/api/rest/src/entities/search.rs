@@ -178,7 +178,8 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
     ));
     let input = match request.ids.filter(|keys| keys.get() != "[]") {
         Some(keys) => {
-            let (primary, text) = (primary(&schema)?.clone(), call.text.clone());
+            let primary = primary(&schema)?.clone();
+            let text = call.text.clone();
             let keys = call.compute(text.len(), move || {
                 match json::member(json::text(&text)?, "data")? {
                     Some(data) if !keys::asks_for_nothing(data) => {
@@ -341,7 +342,8 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
         let queries = queries_of(&schema, &part.anns_field);
         types.push(queries.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?);
     }
-    let (text, memory) = (call.text.clone(), Arc::clone(&call.memory));
+    let text = call.text.clone();
+    let memory = Arc::clone(&call.memory);
     let vectors = call.compute(text.len(), move || {
         part_vectors(&types, json::text(&text)?, &memory)
     });

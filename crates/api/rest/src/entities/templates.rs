@@ -100,13 +100,14 @@ pub(super) fn read_keys(primary: &FieldSchema, keys: &str) -> Result<IDs, Refusa
         })?;
         Ok(all)
     }
-    let keys = match primary.data_type() == DataType::Int64 {
-        true => IdField::IntId(LongArray {
+    let keys = if primary.data_type() == DataType::Int64 {
+        IdField::IntId(LongArray {
             data: collect(keys, scalar::integer)?,
-        }),
-        false => IdField::StrId(StringArray {
+        })
+    } else {
+        IdField::StrId(StringArray {
             data: collect(keys, scalar::string)?,
-        }),
+        })
     };
     Ok(IDs {
         id_field: Some(keys),

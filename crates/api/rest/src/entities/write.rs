@@ -151,9 +151,10 @@ pub(crate) async fn upsert(call: Call, rows: Rows) -> Result<Written, Refusal> {
         .map(WriteCondition::to_wire)
         .transpose()?;
     let partial = rows.partial_update || rows.update_only || write_condition.is_some();
-    let form = match partial {
-        true => RowForm::Partial,
-        false => RowForm::Whole,
+    let form = if partial {
+        RowForm::Partial
+    } else {
+        RowForm::Whole
     };
     let written = write(&call, rows, form, move |rows, columns| {
         milvus::UpsertRequest {
@@ -204,7 +205,8 @@ async fn write<C: Rpc<Answer = milvus::MutationResult> + 'static>(
     request: impl FnOnce(Rows, columns::Rows) -> C + Send + 'static,
 ) -> Result<milvus::MutationResult, Refusal> {
     let schema: CollectionSchema = schema(call, &rows.db_name, &rows.collection_name).await?;
-    let (text, memory) = (call.text.clone(), Arc::clone(&call.memory));
+    let text = call.text.clone();
+    let memory = Arc::clone(&call.memory);
     // The columns take about as much as their text. If they take more, they don't wait for it.
     memory.reserve(text.len()).await?;
     let encoded = call.compute(text.len(), move || {

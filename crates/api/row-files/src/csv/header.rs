@@ -33,7 +33,8 @@ pub(super) fn likely_separator(begin: &[u8], given: u8) -> u8 {
         return given;
     }
     let score = |separator: &u8| {
-        let (mut records, mut record) = (Records::new(begin, *separator), Record::default());
+        let mut records = Records::new(begin, *separator);
+        let mut record = Record::default();
         let mut widths = Vec::new();
         while widths.len() < SAMPLE_RECORDS && records.read(&mut record).unwrap_or(false) {
             widths.extend(record.cells().map(|cells| cells.len()));

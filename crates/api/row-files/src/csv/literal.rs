@@ -38,12 +38,14 @@ fn translate(text: &str, typed_depth: Option<usize>) -> Result<Cow<'_, str>, Str
         json: String::new(),
         typed_depth,
     };
-    match text.starts_with(['[', '{']) && reader.value(0).is_some() && reader.rest.is_empty() {
-        true => Ok(reader.json.into()),
-        false if reader.rest.starts_with("...") => Err(
+    if text.starts_with(['[', '{']) && reader.value(0).is_some() && reader.rest.is_empty() {
+        Ok(reader.json.into())
+    } else if reader.rest.starts_with("...") {
+        Err(
             "NumPy has printed ... in place of most elements: write Parquet, or call tolist() on each array first".to_owned(),
-        ),
-        false => Err(problem),
+        )
+    } else {
+        Err(problem)
     }
 }
 
@@ -108,7 +110,8 @@ impl<'t> Reader<'t> {
 
     fn quoted(&mut self) -> Option<()> {
         let mut chars = self.rest.chars();
-        let (quote, mut text) = (chars.next()?, String::new());
+        let quote = chars.next()?;
+        let mut text = String::new();
         loop {
             text.push(match chars.next()? {
                 '\\' => escaped(&mut chars)?,
@@ -137,9 +140,10 @@ impl<'t> Reader<'t> {
         if may_be_numpy || text.contains(['\'', '"', '[', '{', '(']) {
             return None;
         }
-        match NULLS.contains(&text) {
-            true => self.json.push_str("null"),
-            false => self.push_text(text),
+        if NULLS.contains(&text) {
+            self.json.push_str("null");
+        } else {
+            self.push_text(text);
         }
         Some(())
     }

@@ -97,7 +97,8 @@ impl<R: BufRead> Records<R> {
         record.bytes.clear();
         record.ends.clear();
         (record.line, record.is_spaced) = (self.line, false);
-        let (mut state, mut opened) = (State::Before, 0);
+        let mut state = State::Before;
+        let mut opened = 0;
         loop {
             let chunk = self.input.fill_buf().map_err(|error| match state {
                 State::Quoted => {
@@ -113,7 +114,8 @@ impl<R: BufRead> Records<R> {
                     _ => record.end_value(state).map(|()| true),
                 };
             }
-            let (mut used, mut is_whole) = (0, false);
+            let mut used = 0;
+            let mut is_whole = false;
             while used < chunk.len() && !is_whole {
                 let byte = chunk[used];
                 used += 1;

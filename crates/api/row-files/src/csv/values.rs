@@ -37,9 +37,12 @@ pub(super) fn write(
     cell: Cell<'_>,
     null: Null<'_>,
 ) -> Result<(), String> {
-    let mut push_text = |is_required: bool| match null.is(cell) && !is_required {
-        true => row.push_str("null"),
-        false => row.push_str(&Value::from(cell.text).to_string()),
+    let mut push_text = |is_required: bool| {
+        if null.is(cell) && !is_required {
+            row.push_str("null")
+        } else {
+            row.push_str(&Value::from(cell.text).to_string())
+        }
     };
     let text = cell.text.trim();
     let is_null = text.is_empty() || text == null.key.trim() || text.eq_ignore_ascii_case("nan");

@@ -16,13 +16,17 @@ pub(crate) fn survey(
     memory: &mut Memory,
     visit: Visit<'_>,
 ) -> Result<u64, Failure> {
-    let (name, mut rows, mut is_wrapper) = (source.name(), 0, false);
+    let name = source.name();
+    let mut rows = 0;
+    let mut is_wrapper = false;
     each_row(source, form, memory, &mut |row: Row<'_>| {
         let position = Position {
             row: rows,
             line: Some(row.line),
         };
-        let (mut visited, mut is_all_nested, mut has_rows) = (Ok(()), true, false);
+        let mut visited = Ok(());
+        let mut is_all_nested = true;
+        let mut has_rows = false;
         let read = each_member::<serde_json::Error>(row.text, |key, value| {
             is_all_nested &= value.starts_with(['[', '{']);
             has_rows |= row.is_doubtful && holds_rows(value, 3);
@@ -43,11 +47,12 @@ pub(crate) fn survey(
         rows += 1;
         visited
     })?;
-    match is_wrapper {
-        true => Err(Failure::invalid(format!(
+    if is_wrapper {
+        Err(Failure::invalid(format!(
             "file {name}: it is one object that holds columns or rows. {LAYOUTS}. `holdfast import --rows PATH` names the rows in an object. If it is a single row, end its name with .jsonl"
-        ))),
-        false => Ok(rows),
+        )))
+    } else {
+        Ok(rows)
     }
 }
 
@@ -57,7 +62,8 @@ fn holds_rows(value: &str, depth: u32) -> bool {
     if let Some(items) = value.strip_prefix('[') {
         return items.trim_start().starts_with(['{', '[']);
     }
-    let (mut is_found, mut objects) = (false, 0);
+    let mut is_found = false;
+    let mut objects = 0;
     let look = |_, member: &str| {
         is_found |= holds_rows(member, depth - 1);
         objects += usize::from(member.starts_with('{') && member.contains('['));
@@ -88,9 +94,10 @@ pub(super) fn for_fields<'r>(
             let is_vector = schema
                 .field(field)
                 .is_some_and(|it| it.data_type == DataType::FLOAT_VECTOR);
-            let encoded = match is_vector && value.starts_with('"') {
-                true => crate::vector_as_json(&plain(value)?),
-                false => encoded,
+            let encoded = if is_vector && value.starts_with('"') {
+                crate::vector_as_json(&plain(value)?)
+            } else {
+                encoded
             };
             let value = encoded.as_deref().unwrap_or(value);
             text.extend([comma, &Value::from(field).to_string(), ":", value]);

@@ -94,7 +94,8 @@ fn lz4(packed: &[u8], out: &mut [u8]) -> io::Result<()> {
 fn lz4_of_hadoop(mut packed: &[u8], mut out: &mut [u8]) -> io::Result<()> {
     while let Some((sizes, rest)) = packed.split_first_chunk::<8>() {
         let sizes = u64::from_be_bytes(*sizes);
-        let (whole, compressed) = ((sizes >> 32) as usize, (sizes & 0xffff_ffff) as usize);
+        let whole = (sizes >> 32) as usize;
+        let compressed = (sizes & 0xffff_ffff) as usize;
         let (block, rest) = rest.split_at_checked(compressed).ok_or_else(size)?;
         let (filled, left) = out.split_at_mut_checked(whole).ok_or_else(size)?;
         lz4(block, filled)?;

@@ -47,11 +47,12 @@ fn check_rows(metadata: &ParquetMetaData) -> Result<(), String> {
         in_groups += i128::from(rows);
     }
     let rows = metadata.file_metadata().num_rows();
-    match in_groups == i128::from(rows) {
-        true => Ok(()),
-        false => Err(format!(
+    if in_groups == i128::from(rows) {
+        Ok(())
+    } else {
+        Err(format!(
             "it is damaged: its row groups have {in_groups} rows, and its end says {rows}"
-        )),
+        ))
     }
 }
 

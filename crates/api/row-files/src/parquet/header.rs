@@ -96,7 +96,8 @@ impl PageHeader {
 /// Moves `field` to the number of the next one, and returns its type: 0 at the end of a message.
 fn next_field(rest: &mut impl Iterator<Item = u8>, field: &mut u8) -> Option<u8> {
     let next = rest.next()?;
-    let (step, kind) = (next >> 4, next & 0x0f);
+    let step = next >> 4;
+    let kind = next & 0x0f;
     *field = field.checked_add(step)?;
     (step > 0 || kind == 0).then_some(kind)
 }

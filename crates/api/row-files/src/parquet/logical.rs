@@ -29,9 +29,10 @@ pub(super) fn types(
     let fields = found.fields().iter().enumerate();
     let fields = fields.map(|(at, field)| {
         let decoded = decoded(field, &mut leaves);
-        match *field.data_type() == Arrow::Binary && is_bytes(at) {
-            true => with_type(field, Arrow::BinaryView),
-            false => decoded,
+        if *field.data_type() == Arrow::Binary && is_bytes(at) {
+            with_type(field, Arrow::BinaryView)
+        } else {
+            decoded
         }
     });
     Schema::new(fields.collect::<Vec<_>>())
@@ -167,9 +168,10 @@ pub(super) fn geometries(file: &FileMetaData) -> HashMap<String, Result<(), Stri
     let geo = note(file, "geo").and_then(|text| serde_json::from_str::<Geo>(text).ok());
     let mut found = HashMap::new();
     for (name, column) in geo.unwrap_or_default().columns {
-        let checked = match column.encoding.eq_ignore_ascii_case("WKB") {
-            true => column.crs.map_or(Ok(()), |crs| check_system(crs.get())),
-            false => Err("its geometries are encoded as GeoArrow: write them as WKB".to_owned()),
+        let checked = if column.encoding.eq_ignore_ascii_case("WKB") {
+            column.crs.map_or(Ok(()), |crs| check_system(crs.get()))
+        } else {
+            Err("its geometries are encoded as GeoArrow: write them as WKB".to_owned())
         };
         found.insert(name, checked);
     }

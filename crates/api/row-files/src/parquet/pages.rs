@@ -123,7 +123,8 @@ impl Pages {
         memory: &mut Memory,
     ) -> std::result::Result<(Self, ParquetMetaData), String> {
         let mut metadata = metadata.into_builder();
-        let (mut groups, mut chunks) = (metadata.take_row_groups(), Vec::new());
+        let mut groups = metadata.take_row_groups();
+        let mut chunks = Vec::new();
         // A group without rows has no pages, wherever it says that they are.
         groups.retain(|group| group.num_rows() > 0);
         for group in &mut groups {
@@ -187,9 +188,10 @@ impl Pages {
         let column = self.chunk_at(start).column;
         if let Some(column) = self.needs.lock().columns.get_mut(column) {
             let header = Some(Header { start, page });
-            match page.is_dictionary {
-                true => column.dictionary_header = header,
-                false => column.page_header = header,
+            if page.is_dictionary {
+                column.dictionary_header = header;
+            } else {
+                column.page_header = header;
             }
         }
         Ok(())

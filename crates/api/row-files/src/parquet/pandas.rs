@@ -36,7 +36,8 @@ impl RangeIndex {
         let frame = super::logical::note(file, "pandas")?;
         let [index] = serde_json::from_str::<Frame>(frame).ok()?.index_columns;
         let index: Self = serde_json::from_str(index.get()).ok()?;
-        let (length, step) = (index.stop.checked_sub(index.start)?, index.step);
+        let length = index.stop.checked_sub(index.start)?;
+        let step = index.step;
         let rows = length.unsigned_abs().div_ceil(step.unsigned_abs().max(1));
         let fits = length.signum() == step.signum() && i64::try_from(rows) == Ok(file.num_rows());
         fits.then_some(index)

@@ -142,7 +142,8 @@ fn length(rest: &mut Copied<Iter<'_, u8>>) -> Option<u64> {
 /// Reads a struct that may have these fields. Returns the number of children, for a column. `None`
 /// if it has other fields. It recurses as deep as the constants above are nested.
 fn read_struct(rest: &mut Copied<Iter<'_, u8>>, fields: &[Known]) -> Option<u64> {
-    let (mut number, mut children) = (0, 0);
+    let mut number = 0;
+    let mut children = 0;
     loop {
         let next = rest.next()?;
         if next == 0 {

@@ -32,7 +32,8 @@ pub(super) const FOLDER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OF
 pub(super) fn open(root: &OwnedFd, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     let leads_out = || io::Error::other("it leads out of the folder");
     let mut folders: Vec<OwnedFd> = Vec::new();
-    let (mut path, mut links) = (path.to_owned(), 0);
+    let mut path = path.to_owned();
+    let mut links = 0;
     'path: loop {
         let mut parts = path.components();
         while let Some(part) = parts.next() {

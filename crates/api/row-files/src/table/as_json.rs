@@ -45,7 +45,8 @@ pub(crate) fn write(
     match column.data_type() {
         Arrow::List(_) => {
             let list = column.as_list::<i32>();
-            let (items, all) = (list.values().as_ref(), range(list.value_offsets(), row));
+            let items = list.values().as_ref();
+            let all = range(list.value_offsets(), row);
             separated(out, *b"[]", all, |out, at| write(out, items, at, nulls))
         }
         Arrow::Struct(fields) => {

@@ -25,9 +25,10 @@ pub(super) fn cell<'a>(
         return Ok(Cell::Null);
     }
     if let Some(vectors) = spark_vectors(values) {
-        return match is_null(vectors.column(2), row) {
-            true => cell(column, vectors.column(3), row, json),
-            false => Ok(Cell::Typed(DataType::SPARSE_VECTOR)),
+        return if is_null(vectors.column(2), row) {
+            cell(column, vectors.column(3), row, json)
+        } else {
+            Ok(Cell::Typed(DataType::SPARSE_VECTOR))
         };
     }
     Ok(match values.data_type() {

@@ -71,9 +71,10 @@ pub(super) fn convert(
     {
         return Some(Err(wrong(row, "it can't be null or NaN")));
     }
-    let valid_data = match rows.len() == column.len() {
-        true => Vec::new(),
-        false => (0..column.len()).map(is_valid).collect(),
+    let valid_data = if rows.len() == column.len() {
+        Vec::new()
+    } else {
+        (0..column.len()).map(is_valid).collect()
     };
     Some(copy(field, column, &rows, valid_data))
 }

@@ -37,7 +37,8 @@ pub(super) fn write_spark_vector(
     row: usize,
     kind: VectorType,
 ) -> Result<(), String> {
-    let (indices, values) = (vectors.column(2), vectors.column(3));
+    let indices = vectors.column(2);
+    let values = vectors.column(3);
     match (as_json::is_null(indices, row), kind == VectorType::Sparse) {
         (true, false) => as_json::write(out, values, row, Nulls::Kept),
         (false, true) => {

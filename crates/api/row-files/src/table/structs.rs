@@ -46,9 +46,10 @@ fn elements(field: &FieldSchema, lists: &ListArray) -> Result<Option<Vec<Field>>
     for row in (0..lists.len()).filter(|row| lists.is_valid(*row)) {
         let structs = items(lists, row)?;
         if structs.is_empty() {
-            rows.push(match field.data_type.is_vector() {
-                true => Field::Vectors(VectorField::default()),
-                false => Field::Scalars(ScalarField::default()),
+            rows.push(if field.data_type.is_vector() {
+                Field::Vectors(VectorField::default())
+            } else {
+                Field::Scalars(ScalarField::default())
             });
             continue;
         }

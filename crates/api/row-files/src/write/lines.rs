@@ -16,15 +16,17 @@ pub(super) fn write(
     columns: &[ArrayRef],
     rows: usize,
 ) -> io::Result<()> {
-    let (keys, mut line) = (by_key(fields, columns), Vec::new());
+    let keys = by_key(fields, columns);
+    let mut line = Vec::new();
     for row in 0..rows {
         line.clear();
         let written = separated(&mut line, *b"{}", &keys, |out, members| {
             let (field, column) = members[0];
             key(out, field.top_name());
-            match field.parent.is_some() && column.is_valid(row) {
-                true => structs(out, members, row),
-                false => value(out, field, column, row),
+            if field.parent.is_some() && column.is_valid(row) {
+                structs(out, members, row)
+            } else {
+                value(out, field, column, row)
             }
         });
         written.map_err(io::Error::other)?;
@@ -71,10 +73,11 @@ fn value(
 /// `null` for no value, so these two are written as text.
 fn document(out: &mut Vec<u8>, text: &str) {
     let text = text.trim();
-    match text.starts_with('"') || text == "null" {
-        true => put(out, text),
+    if text.starts_with('"') || text == "null" {
+        put(out, text)
+    } else {
         // JSON has line breaks only between its tokens.
-        false => out.extend(text.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r'))),
+        out.extend(text.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')))
     }
 }
 

@@ -57,7 +57,8 @@ pub(super) fn nested(
 
 /// The lists of all members have the same offsets and nulls.
 fn lists_of_structs(members: &[Member<'_>]) -> Result<ArrayRef, ArrowError> {
-    let (mut fields, mut values) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut values = Vec::new();
     for (field, column) in members {
         let elements = bytes_as_lists(column.as_list::<i32>().values())?;
         let data_type = elements.data_type().clone();

@@ -23,9 +23,10 @@ impl Holder {
     /// The additional memory when it has `after` values instead of `before`.
     pub(super) fn growth(self, before: u32, after: u32) -> u64 {
         let has_room = matches!(self, Self::List(_)) && before > 0 && !before.is_power_of_two();
-        match has_room && after - before <= 1 {
-            true => 0,
-            false => self.bytes(after) - self.bytes(before),
+        if has_room && after - before <= 1 {
+            0
+        } else {
+            self.bytes(after) - self.bytes(before)
         }
     }
 

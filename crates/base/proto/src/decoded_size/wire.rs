@@ -53,7 +53,8 @@ impl<'a, I: Iterator<Item = &'a [u8]> + Clone> Wire<'a, I> {
 
     /// Skips `len` bytes and returns how many varints begin there.
     pub(super) fn count_varints(&mut self, mut len: usize) -> usize {
-        let (mut count, mut is_cut) = (0, false);
+        let mut count = 0;
+        let mut is_cut = false;
         while len > 0 {
             let bytes = &self.piece[..self.piece.len().min(len)];
             count += bytes.iter().filter(|byte| **byte < CONTINUES).count();

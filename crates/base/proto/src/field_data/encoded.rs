@@ -88,13 +88,14 @@ impl EncodedColumn {
     pub fn into_field(self, number: u32) -> Vec<Bytes> {
         let (outer, inner) = self.place;
         let dim = self.dim;
-        let list = match self.is_sparse {
-            true => SparseFloatArray {
+        let list = if self.is_sparse {
+            SparseFloatArray {
                 contents: Vec::new(),
                 dim,
             }
-            .encode_to_vec(),
-            false => Vec::new(),
+            .encode_to_vec()
+        } else {
+            Vec::new()
         };
         let values = nested(inner, list, self.pieces);
         let vectors = match outer {

@@ -45,9 +45,10 @@ pub fn from_column_as(
     } else if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
         vector_arrays(column.as_ref(), kind, field).map(Field::Vectors)
     } else {
-        let data = match is_time {
-            true => times(column.as_ref(), format),
-            false => scalars(column.as_ref(), &field.data_type, field.is_dynamic),
+        let data = if is_time {
+            times(column.as_ref(), format)
+        } else {
+            scalars(column.as_ref(), &field.data_type, field.is_dynamic)
         };
         data.map(|data| {
             Field::Scalars(ScalarField {
@@ -66,9 +67,10 @@ pub fn from_column_as(
     };
     let shows_nulls = field.nullable || column.null_count() > 0;
     Ok(FieldData {
-        r#type: match is_time && !format.parts.is_empty() {
-            true => DataType::array(DataType::Int64).wire_number(),
-            false => field.data_type.wire_number(),
+        r#type: if is_time && !format.parts.is_empty() {
+            DataType::array(DataType::Int64).wire_number()
+        } else {
+            field.data_type.wire_number()
         },
         field_name: field.name.clone(),
         field_id: field.id.0,

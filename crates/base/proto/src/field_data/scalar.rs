@@ -341,9 +341,10 @@ fn narrow<T: TryFrom<i32>>(value: &i32) -> Result<T, String> {
 }
 
 fn finite<T: Copy + Into<f64> + Display>(value: &T) -> Result<T, String> {
-    match (*value).into().is_finite() {
-        true => Ok(*value),
-        false => Err(format!("value '{value}' is not a number or infinity")),
+    if (*value).into().is_finite() {
+        Ok(*value)
+    } else {
+        Err(format!("value '{value}' is not a number or infinity"))
     }
 }
 
@@ -355,9 +356,10 @@ fn time(text: &str, zone: &Zone) -> Result<i64, String> {
 }
 
 fn time_in_range(micros: &i64) -> Result<i64, String> {
-    match timestamptz::RANGE.contains(micros) {
-        true => Ok(*micros),
-        false => Err(format!("the time {micros}: {}", TimeError::Range)),
+    if timestamptz::RANGE.contains(micros) {
+        Ok(*micros)
+    } else {
+        Err(format!("the time {micros}: {}", TimeError::Range))
     }
 }
 

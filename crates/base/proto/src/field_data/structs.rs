@@ -37,7 +37,8 @@ pub fn struct_to_columns(
         )));
     };
     let fields = schema.fields_of(parent.id);
-    let (found, expected) = (given.fields.len(), fields.clone().count());
+    let found = given.fields.len();
+    let expected = fields.clone().count();
     if found != expected {
         return Err(Failure::invalid(format!(
             "length of fields of struct field mismatch length of the fields in schema, fieldName: {name}, fieldData fields length:{found}, schema fields length:{expected}"
@@ -81,7 +82,8 @@ pub fn struct_data(
 ) -> FieldData {
     let valid = if valid.contains(&false) { valid } else { &[] };
     let fields = parent.fields.iter().zip(values).map(|(field, rows)| {
-        let (mut scalars, mut vectors) = (Vec::new(), Vec::new());
+        let mut scalars = Vec::new();
+        let mut vectors = Vec::new();
         for row in rows {
             match row {
                 Field::Scalars(elements) => scalars.push(elements),
@@ -91,22 +93,23 @@ pub fn struct_data(
             }
         }
         let element_type = field.element_type;
-        let payload = match field.data_type() == Wire::ArrayOfVector {
-            true => Field::Vectors(VectorField {
+        let payload = if field.data_type() == Wire::ArrayOfVector {
+            Field::Vectors(VectorField {
                 data: Some(Data::VectorArray(VectorArray {
                     dim: 0,
                     data: vectors,
                     element_type,
                 })),
                 ..VectorField::default()
-            }),
-            false => Field::Scalars(ScalarField {
+            })
+        } else {
+            Field::Scalars(ScalarField {
                 data: Some(scalar_field::Data::ArrayData(ArrayArray {
                     data: scalars,
                     element_type,
                 })),
                 valid_data: Vec::new(),
-            }),
+            })
         };
         FieldData {
             r#type: field.data_type,
@@ -133,15 +136,19 @@ fn check_same_shape(
     (a, of_a): (&FieldSchema, &ListArray),
     (b, of_b): (&FieldSchema, &ListArray),
 ) -> Result<(), Failure> {
-    let (name, a, b) = (a.top_name(), a.short_name(), b.short_name());
+    let name = a.top_name();
+    let a = a.short_name();
+    let b = b.short_name();
     for row in 0..of_a.len() {
-        let (x, y) = (of_a.is_valid(row), of_b.is_valid(row));
+        let x = of_a.is_valid(row);
+        let y = of_b.is_valid(row);
         if x != y {
             return Err(Failure::invalid(format!(
                 "sub-field ValidData mismatch in struct '{name}' at row {row}: '{a}'={x}, '{b}'={y}"
             )));
         }
-        let (x, y) = (of_a.value_length(row), of_b.value_length(row));
+        let x = of_a.value_length(row);
+        let y = of_b.value_length(row);
         if x != y {
             return Err(Failure::invalid(format!(
                 "inconsistent struct element count in struct '{name}' at row {row}: '{a}' has {x}, '{b}' has {y}"
@@ -209,7 +216,8 @@ impl Elements<'_> {
     /// Adds the vectors of a row, and returns their number. `stated` is the dimension that the
     /// request states for all rows, or 0.
     fn add(&mut self, row: &VectorField, stated: i64) -> Result<usize, String> {
-        let (name, dim) = (&self.field.name, self.field.dim.unwrap_or(0));
+        let name = &self.field.name;
+        let dim = self.field.dim.unwrap_or(0);
         let takes_floats = self.kind == VectorType::Float || self.kind.is_half();
         let (len, width) = match (self.kind, &row.data) {
             (_, None) => return Ok(0),
@@ -256,7 +264,8 @@ impl Elements<'_> {
                 "payload length {len} is not divisible by vector width {width}: the vectors must have dim {dim}"
             ));
         }
-        let (count, max) = (len / width, self.field.max_capacity.unwrap_or(0));
+        let count = len / width;
+        let max = self.field.max_capacity.unwrap_or(0);
         if count > max as usize {
             return Err(format!(
                 "the length ({count}) of array of vector field {name} exceeds max capacity ({max})"

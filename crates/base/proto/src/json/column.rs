@@ -84,12 +84,13 @@ impl<'s> Column<'s> {
         if self.rows == row {
             return Ok(0);
         }
-        match self.is_optional {
-            true => Ok(self.add_nulls(row)),
-            false => Err(format!(
+        if self.is_optional {
+            Ok(self.add_nulls(row))
+        } else {
+            Err(format!(
                 "row {} leaves it out, and others have it",
                 self.rows
-            )),
+            ))
         }
     }
 
@@ -103,11 +104,14 @@ impl<'s> Column<'s> {
 
     /// Adds a value to those of the rows that have one.
     fn add(&mut self, value: &str) -> Result<usize, String> {
-        let check = |given: usize, expected: usize, unit: &str| match given == expected {
-            true => Ok(given),
-            false => Err(format!(
-                "the vector has {given} {unit}, and the field has {expected}"
-            )),
+        let check = |given: usize, expected: usize, unit: &str| {
+            if given == expected {
+                Ok(given)
+            } else {
+                Err(format!(
+                    "the vector has {given} {unit}, and the field has {expected}"
+                ))
+            }
         };
         match &mut self.values {
             Values::Scalars(values) => add_scalar(&self.data_type, values, value),

@@ -63,9 +63,10 @@ pub fn floats(text: &str, numbers: &mut Vec<f32>) -> Result<usize, serde_json::E
 /// # Errors
 /// The text begins like a string and is not one.
 pub fn plain(value: &str) -> Result<Cow<'_, str>, serde_json::Error> {
-    match value.starts_with('"') {
-        true => serde_json::from_str(value).map(|Text(text)| text),
-        false => Ok(value.into()),
+    if value.starts_with('"') {
+        serde_json::from_str(value).map(|Text(text)| text)
+    } else {
+        Ok(value.into())
     }
 }
 
@@ -98,7 +99,8 @@ fn only_member(value: &str) -> Option<(Cow<'_, str>, &str)> {
     if !value.starts_with('{') {
         return None;
     }
-    let (mut last, mut count) = (None, 0);
+    let mut last = None;
+    let mut count = 0;
     let read = each_member::<serde_json::Error>(value, |key, value| {
         (last, count) = (Some((key, value)), count + 1);
         Ok(())

@@ -154,9 +154,10 @@ impl<'s> JsonRows<'s> {
     }
 
     fn check_dynamic(&self) -> Result<(), String> {
-        match self.schema.enable_dynamic_field {
-            true => Ok(()),
-            false => Err("the collection has neither this field nor dynamic keys".to_owned()),
+        if self.schema.enable_dynamic_field {
+            Ok(())
+        } else {
+            Err("the collection has neither this field nor dynamic keys".to_owned())
         }
     }
 

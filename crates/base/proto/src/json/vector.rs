@@ -72,7 +72,8 @@ fn numbers<const N: usize>(
 /// A sparse vector: `{"7": 0.5, …}` or `{"indices": [7, …], "values": [0.5, …]}`.
 fn sparse(value: &str) -> Result<Vec<u8>, String> {
     let mut entries: Vec<(u32, f32)> = Vec::new();
-    let (mut indices, mut values) = (None, None);
+    let mut indices = None;
+    let mut values = None;
     read::each_member::<Problem>(value, |key, value| {
         match &*key {
             "indices" => indices = Some(serde_json::from_str::<Vec<u32>>(value)?),

@@ -29,9 +29,10 @@ struct ExactFloats;
 
 impl Formatter for ExactFloats {
     fn write_f32<W: io::Write + ?Sized>(&mut self, out: &mut W, number: f32) -> io::Result<()> {
-        match number.abs().to_bits() == ROUNDED_TWICE {
-            true => CompactFormatter.write_f64(out, number.into()),
-            false => CompactFormatter.write_f32(out, number),
+        if number.abs().to_bits() == ROUNDED_TWICE {
+            CompactFormatter.write_f64(out, number.into())
+        } else {
+            CompactFormatter.write_f32(out, number)
         }
     }
 }

@@ -115,9 +115,10 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
             Ok(Some(Value::Int(time(text, &Zone::UTC, name)?)))
         }
         (DataType::Timestamptz, Data::TimestamptzData(micros)) => {
-            match timestamptz::RANGE.contains(micros) {
-                true => Ok(Some(Value::Int(*micros))),
-                false => refused(&TimeError::Range.to_string()),
+            if timestamptz::RANGE.contains(micros) {
+                Ok(Some(Value::Int(*micros)))
+            } else {
+                refused(&TimeError::Range.to_string())
             }
         }
         (DataType::Geometry, Data::StringData(text)) => match wkt_to_wkb(text) {

@@ -58,12 +58,13 @@ pub fn to_add(
     let mut fields = schema.fields.clone();
     fields.push(output.clone());
     let checked = one(function, FunctionId(0), &fields)?;
-    match checked.output == output.id {
-        true => Ok(checked),
-        false => Err(refused(
+    if checked.output == output.id {
+        Ok(checked)
+    } else {
+        Err(refused(
             &checked.name,
             &format!("its output must be the added field {}", output.name),
-        )),
+        ))
     }
 }
 

@@ -98,7 +98,9 @@ pub fn struct_to_wire(
 }
 
 fn check_type(field: &wire::FieldSchema) -> Result<(), Failure> {
-    let (name, given, element) = (&field.name, field.data_type(), field.element_type());
+    let name = &field.name;
+    let given = field.data_type();
+    let element = field.element_type();
     let problem = if ![Wire::Array, Wire::ArrayOfVector].contains(&given) {
         format!(
             "fields in StructArrayField must be Array or ArrayOfVector, field name = {name}, field type = {}",

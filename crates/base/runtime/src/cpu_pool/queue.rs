@@ -68,9 +68,10 @@ impl<J> Queue<J> {
             return;
         };
         let mut jobs = self.0.remove(at);
-        match was_long {
-            true => jobs.long -= 1,
-            false => jobs.short -= 1,
+        if was_long {
+            jobs.long -= 1;
+        } else {
+            jobs.short -= 1;
         }
         if jobs.short + jobs.long + jobs.waiting.len() > 0 {
             self.0.push(jobs);

@@ -55,7 +55,9 @@ async fn a_short_job_does_not_wait_for_long_ones() {
     let ended = Arc::new(std::sync::Mutex::new(ended));
     let long: Vec<_> = (0..5)
         .map(|_| {
-            let (pool, started, ended) = (Arc::clone(&pool), started.clone(), Arc::clone(&ended));
+            let pool = Arc::clone(&pool);
+            let started = started.clone();
+            let ended = Arc::clone(&ended);
             tokio::spawn(async move {
                 let job = move || {
                     started.send(()).unwrap();

@@ -145,9 +145,10 @@ impl Drop for Threads {
 impl Shared {
     fn limits(&self) -> Limits {
         Limits {
-            short: match self.tenants.is_shared() {
-                true => share_of(self.ordinary),
-                false => self.ordinary,
+            short: if self.tenants.is_shared() {
+                share_of(self.ordinary)
+            } else {
+                self.ordinary
             },
             all: self.ordinary * LONG_PER_THREAD,
         }
@@ -274,10 +275,10 @@ impl State {
     fn take_long(&mut self, shared: &Shared) -> usize {
         let free = (shared.ordinary * LONG_PER_THREAD).saturating_sub(self.long);
         let mut found = 0;
-        let long_after = match shared.tenants.is_shared() && !self.queue.can_start(shared.limits())
-        {
-            true => LONG_AFTER_SHARED,
-            false => LONG_AFTER,
+        let long_after = if shared.tenants.is_shared() && !self.queue.can_start(shared.limits()) {
+            LONG_AFTER_SHARED
+        } else {
+            LONG_AFTER
         };
         self.running.retain(|running| {
             let is_long = found < free && running.since.elapsed() >= long_after;

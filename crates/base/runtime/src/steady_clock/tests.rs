@@ -217,7 +217,8 @@ fn small_differences_are_made_up_slowly_and_a_suspension_at_once() {
 #[test]
 fn a_slow_answer_is_no_difference() {
     let mut world = World::new(&[0, 0]);
-    let (asked, reading) = (world.clock(1).monotonic(), world.clock(0).reading());
+    let asked = world.clock(1).monotonic();
+    let reading = world.clock(0).reading();
     world.run(TICK * 2);
     let answer = PeerReading {
         node: "0".into(),

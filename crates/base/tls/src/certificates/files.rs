@@ -57,9 +57,10 @@ impl Files {
         check_version(&chain[0]).map_err(about_cert)?;
         // The parser's errors quote the file, so they are not shown.
         let key = PrivateKeyDer::from_pem_slice(&contents.key).map_err(|_| {
-            about_key(match contains(&contents.key, b"ENCRYPTED") {
-                true => "the private key is encrypted; store it without a passphrase",
-                false => "has no private key in PEM",
+            about_key(if contains(&contents.key, b"ENCRYPTED") {
+                "the private key is encrypted; store it without a passphrase"
+            } else {
+                "has no private key in PEM"
             })
         })?;
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {

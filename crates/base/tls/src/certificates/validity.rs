@@ -81,9 +81,10 @@ pub(super) fn check_host(certificate: &CertificateDer<'_>, host: &str) -> Result
             ..
         }) => format!(
             "the certificate is not for {host}, but for {}",
-            match presented.is_empty() {
-                true => "no host".to_owned(),
-                false => presented.join(", "),
+            if presented.is_empty() {
+                "no host".to_owned()
+            } else {
+                presented.join(", ")
             }
         ),
         _ => format!("the certificate is not for {host}"),
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn certificates_are_reported_before_and_after_their_time() {
-        let (from, until) = (1_000_000_000, 1_100_000_000);
+        let from = 1_000_000_000;
+        let until = 1_100_000_000;
         let validity = Validity { from, until };
         let at = |unix: i64| UnixTime::since_unix_epoch(Duration::from_secs(unix.unsigned_abs()));
         assert_eq!(validity.problem(at(from)), None);

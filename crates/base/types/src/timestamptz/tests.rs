@@ -50,10 +50,8 @@ fn every_form_is_read() {
 
 #[test]
 fn the_range_is_what_can_be_written() {
-    let (first, last) = (
-        "0000-01-01T00:00:00+14:00",
-        "9999-12-31T23:59:59.999999-12:00",
-    );
+    let first = "0000-01-01T00:00:00+14:00";
+    let last = "9999-12-31T23:59:59.999999-12:00";
     assert_eq!(Zone::UTC.parse(first), Ok(*RANGE.start()));
     assert_eq!(Zone::UTC.parse(last), Ok(*RANGE.end()));
     check("UTC", first, "-0001-12-31T10:00:00Z");
@@ -152,9 +150,10 @@ fn thresholds_compare_as_the_sum_does() {
     let mut divided = 0;
     for months in [-12_i64, -1, 0, 1, 2, 13] {
         let interval = Interval::parse(&format!("P{}M2D", months.abs())).unwrap();
-        let (interval, moved) = match months < 0 {
-            true => (-interval, -2 * DAY),
-            false => (interval, 2 * DAY),
+        let (interval, moved) = if months < 0 {
+            (-interval, -2 * DAY)
+        } else {
+            (interval, 2 * DAY)
         };
         for limit in days(130).map(|day| plus_months(day, months)) {
             let thresholds = interval.thresholds(limit);

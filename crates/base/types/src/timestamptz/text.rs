@@ -31,9 +31,12 @@ pub(super) fn read(text: &str) -> Result<Written, TimeError> {
         Some(seconds) => Rest(seconds.as_bytes()).unix_time(),
         None => Rest(text.as_bytes()).time(),
     };
-    let written = written.ok_or_else(|| match text.parse().is_ok_and(f64::is_finite) {
-        true => TimeError::Number,
-        false => TimeError::Form,
+    let written = written.ok_or_else(|| {
+        if text.parse().is_ok_and(f64::is_finite) {
+            TimeError::Number
+        } else {
+            TimeError::Form
+        }
     })?;
     match written.offset {
         Some(offset) if !OFFSETS.contains(&offset) => Err(TimeError::Offset(offset / 3_600)),
@@ -51,7 +54,8 @@ pub(super) fn write(shown: Civil, micros: i64, offset: i64) -> String {
         minute,
         second,
     } = shown;
-    let (sign, year) = (if year < 0 { "-" } else { "" }, year.abs());
+    let sign = if year < 0 { "-" } else { "" };
+    let year = year.abs();
     let mut text = format!("{sign}{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
     if micros != 0 {
         text.push_str(format!(".{micros:06}").trim_end_matches('0'));
@@ -59,7 +63,8 @@ pub(super) fn write(shown: Civil, micros: i64, offset: i64) -> String {
     if offset == 0 {
         return text + "Z";
     }
-    let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs() / 60);
+    let sign = if offset < 0 { '-' } else { '+' };
+    let minutes = offset.abs() / 60;
     format!("{text}{sign}{:02}:{:02}", minutes / 60, minutes % 60)
 }
 
@@ -95,9 +100,10 @@ impl Rest<'_> {
         } else if !self.0.is_empty() {
             return None;
         }
-        let offset = match self.0.is_empty() && (0..=9_999).contains(&year) {
-            true => None,
-            false => Some(self.offset()?),
+        let offset = if self.0.is_empty() && (0..=9_999).contains(&year) {
+            None
+        } else {
+            Some(self.offset()?)
         };
         let seconds = shown.seconds()?;
         self.0.is_empty().then_some(Written {
@@ -125,7 +131,8 @@ impl Rest<'_> {
         if !self.take(".") && !self.take(",") {
             return Some(0);
         }
-        let (mut micros, mut unit) = (self.digits(1)? * 100_000, 10_000);
+        let mut micros = self.digits(1)? * 100_000;
+        let mut unit = 10_000;
         while let Some(digit) = self.digits(1) {
             micros += digit * unit;
             unit /= 10;
@@ -139,16 +146,21 @@ impl Rest<'_> {
         if self.take("Z") || self.take("UTC") || self.take("GMT") {
             return Some(0);
         }
-        let (sign, hours) = match self.0.starts_with(b"-") {
-            true => (-1, self.two_after("-")?),
-            false => (1, self.two_after("+")?),
+        let (sign, hours) = if self.0.starts_with(b"-") {
+            (-1, self.two_after("-")?)
+        } else {
+            (1, self.two_after("+")?)
         };
         let colon = if self.0.starts_with(b":") { ":" } else { "" };
-        let mut sixtieths = || match self.0.is_empty() {
-            true => Some(0),
-            false => self.two_after(colon).filter(|number| *number < 60),
+        let mut sixtieths = || {
+            if self.0.is_empty() {
+                Some(0)
+            } else {
+                self.two_after(colon).filter(|number| *number < 60)
+            }
         };
-        let (minutes, seconds) = (sixtieths()?, sixtieths()?);
+        let minutes = sixtieths()?;
+        let seconds = sixtieths()?;
         Some(sign * (3_600 * hours + 60 * minutes + seconds))
     }
 

@@ -25,9 +25,10 @@ impl WireMessage for CreateCollection {
             key_partitions,
         } = self;
         let encoded = schema_to_bytes(&schema);
-        let (schema, schema_with_functions) = match schema.functions.is_empty() {
-            true => (encoded, Default::default()),
-            false => (Default::default(), encoded),
+        let (schema, schema_with_functions) = if schema.functions.is_empty() {
+            (encoded, Default::default())
+        } else {
+            (Default::default(), encoded)
         };
         Ok(pb::CreateCollectionRequest {
             name,
@@ -50,9 +51,10 @@ impl WireMessage for CreateCollection {
             key_partitions,
             schema_with_functions,
         } = wire;
-        let schema = match schema_with_functions.is_empty() {
-            true => schema,
-            false => schema_with_functions,
+        let schema = if schema_with_functions.is_empty() {
+            schema
+        } else {
+            schema_with_functions
         };
         Ok(Self {
             name,

@@ -23,9 +23,10 @@ impl WireMessage for GroupBy {
         } = self;
         // A node that knows neither must not group by the first field alone. Without `access` it
         // refuses the search.
-        let (access, fields) = match others.is_empty() && cast.is_none() {
-            true => (Some(access.into_wire()?), Vec::new()),
-            false => (None, list_to_wire([access].into_iter().chain(others))?),
+        let (access, fields) = if others.is_empty() && cast.is_none() {
+            (Some(access.into_wire()?), Vec::new())
+        } else {
+            (None, list_to_wire([access].into_iter().chain(others))?)
         };
         Ok(pb::GroupBy {
             access,
@@ -53,9 +54,10 @@ impl WireMessage for GroupBy {
             return Err(Malformed::new("group_size", "0"));
         }
         let mut others: Vec<FieldAccess> = list("fields", fields)?;
-        let access = match others.is_empty() {
-            true => required("access", access)?,
-            false => others.remove(0),
+        let access = if others.is_empty() {
+            required("access", access)?
+        } else {
+            others.remove(0)
         };
         let data_type =
             |number| DataType::from_wire(number, 0).ok_or_else(|| unknown("cast", number));

@@ -113,9 +113,10 @@ impl WireMessage for Vec<RowRef> {
             Holder::StreamNode { shard } => shard,
             Holder::QueryNode => FLUSHED,
         };
-        let shards = match self.iter().all(|row| row.holder == Holder::QueryNode) {
-            true => Vec::new(),
-            false => self.iter().map(shard).collect(),
+        let shards = if self.iter().all(|row| row.holder == Holder::QueryNode) {
+            Vec::new()
+        } else {
+            self.iter().map(shard).collect()
         };
         Ok(pb::RowRefs {
             segments: self.iter().map(|r| r.segment.0).collect(),

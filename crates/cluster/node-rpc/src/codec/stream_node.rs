@@ -280,7 +280,8 @@ impl WireMessage for (Shards, PartitionId, PkList) {
             partition,
             keys,
         } = wire;
-        let (shards, keys) = (required("shards", shards)?, required("keys", keys)?);
+        let shards = required("shards", shards)?;
+        let keys = required("keys", keys)?;
         Ok((shards, PartitionId(partition), keys))
     }
 }

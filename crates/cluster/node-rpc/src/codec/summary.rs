@@ -253,10 +253,11 @@ impl WireMessage for Accumulator {
 
 /// Refuses an answer that is too large to be sent. Otherwise the caller would take the node for failed.
 fn within_limit<M: prost::Message>(wire: M, key: &str, remedy: &str) -> Result<M, Failure> {
-    match wire.encoded_len() > MAX_MESSAGE_BYTES {
-        true => Err(Failure::invalid(format!(
+    if wire.encoded_len() > MAX_MESSAGE_BYTES {
+        Err(Failure::invalid(format!(
             "{key}: the values of one node take more than {MAX_MESSAGE_BYTES} bytes: {remedy}"
-        ))),
-        false => Ok(wire),
+        )))
+    } else {
+        Ok(wire)
     }
 }

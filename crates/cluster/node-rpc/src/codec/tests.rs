@@ -107,7 +107,8 @@ proptest! {
 /// They would create the collection without its functions.
 #[test]
 fn coordinators_that_do_not_know_functions_refuse_a_schema_with_some() {
-    let (input, output) = (FieldId(900), FieldId(901));
+    let input = FieldId(900);
+    let output = FieldId(901);
     let mut schema = schema();
     schema.fields.extend([
         FieldSchema::plain(input, "words", DataType::VarChar),
@@ -152,7 +153,8 @@ fn regular_expressions_functions_and_bits_arrive() {
     let zone = holdfast_types::Zone::UTC;
     let filter =
         holdfast_expr::parse_in(text, &schema, &Default::default(), &blobs, &zone).unwrap();
-    let (share, seed) = (0.5, u64::MAX);
+    let share = 0.5;
+    let seed = u64::MAX;
     let filter = filter.with_sample(holdfast_expr::Sample { share, seed });
     let arrived = Predicate::from_wire(filter.clone().into_wire().unwrap()).unwrap();
     assert_eq!(arrived, filter);
@@ -272,7 +274,8 @@ fn the_work_of_a_search_is_added_to_the_explanation_of_its_caller() {
         distances: 5,
         time: std::time::Duration::from_micros(7),
     };
-    let (at_node, at_caller) = (Explanation::default(), Explanation::default());
+    let at_node = Explanation::default();
+    let at_caller = Explanation::default();
     let step = holdfast_segment::FilterStep {
         segment: work.segment,
         is_growing: true,

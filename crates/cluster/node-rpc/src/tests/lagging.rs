@@ -119,7 +119,8 @@ async fn a_caller_catches_up_with_its_node_even_after_a_failed_call() {
 async fn calls_wait_only_once_for_a_catalog_that_does_not_advance() {
     let (early, late, open) = early_and_late_catalogs().await;
     create(&early, "new").await;
-    let (revision, catalog_sync) = (early.last_change_revision(), CatalogSync::new(late));
+    let revision = early.last_change_revision();
+    let catalog_sync = CatalogSync::new(late);
     let began = Instant::now();
     let refused = catalog_sync.wait_for(revision).await.unwrap_err();
     assert_eq!(refused.code, Code::Unavailable);
@@ -160,7 +161,8 @@ async fn rows_are_read_and_written_although_a_change_of_another_collection_never
     let remote = RemoteNodes::new(CLUSTER, "proxy-0", early);
     let streams = remote.stream_node(&process.address());
     let queries = remote.query_node(&process.address());
-    let (mut write, mut search) = (samples::write(), samples::search());
+    let mut write = samples::write();
+    let mut search = samples::search();
     (write.collection, search.view.collection) = (collection, collection);
     in_time(streams.write(write.clone())).await.unwrap();
     let point = streams.read_point(collection.into(), Guarantee::Strong);

@@ -79,7 +79,8 @@ async fn a_call_that_was_never_sent_is_unavailable() {
 async fn a_running_change_may_have_happened_and_the_next_call_finds_the_new_process() {
     let (worker, services) = stuck_worker();
     let process = Process::start(services, separate_catalog().await);
-    let (at, address) = (process.address, process.address());
+    let at = process.address;
+    let address = process.address();
     let remote = RemoteNodes::new(CLUSTER, "coordinator-0", separate_catalog().await);
     let node = remote.worker(&address);
     let (lost, ()) = tokio::join!(in_time(node.build_index(job())), async {

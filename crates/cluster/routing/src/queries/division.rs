@@ -69,7 +69,8 @@ impl Division {
 
     /// Each needed segment, with the index of the candidate that answers for it.
     fn assigned(&self) -> Option<impl Iterator<Item = (SegmentId, usize)>> {
-        let (needed, prepared) = (self.needed.as_ref()?, self.placement.prepare());
+        let needed = self.needed.as_ref()?;
+        let prepared = self.placement.prepare();
         Some(needed.iter().filter_map(move |id| {
             let holders = prepared.holders(*id);
             let turn = (self.turn as usize).checked_rem(holders.len())?;
@@ -99,9 +100,12 @@ impl Division {
             let counted = self.placement.candidates.iter().zip(counts);
             let shares = counted
                 .filter(|(_, count)| *count > 0)
-                .map(|(candidate, count)| match count == self.needed_in_all {
-                    true => (Arc::clone(&candidate.node), SegmentFilter::default()),
-                    false => segment_filter(candidate),
+                .map(|(candidate, count)| {
+                    if count == self.needed_in_all {
+                        (Arc::clone(&candidate.node), SegmentFilter::default())
+                    } else {
+                        segment_filter(candidate)
+                    }
                 });
             return shares.collect();
         }

@@ -362,7 +362,8 @@ mod tests {
     async fn a_node_that_joins_is_asked_once_all_are_ready() {
         let now = Instant::now();
         let mut states = NodeStates::new(now);
-        let (a, b) = (member("a", 1), member("b", 1));
+        let a = member("a", 1);
+        let b = member("b", 1);
         let both = [a.clone(), b.clone()];
         let division = divide(&mut states, std::slice::from_ref(&a), 1, now);
         assert_eq!(names(&division), ["a"]);

@@ -39,7 +39,8 @@ impl RouterState {
         members: &[Member],
         rotation: u32,
     ) -> Vec<usize> {
-        let (now, health) = (Instant::now(), self.health.lock());
+        let now = Instant::now();
+        let health = self.health.lock();
         let rank = |at: usize| {
             let name = &placement.candidates[at].node;
             // The zone of a candidate may stand for its resource group.

@@ -146,7 +146,8 @@ impl QueryRouter {
     /// Addresses of the nodes that should have a collection's fresh rows on a channel, best first.
     /// A channel is placed like a segment.
     pub(crate) fn followers(&self, collection: CollectionId, channel: ChannelId) -> Vec<Arc<str>> {
-        let (router, nodes) = (&self.0, self.0.members.now());
+        let router = &self.0;
+        let nodes = self.0.members.now();
         let current = router.with_states(collection, |states, _| states.current().cloned());
         let Some(placement) = current else {
             return Vec::new();
@@ -188,9 +189,10 @@ impl QueryRouter {
                 let mut request = request.clone();
                 request.search.segment_filter = segment_filter;
                 let found = async move {
-                    let found = match is_alone {
-                        true => node.search_replica(request).await?,
-                        false => only_hits(node.search(request.search).await?),
+                    let found = if is_alone {
+                        node.search_replica(request).await?
+                    } else {
+                        only_hits(node.search(request.search).await?)
                     };
                     Ok((found, alone))
                 };

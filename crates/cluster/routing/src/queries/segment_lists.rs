@@ -83,10 +83,8 @@ impl RouterState {
         });
         if is_due {
             let any = scramble(self.turn.load(Ordering::Relaxed)) as usize % nodes.len();
-            let (router, node) = (
-                Arc::clone(self),
-                self.clients.query_node(&nodes[any].address),
-            );
+            let router = Arc::clone(self);
+            let node = self.clients.query_node(&nodes[any].address);
             let request = ListSegmentsRequest {
                 collection: collection.0,
                 shard,

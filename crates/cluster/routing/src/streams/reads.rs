@@ -234,7 +234,8 @@ impl StreamRouter {
             channels.entry(*id).or_default().push(shard);
         }
         let shards_of = |(id, only): (ChannelId, Vec<u32>)| {
-            let (collection, only) = (meta.id, Some(only.into()));
+            let collection = meta.id;
+            let only = Some(only.into());
             (id, Shards { collection, only })
         };
         let channels: Vec<(ChannelId, Shards)> = channels.into_iter().map(shards_of).collect();
@@ -276,7 +277,9 @@ impl StreamRouter {
             asked.push(self.first_applied_point(*id, shards));
         }
         let points = try_join_all(asked).await.ok()?;
-        let (mut ts, mut shards, mut is_last_record) = (Timestamp::MAX, Vec::new(), false);
+        let mut ts = Timestamp::MAX;
+        let mut shards = Vec::new();
+        let mut is_last_record = false;
         let mut newest = Timestamp::ZERO;
         for ((id, _), (point, _)) in channels.iter().zip(&points) {
             let applied = ChannelPoint {
@@ -312,7 +315,8 @@ impl StreamRouter {
         let owner = self.owner_address(id).ok();
         let mut asked = Vec::new();
         for address in owner.into_iter().chain(self.standbys_of(id)) {
-            let (node, shards) = (self.clients.stream_node(&address), shards.clone());
+            let node = self.clients.stream_node(&address);
+            let shards = shards.clone();
             let point = async move {
                 let point = node.applied_point(shards).await?;
                 Ok::<_, Failure>((point, address))
@@ -337,7 +341,8 @@ impl StreamRouter {
             return;
         };
         let ts = Timestamp::from_unix_ms(self.clock.unix_ms_ago(CLOSE_LAG));
-        let (node, shards) = (self.clients.stream_node(&owner), shards.clone());
+        let node = self.clients.stream_node(&owner);
+        let shards = shards.clone();
         let standbys = Arc::clone(&self.standbys);
         drop(tokio::spawn(async move {
             let point = node.read_point(shards, Guarantee::AtLeast(ts));

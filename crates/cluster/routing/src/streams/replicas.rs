@@ -72,7 +72,8 @@ impl Replicas for ReplicaRouter {
         &self,
         request: ReplicaSearch,
     ) -> Result<(HitLists, Option<RecordBatch>), Failure> {
-        let (Self { streams, queries }, search) = (self, &request.search);
+        let Self { streams, queries } = self;
+        let search = &request.search;
         let meta = streams.meta(search.view.collection)?;
         if request.with_fresh && !queries.has_whole_replicas(meta.id) {
             let (fresh, flushed) = tokio::try_join!(
@@ -117,7 +118,8 @@ impl StreamRouter {
         view: &ReadView,
         call: impl Fn(Arc<dyn StreamNode>, ReadView) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync,
     ) -> Result<Vec<Answered<T>>, Failure> {
-        let (meta, now) = (self.meta(view.collection)?, Instant::now());
+        let meta = self.meta(view.collection)?;
+        let now = Instant::now();
         self.report_to_owners(view, false);
         let mut parts: BTreeMap<Option<Arc<str>>, Vec<u32>> = BTreeMap::new();
         for part in view.shards.iter() {
@@ -150,7 +152,8 @@ impl StreamRouter {
              impl Fn(Arc<dyn StreamNode>, ReadView) -> BoxFuture<'c, Result<T, Failure>> + Send + Sync
          ),
     ) -> Result<Vec<Answered<T>>, Failure> {
-        let (collection, only) = (meta.id, Some(shards.as_slice().into()));
+        let collection = meta.id;
+        let only = Some(shards.as_slice().into());
         let view = restrict(view, &Shards { collection, only });
         let from_stream_nodes = self.read_at_stream_nodes(&view, call);
         let Some(address) = replica else {

@@ -164,7 +164,8 @@ impl StreamRouter {
                 earlier => earlier.as_ref().map(|(answer, _)| answer.clone()),
             };
             let is_sent = Arc::new(AtomicBool::new(false));
-            let (router, sending) = (Arc::clone(self), Arc::clone(&is_sent));
+            let router = Arc::clone(self);
+            let sending = Arc::clone(&is_sent);
             let answer = start(
                 async move {
                     let closed = match earlier {
@@ -238,7 +239,8 @@ impl StreamRouter {
         if let Some(same) = same.filter(|it| now - it.began < AGE_MAX) {
             return same.answer.clone();
         }
-        let (router, guarantee) = (Arc::clone(self), Guarantee::AtLeast(at_least));
+        let router = Arc::clone(self);
+        let guarantee = Guarantee::AtLeast(at_least);
         let answer =
             start(async move { router.read_point(collection.into(), guarantee).await }.boxed());
         requests.prune();
@@ -261,7 +263,8 @@ impl StreamRouter {
                 .rfind(|it| it.point().is_some_and(|point| point.ts >= requests.seen))
                 .cloned()
         })?;
-        let (point, meta) = (last.point()?, self.meta(collection).ok()?);
+        let point = last.point()?;
+        let meta = self.meta(collection).ok()?;
         let ts = point.ts.max(last.at_least);
         let is_complete = point.shards.iter().zip(&meta.shards).all(|(shard, id)| {
             let applied = ChannelPoint { lsn: shard.lsn, ts };
@@ -277,7 +280,8 @@ impl StreamRouter {
         collection: CollectionId,
         with: impl FnOnce(&mut Requests, Instant) -> T,
     ) -> T {
-        let (now, mut state) = (Instant::now(), self.shared_points.0.lock());
+        let now = Instant::now();
+        let mut state = self.shared_points.0.lock();
         if state.swept.is_none_or(|at| now - at >= SWEEP_EVERY) {
             state.swept = Some(now);
             state
@@ -285,10 +289,8 @@ impl StreamRouter {
                 .retain(|_, it| now - it.last_read < SWEEP_EVERY);
         }
         let revision = self.catalog.last_change_revision_of(collection);
-        let (topology, owners) = (
-            self.catalog.snapshot().topology().cloned(),
-            self.owners.now(),
-        );
+        let topology = self.catalog.snapshot().topology().cloned();
+        let owners = self.owners.now();
         let none = || Requests {
             revision,
             topology: topology.clone(),

@@ -69,9 +69,10 @@ impl Node {
         self.check_alive()?;
         let owned = &self.state.lock().owned;
         let only = wanted.only.as_deref().expect("shards are named");
-        match only.iter().all(|shard| owned.contains(shard)) {
-            true => Ok(()),
-            false => Err(Failure::new(Code::NotOwner, "not mine")),
+        if only.iter().all(|shard| owned.contains(shard)) {
+            Ok(())
+        } else {
+            Err(Failure::new(Code::NotOwner, "not mine"))
         }
     }
 
@@ -104,9 +105,10 @@ impl Node {
     }
 
     fn check_alive(&self) -> Result<(), Failure> {
-        match self.state.lock().is_dead {
-            true => Err(Failure::new(Code::Unavailable, "connection refused")),
-            false => Ok(()),
+        if self.state.lock().is_dead {
+            Err(Failure::new(Code::Unavailable, "connection refused"))
+        } else {
+            Ok(())
         }
     }
 
@@ -156,7 +158,8 @@ impl fake::StreamNode for Node {
         if is_closing && self.state.lock().refuses_closing {
             return Err(Failure::invalid("as the test wants it"));
         }
-        let (point, takes) = (self.point(&shards, guarantee), self.state.lock().points_in);
+        let point = self.point(&shards, guarantee);
+        let takes = self.state.lock().points_in;
         if let Some(takes) = takes {
             advance_clock(takes).await;
         }
@@ -181,9 +184,10 @@ impl fake::StreamNode for Node {
             row: RowRef {
                 segment: Self::segment(shard.shard),
                 row: RowIdx(0),
-                holder: match hides_shards {
-                    true => Holder::QueryNode,
-                    false => Holder::StreamNode { shard: shard.shard },
+                holder: if hides_shards {
+                    Holder::QueryNode
+                } else {
+                    Holder::StreamNode { shard: shard.shard }
                 },
             },
             element: None,
@@ -286,7 +290,8 @@ impl World {
         };
         let created = catalog.create_collection(DEFAULT_DATABASE, &new, now).await;
         let collection = created.unwrap().id;
-        let (a, b) = (Arc::new(Node::default()), Arc::new(Node::default()));
+        let a = Arc::new(Node::default());
+        let b = Arc::new(Node::default());
         let member = |node: &str| Member {
             node: node.into(),
             incarnation: 1,
@@ -441,7 +446,8 @@ async fn a_write_without_an_answer_is_not_called_refused_after_a_drop() {
     let write = world.routes.write(world.write(0, Some((7, 8))));
     let dropping = async {
         tokio::time::advance(Duration::from_secs(1)).await;
-        let (catalog, now) = (&world.routes.catalog, Timestamp::from_unix_ms(2));
+        let catalog = &world.routes.catalog;
+        let now = Timestamp::from_unix_ms(2);
         let begun = catalog.begin_drop_collection(DEFAULT_DATABASE, "things", now);
         begun.await.unwrap();
     };

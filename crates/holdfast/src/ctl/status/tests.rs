@@ -64,7 +64,8 @@ fn status_is_json_for_programs() {
 #[test]
 fn without_etcd_what_processes_say_is_shown() {
     let status = example_status_without_etcd();
-    let (text, json) = (text(&status), json!(status));
+    let text = text(&status);
+    let json = json!(status);
     let parts = [
         "etcd does not answer. These are the processes that s1 knows",
         "s2    b     stream-node        ok ",

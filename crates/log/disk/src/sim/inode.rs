@@ -105,7 +105,8 @@ impl Content {
     fn write(&mut self, bytes: &[u8], at: usize) {
         self.grow(at + bytes.len());
         for (block, within, part) in parts(at, bytes.len()) {
-            let (bytes, held) = (&bytes[part], &mut self.blocks[block]);
+            let bytes = &bytes[part];
+            let held = &mut self.blocks[block];
             if bytes.len() == BLOCK {
                 *held = (*bytes != ZEROS).then(|| Arc::from(bytes));
             } else if held.is_some() || *bytes != ZEROS[..bytes.len()] {
@@ -140,7 +141,8 @@ impl Content {
 fn parts(at: usize, len: usize) -> impl Iterator<Item = (usize, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
-        let (block, within) = ((at + done) / BLOCK, (at + done) % BLOCK);
+        let block = (at + done) / BLOCK;
+        let within = (at + done) % BLOCK;
         let part = done..len.min(done + BLOCK - within);
         done = part.end;
         (!part.is_empty()).then_some((block, within, part))
@@ -162,10 +164,12 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..300 {
             let mut inode = Inode::default();
-            let (mut cached, mut durable) = (Vec::new(), Vec::new());
+            let mut cached = Vec::new();
+            let mut durable = Vec::new();
             let mut dirty = BTreeSet::new();
             for _ in 0..20 {
-                let (at, len) = (rng.random_range(0..20_000), rng.random_range(1..9_000));
+                let at = rng.random_range(0..20_000);
+                let len = rng.random_range(1..9_000);
                 let byte = rng.random_range(0..3);
                 cached.resize(cached.len().max(at + len), 0);
                 cached[at..at + len].fill(byte);

@@ -161,9 +161,10 @@ pub(super) fn start_file(
         file_start,
         bytes_needed,
     );
-    let spare = match urgent {
-        true => spares.take_from_reserve(header.capacity),
-        false => spares.take(header.capacity, 1),
+    let spare = if urgent {
+        spares.take_from_reserve(header.capacity)
+    } else {
+        spares.take(header.capacity, 1)
     };
     let Spare { path: from, file } = spare.map_err(classify)?;
     let path = shared.dir.join(file_name(header.file_seq));
@@ -236,7 +237,8 @@ fn first_bytes(
     };
     // Written twice, so that damage to one copy does not destroy the node's state.
     for planned in layout.batches.iter().chain(&layout.batches) {
-        let (kind, none) = (Kind::Checkpoint, &mut Vec::new());
+        let kind = Kind::Checkpoint;
+        let none = &mut Vec::new();
         position = batch::put(&mut bytes, &images, planned, kind, &context, position, none);
     }
     FirstBytes {

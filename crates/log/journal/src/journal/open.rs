@@ -60,13 +60,12 @@ impl Journal {
             identity,
             options,
         };
-        let journal = match files.is_empty() {
-            true => opening.create()?,
-            false => {
-                let recovery = recover(&*opening.disk, dir, &files)?;
-                damage.extend(recovery.damage.iter().cloned());
-                opening.resume(files, recovery, &damage)?
-            }
+        let journal = if files.is_empty() {
+            opening.create()?
+        } else {
+            let recovery = recover(&*opening.disk, dir, &files)?;
+            damage.extend(recovery.damage.iter().cloned());
+            opening.resume(files, recovery, &damage)?
         };
         if let Err(e) = journal.spares.prepare(1) {
             // Appends are refused until there is space for this file.
@@ -406,7 +405,8 @@ fn open_files(
             }
             opened => opened?,
         };
-        let (header, own) = (&file.header, &identity.identity);
+        let header = &file.header;
+        let own = &identity.identity;
         if header.file_seq != number {
             let problem = format!("its header is that of file {}", header.file_seq);
             return Err(crate::error::corrupt(&file.path, 0, problem));

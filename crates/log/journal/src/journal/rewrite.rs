@@ -70,7 +70,8 @@ impl Journal {
             let Ok(Ok(batch)) = BatchEntries::read(&file, block) else {
                 continue;
             };
-            let (before, read) = (entries.len(), batch.bytes);
+            let before = entries.len();
+            let read = batch.bytes;
             let index = &self.shared.state().index;
             entries.extend(batch.filter(|(key, entry)| index.is_in(*key, entry.lsn, seq, block)));
             if entries.len() > before {

@@ -179,7 +179,8 @@ fn the_power_may_fail_in_the_middle_of_a_large_group() {
     let mut failed = 0;
     for cut in 0.. {
         // Each operation is the last one in several power cuts, which preserve different blocks.
-        let (operations, seed) = (cut / 8, cut);
+        let operations = cut / 8;
+        let seed = cut;
         let disk = start.image(seed);
         let (mut journal, _) = opened(&disk);
         disk.fail_power_after(operations);

@@ -223,7 +223,8 @@ fn is_honest_about_segments(journal: &Journal, model: &Model, context: &str) {
 fn a_journal_that_may_have_lost_promises_says_so_at_every_start() {
     let whole = SimDisk::new(1);
     let (mut journal, _) = opened(&whole);
-    let (log, epoch) = (ChannelId(1), Epoch(7));
+    let log = ChannelId(1);
+    let epoch = Epoch(7);
     journal.append(&[open_segment(1, 1, 1, 1)]).unwrap();
     journal
         .append(&[NodeRecord::Promise { log, epoch }])

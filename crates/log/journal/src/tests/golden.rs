@@ -23,7 +23,8 @@ const LINE: usize = 32;
 /// start and a clean end.
 fn write(disk: &SimDisk) -> Model {
     let mut model = Model::default();
-    let (log, segment) = (ChannelId(1), LogSegment(1));
+    let log = ChannelId(1);
+    let segment = LogSegment(1);
     let (mut journal, _) = opened(disk);
     let mut write = |journal: &mut crate::Journal, records: &[NodeRecord]| {
         journal.append(records).expect("a healthy disk");

@@ -124,10 +124,7 @@ impl Run {
     }
 
     fn change_faults(&mut self) {
-        let mut likely = |p: f64| match self.rng.random_bool(0.3) {
-            true => p,
-            false => 0.0,
-        };
+        let mut likely = |p: f64| if self.rng.random_bool(0.3) { p } else { 0.0 };
         self.faults = Faults {
             short_write: likely(0.3),
             full_write: likely(0.05),

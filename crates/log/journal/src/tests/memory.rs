@@ -79,7 +79,8 @@ fn a_quiet_log_is_read_without_keeping_what_others_wrote() {
         let both = [append(1, 1, lsn, b"quiet"), append(2, 1, lsn, &[1; 9_000])];
         journal.append(&both).unwrap();
     }
-    let (mut next, mut reads) = (Lsn(1), 0);
+    let mut next = Lsn(1);
+    let mut reads = 0;
     while next <= Lsn(30) {
         let read = journal
             .reader()

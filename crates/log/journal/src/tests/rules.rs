@@ -315,7 +315,8 @@ fn a_damaged_entry_is_repaired_in_place() {
     let mut model = Model::default();
     write(&mut journal, &mut model, &[open_segment(1, 1, 1, 1)]);
     fill(&mut journal, &mut model, 1, 1, 2);
-    let (log, segment) = (ChannelId(1), LogSegment(1));
+    let log = ChannelId(1);
+    let segment = LogSegment(1);
     disk.damage(&Path::new(DIR).join(crate::file::file_name(1)), |bytes| {
         bytes[40_000] ^= 1;
     });
@@ -585,10 +586,8 @@ fn an_old_file_without_a_header_is_as_good_as_missing() {
         let log = &recovered.image.logs[&ChannelId(1)];
         let truth = &model.image.logs[&ChannelId(1)];
         assert_eq!(log.promise, truth.promise);
-        let (held, truth) = (
-            &log.segments[&LogSegment(1)],
-            &truth.segments[&LogSegment(1)],
-        );
+        let held = &log.segments[&LogSegment(1)];
+        let truth = &truth.segments[&LogSegment(1)];
         assert!(held.certain < truth.certain && held.possible >= truth.certain);
         let read = read_all(&journal.reader(), ChannelId(1), LogSegment(1), Lsn(1), 1);
         assert_eq!(read.0.last().map(|e| e.lsn), Some(held.certain));

@@ -16,7 +16,8 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_record_is_written_and_harms_no_other_log() {
     let cluster = Cluster::start(3).await;
-    let (log, other) = (ChannelId(1), ChannelId(2));
+    let log = ChannelId(1);
+    let other = ChannelId(2);
     let wal = cluster.wal().await;
     let (writer, _) = wal.open_writer(log, Epoch(1)).await.expect("open");
     let (others, _) = wal.open_writer(other, Epoch(1)).await.expect("open");

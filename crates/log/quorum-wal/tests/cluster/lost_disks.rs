@@ -50,7 +50,8 @@ async fn lose_two_disks(cluster: &mut Cluster) {
 async fn no_position_is_used_twice() {
     let mut cluster = Cluster::start(3).await;
     let log = ChannelId(4);
-    let (active, standby) = (cluster.wal().await, cluster.wal().await);
+    let active = cluster.wal().await;
+    let standby = cluster.wal().await;
     let (writer, _) = active.open_writer(log, Epoch(1)).await.expect("open");
     append(&*writer, "on all").await;
     cluster.wait_for_entry(2, log, Lsn(1)).await;

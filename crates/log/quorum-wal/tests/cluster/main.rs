@@ -129,7 +129,8 @@ async fn a_wiped_disk_has_no_authority() {
 async fn two_processes_never_both_write() {
     let cluster = Cluster::start(3).await;
     let channel = ChannelId(0);
-    let (a, b) = (cluster.wal().await, cluster.wal().await);
+    let a = cluster.wal().await;
+    let b = cluster.wal().await;
     let (old, _) = a.open_writer(channel, Epoch(1)).await.expect("open");
     append(&*old, "old").await;
     let (new, last) = b.open_writer(channel, Epoch(2)).await.expect("take over");

@@ -152,9 +152,10 @@ impl Device for FaultyDisk {
 
     fn space(&self) -> io::Result<Space> {
         let total = 1 << 40;
-        let free = match self.disk.full.load(Ordering::Relaxed) {
-            true => 0,
-            false => total,
+        let free = if self.disk.full.load(Ordering::Relaxed) {
+            0
+        } else {
+            total
         };
         Ok(Space { free, total })
     }
@@ -252,7 +253,8 @@ impl Cluster {
     /// Waits until a running node has an entry on its disk. An append waits for only two nodes.
     pub(crate) async fn wait_for_entry(&self, i: usize, log: ChannelId, lsn: Lsn) {
         let has_it = async || {
-            let (logs, detail) = (vec![log], Detail::Segments);
+            let logs = vec![log];
+            let detail = Detail::Segments;
             let answer = self.ask(i, Ask::Inspect(Inspect { logs, detail })).await;
             let Answer::Inspected(logs) = answer else {
                 panic!("{answer:?}");

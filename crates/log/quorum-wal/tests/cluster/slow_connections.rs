@@ -37,7 +37,8 @@ struct Slow;
 impl Connect for Slow {
     fn channel(&self, address: &str) -> Result<Channel, Error> {
         let dial = |uri: Uri| async move {
-            let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16());
+            let host = uri.host().unwrap_or_default();
+            let port = uri.port_u16();
             let stream = TcpStream::connect((host, port.unwrap_or_default())).await?;
             stream.set_nodelay(true)?;
             let mut line = tokio::time::interval(PIECE_TIME);

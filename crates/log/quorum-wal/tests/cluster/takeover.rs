@@ -94,7 +94,8 @@ async fn a_writer_that_ends_is_noticed_and_replaced_while_a_zone_is_down() {
 /// Returns how long the next writer needs for its first record, while this node is down.
 async fn take_over_without(lost: usize) -> Duration {
     let mut cluster = Cluster::start(3).await;
-    let (active, standby) = (cluster.wal().await, cluster.wal().await);
+    let active = cluster.wal().await;
+    let standby = cluster.wal().await;
     let (writer, _) = active.open_writer(LOG, Epoch(1)).await.expect("open");
     append(&*writer, "before").await;
     let mut tail = standby.tail(LOG, Lsn(1)).await.expect("tail");
@@ -187,7 +188,8 @@ async fn a_silent_writer_is_noticed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_writer_does_not_count_as_dead_while_log_nodes_restart() {
     let mut cluster = Cluster::start(3).await;
-    let (active, standby) = (cluster.wal().await, cluster.wal().await);
+    let active = cluster.wal().await;
+    let standby = cluster.wal().await;
     let (writer, _) = active.open_writer(LOG, Epoch(1)).await.expect("open");
     append(&*writer, "the only one").await;
     let missed = standby.writer_lost(LOG);

@@ -15,7 +15,8 @@ const LOG: ChannelId = ChannelId(1);
 fn view(states: &str) -> LogView {
     let mut view = LogView::default();
     for (number, state) in (1..).zip(states.chars()) {
-        let (first, end) = (number * 10 - 9, Lsn(number * 10));
+        let first = number * 10 - 9;
+        let end = Lsn(number * 10);
         let key = "1/1/a/manifest".into();
         let manifest = ManifestRef {
             key,
@@ -146,9 +147,12 @@ fn new_holders_have_everything() {
 #[test]
 fn missing_copies_are_a_violation_after_a_quiet_time() {
     let lacking = |states, disk: u8| {
-        let holds = move |_, storage: StorageId| match storage.0[0] == disk {
-            true => Lsn(9),
-            false => Lsn(20),
+        let holds = move |_, storage: StorageId| {
+            if storage.0[0] == disk {
+                Lsn(9)
+            } else {
+                Lsn(20)
+            }
         };
         invariants(0).redundancy(LOG, &view(states), holds)
     };

@@ -194,7 +194,8 @@ impl SegmentRepair {
     }
 
     fn reply(&mut self, from: &Arc<str>, reply: Reply, now: Duration) -> Vec<SegmentRepairAction> {
-        let (log, segment) = (self.options.log, self.options.segment);
+        let log = self.options.log;
+        let segment = self.options.segment;
         let Some(holder) = self
             .all_holders()
             .find(|h| h.node == *from && h.storage == reply.storage)
@@ -225,7 +226,8 @@ impl SegmentRepair {
                     self.turn += 1;
                     return Vec::new();
                 };
-                let (first, last) = (first.lsn, last.lsn);
+                let first = first.lsn;
+                let last = last.lsn;
                 self.asked = now;
                 return self
                     .options

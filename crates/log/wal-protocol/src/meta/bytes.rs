@@ -171,7 +171,9 @@ fn write_copies(copies: &Copies, w: &mut RecordWriter) {
 }
 
 fn read_copies(r: &mut RecordReader<'_>) -> Result<Copies, BadRecord> {
-    let (quorum, zones, count) = (r.u8()?, r.u8()?, r.u8()?);
+    let quorum = r.u8()?;
+    let zones = r.u8()?;
+    let count = r.u8()?;
     if count > HOLDERS_MAX || quorum > count || quorum == 0 || zones > quorum {
         return Err(r.bad(format!(
             "{quorum} of {count} copies in {zones} zones cannot be satisfied"

@@ -153,7 +153,8 @@ fn an_open_segment_is_neither_trimmed_nor_listed() {
 
 #[test]
 fn keys_sort_in_the_order_of_the_segments() {
-    let (a, b) = (segment_number(Epoch(1), 9), segment_number(Epoch(2), 0));
+    let a = segment_number(Epoch(1), 9);
+    let b = segment_number(Epoch(2), 0);
     assert!(a < b && segment_key(LOG, a) < segment_key(LOG, b));
     let records = view(SegmentState::Open);
     let key = segment_key(LOG, LogSegment(9));

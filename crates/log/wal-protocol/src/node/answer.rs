@@ -83,7 +83,8 @@ impl Node {
         if read.from > held.certain && read.from <= held.possible {
             return Err(Reject::CorruptEntry { lsn: read.from });
         }
-        let (committed, end) = (held.committed.max(held.end.unwrap_or(Lsn(0))), held.end);
+        let committed = held.committed.max(held.end.unwrap_or(Lsn(0)));
+        let end = held.end;
         let through = match read.visibility {
             Visibility::Committed if kept(Rule::ReadersWaitForCommit) => {
                 held.certain.min(committed)

@@ -189,7 +189,8 @@ impl Node {
             return self.reject_conflict(caller, &sent, lsn);
         }
         let known = here.iter().map(|held| held.lsn);
-        let (first, last) = (known.clone().min(), known.max());
+        let first = known.clone().min();
+        let last = known.max();
         let is_new = |entry: &Entry| Some(entry.lsn) < first || Some(entry.lsn) > last;
         match &mut request.ask {
             Ask::Append(append) => append.entries.retain(is_new),

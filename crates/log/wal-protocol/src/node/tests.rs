@@ -45,7 +45,8 @@ fn ask(node: &mut Node, ask: Ask) -> (Option<Ticket>, Option<Answer>) {
     };
     let caller = Caller(1);
     let asked = NodeEvent::Request { caller, request };
-    let (mut given, mut answer) = (None, None);
+    let mut given = None;
+    let mut answer = None;
     for action in node.step(asked, Duration::ZERO) {
         match action {
             NodeAction::Persist { ticket, .. } => given = Some(ticket),
@@ -124,10 +125,12 @@ fn a_node_with_a_failed_disk_answers_requests_that_need_no_write() {
         ask(&mut node, finish(2)).1,
         Some(Answer::Finished { log: LOG, segment })
     );
-    let (log, through) = (ChannelId(9), SEGMENT);
+    let log = ChannelId(9);
+    let through = SEGMENT;
     let trimmed = Answer::Trimmed { log, through };
     assert_eq!(ask(&mut node, Ask::Trim { log, through }).1, Some(trimmed));
-    let (log, through) = (LOG, SEGMENT);
+    let log = LOG;
+    let through = SEGMENT;
     let (_, refused) = ask(&mut node, Ask::Trim { log, through });
     assert_eq!(rejected(refused), Some(Reject::ReadOnly));
 }
@@ -240,7 +243,8 @@ fn entries_beyond_a_sealed_end_do_not_count_as_lost() {
 fn impossible_epochs_are_refused() {
     let mut node = node();
     let epoch = Epoch(u64::MAX);
-    let (log, segment) = (LOG, SEGMENT);
+    let log = LOG;
+    let segment = SEGMENT;
     let open = SegmentOpen { epoch, ..open(1) };
     let forged = [
         Ask::Seal(vec![SealRequest {
@@ -276,7 +280,8 @@ fn a_disk_that_trimmed_a_segment_has_no_authority_over_it() {
     let mut node = node();
     let (given, _) = ask(&mut node, Ask::Append(append(1..=9)));
     done(&mut node, given);
-    let (log, through) = (LOG, SEGMENT);
+    let log = LOG;
+    let through = SEGMENT;
     let (given, _) = ask(&mut node, Ask::Trim { log, through });
     done(&mut node, given);
     for (segment, authority) in [
@@ -332,7 +337,8 @@ fn watched_node() -> Node {
     let mut node = node();
     let (given, _) = ask(&mut node, Ask::Append(append(1..=1)));
     done(&mut node, given);
-    let (logs, detail) = (vec![LOG], Detail::WriterAfterSilence(SILENCE));
+    let logs = vec![LOG];
+    let detail = Detail::WriterAfterSilence(SILENCE);
     let watch = request(STANDBY, Ask::Inspect(Inspect { logs, detail }));
     assert_eq!(node.step(watch, Duration::ZERO), []);
     node

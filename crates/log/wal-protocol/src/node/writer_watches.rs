@@ -74,7 +74,8 @@ impl Node {
                 self.watches.check_at = Some(self.watches.check_at.map_or(due, |at| at.min(due)));
                 self.watches.waiting.insert(caller, watch);
             } else {
-                let (logs, detail) = (watch.promises.into_keys().collect(), Detail::Writer);
+                let logs = watch.promises.into_keys().collect();
+                let detail = Detail::Writer;
                 actions.extend(self.inspect(caller, &Inspect { logs, detail }, now));
             }
         }

@@ -152,7 +152,8 @@ fn wait(reader: &mut Reader, now: &mut Duration, seconds: u32) -> Vec<ReaderActi
 /// Readers of a segment without a copy must not wait silently forever.
 #[test]
 fn a_reader_reports_an_entry_that_stays_unreadable() {
-    let (mut reader, mut now) = (reader(41), SECOND);
+    let mut reader = reader(41);
+    let mut now = SECOND;
     reader.step(ReaderEvent::View(view(0)), now);
     assert_eq!(wait(&mut reader, &mut now, 20), []);
     reader.step(lacking_answer(2), now);
@@ -171,7 +172,8 @@ fn a_reader_reports_an_entry_that_stays_unreadable() {
 
 #[test]
 fn a_reader_that_was_busy_asks_again_before_it_gives_up() {
-    let (mut reader, now) = (reader(41), SECOND);
+    let mut reader = reader(41);
+    let now = SECOND;
     reader.step(ReaderEvent::View(view(0)), now);
     let did = reader.step(ReaderEvent::Tick, now + 100 * SECOND);
     assert!(matches!(did[..], [ReaderAction::Send { .. }]), "{did:?}");
@@ -179,7 +181,8 @@ fn a_reader_that_was_busy_asks_again_before_it_gives_up() {
 
 #[test]
 fn entries_are_lost_once_all_disks_that_may_have_had_them_are_given_up() {
-    let (mut reader, mut now) = (reader(41), SECOND);
+    let mut reader = reader(41);
+    let mut now = SECOND;
     reader.step(ReaderEvent::View(view(0)), now);
     reader.step(lacking_answer(2), now);
     reader.step(ReaderEvent::GivenUpDisks([disk(0)].into()), now);
@@ -191,7 +194,8 @@ fn entries_are_lost_once_all_disks_that_may_have_had_them_are_given_up() {
         "the third disk may have received them"
     );
     reader.step(lacking_answer(2), now);
-    let (through, epoch) = (Lsn(90), Epoch(1));
+    let through = Lsn(90);
+    let epoch = Epoch(1);
     let lost = ReaderAction::Lost { through, epoch };
     assert_eq!(wait(&mut reader, &mut now, 5), [lost]);
     assert_eq!(reader.next(), Lsn(91));

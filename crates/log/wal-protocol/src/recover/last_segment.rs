@@ -441,7 +441,8 @@ impl LastSegment {
             self.turn += 1;
             return Vec::new();
         };
-        let (first, last) = (first.lsn, last.lsn);
+        let first = first.lsn;
+        let last = last.lsn;
         let mut repairs = Vec::new();
         for holder in &self.copies.holders {
             let Some(len) = self.lens.get(&holder.storage).copied() else {

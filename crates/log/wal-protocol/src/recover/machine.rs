@@ -173,7 +173,8 @@ impl Recoverer {
                 if found >= self.options.epoch {
                     return self.overtaken(found, actions);
                 }
-                let (log, owner) = (self.options.log, self.options.owner.clone());
+                let log = self.options.log;
+                let owner = self.options.owner.clone();
                 let (claimed, transaction) = claim(log, &view, owner, self.options.epoch);
                 self.transactions += 1;
                 let id = self.transactions;
@@ -197,7 +198,8 @@ impl Recoverer {
                     return self.opened(actions);
                 }
                 finishing.asked = now;
-                let (id, txn) = (finishing.id, finishing.txn.clone());
+                let id = finishing.id;
+                let txn = finishing.txn.clone();
                 actions.push(RecoverAction::Txn { id, txn });
             }
             State::Idle | State::Done => {}

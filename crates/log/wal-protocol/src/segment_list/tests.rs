@@ -23,14 +23,15 @@ fn manifest(key: &str) -> ManifestRef {
 
 /// Segment `n` with three entries. Every fifth one is empty and was never stored.
 fn descriptor(n: u64, first: Lsn) -> SegmentDescriptor {
-    let state = match n.is_multiple_of(5) {
-        true => SegmentState::Sealed {
+    let state = if n.is_multiple_of(5) {
+        SegmentState::Sealed {
             end: Lsn(first.0 - 1),
-        },
-        false => SegmentState::Tiered {
+        }
+    } else {
+        SegmentState::Tiered {
             end: Lsn(first.0 + 2),
             manifest: manifest(&format!("segment-{n}")),
-        },
+        }
     };
     segment(first.0, state, three_copies())
 }
@@ -80,7 +81,9 @@ fn after(view: &LogView, txn: &MetaTxn) -> LogView {
 
 /// A view whose old segments have all moved to the list, the list, and how often it was written.
 fn log_with_list(count: u64) -> (LogView, SegmentList, u32) {
-    let (mut now, mut list, mut writes) = (view(count), SegmentList::default(), 0);
+    let mut now = view(count);
+    let mut list = SegmentList::default();
+    let mut writes = 0;
     while let Some(longer) = extend(&now, &list) {
         writes += 1;
         let record = longer
@@ -195,7 +198,8 @@ fn a_reader_follows_the_segment_list() {
     };
     let mut reader = Reader::new(options.clone(), Lsn(1));
     let mut event = ReaderEvent::Tick;
-    let (mut delivered, mut lists) = (0, 0);
+    let mut delivered = 0;
+    let mut lists = 0;
     let last = view(200).segments[&LogSegment(200)].end().unwrap();
     'reading: loop {
         let actions = reader.step(

@@ -25,9 +25,10 @@ impl Writer {
     /// Leaves out holders that are not worth waiting for. `passed` is the time since the last call.
     pub(super) fn tick_backpressure(&mut self, now: Duration, passed: Duration) {
         let is_throttled = self.is_throttled();
-        self.waited_for_slowest = match is_throttled && self.committed == self.last {
-            true => self.waited_for_slowest + passed,
-            false => self.waited_for_slowest.saturating_sub(passed),
+        self.waited_for_slowest = if is_throttled && self.committed == self.last {
+            self.waited_for_slowest + passed
+        } else {
+            self.waited_for_slowest.saturating_sub(passed)
         };
         // The slowest holders have everything up to here, and lack the next entry.
         let held = self.dropped;

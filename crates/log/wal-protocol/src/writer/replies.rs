@@ -123,7 +123,8 @@ impl Writer {
         if let Reject::Storage { .. } = why {
             return self.replaced_by(from, storage);
         }
-        let (committed, last) = (self.committed, self.last);
+        let committed = self.committed;
+        let last = self.last;
         let rolls = self.roll.as_ref().is_some_and(Roll::is_undecided);
         let Some(peer) = self.peer(segment, from, storage) else {
             return;

@@ -172,7 +172,8 @@ impl Writer {
         let better = [could_improve_placement, could_leave_holder]
             .into_iter()
             .any(|better| {
-                let (log, copies) = (self.options.log, &self.current.copies);
+                let log = self.options.log;
+                let copies = &self.current.copies;
                 better(log, copies, &self.nodes, &avoid, rule)
             });
         // No holder is added or left out, so the roll has nothing to wait for.
@@ -207,10 +208,7 @@ impl Writer {
         let under_way = self.byte_offset(self.last) - self.byte_offset(self.committed);
         let is_much = under_way > self.options.batch_bytes as u64;
         let is_split = is_planned && is_much && self.refused_entry.is_none();
-        let end = match is_split {
-            true => self.last,
-            false => self.committed,
-        };
+        let end = if is_split { self.last } else { self.committed };
         self.roll = Some(Roll {
             target: Target::new(segment, end.next(), copies, now),
             end,
@@ -353,7 +351,8 @@ impl Writer {
             return self.complete_roll(now, actions);
         }
         undecided.asked = now;
-        let (id, txn) = (undecided.id, undecided.txn.clone());
+        let id = undecided.id;
+        let txn = undecided.txn.clone();
         actions.push(WriterAction::Txn { id, txn });
     }
 

@@ -87,10 +87,11 @@ impl Writer {
     /// sent yet is computed again at every step.
     fn batch_end(&self, start: usize, sent: Lsn, last: Lsn) -> usize {
         let most = self.byte_offset(sent) + self.options.batch_bytes as u64;
-        let end = match self.byte_offset(last) <= most {
-            true => start + (last.0 - sent.0) as usize,
+        let end = if self.byte_offset(last) <= most {
+            start + (last.0 - sent.0) as usize
+        } else {
             // At least one entry, whatever its size.
-            false => (self.buffer.partition_point(|b| b.after() <= most)).max(start + 1),
+            (self.buffer.partition_point(|b| b.after() <= most)).max(start + 1)
         };
         let refused_entry = self.refused_entry.and_then(|lsn| self.index(lsn));
         refused_entry

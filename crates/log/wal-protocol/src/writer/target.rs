@@ -129,7 +129,8 @@ impl Target {
     }
 
     fn suffice(&self, which: impl IntoIterator<Item = usize>) -> bool {
-        let (mut quorum, mut zones) = (self.copies.quorum, self.copies.zones);
+        let mut quorum = self.copies.quorum;
+        let mut zones = self.copies.zones;
         if !kept(Rule::AckCopies) {
             (quorum, zones) = (1, 1);
         }

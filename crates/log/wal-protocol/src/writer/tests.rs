@@ -211,7 +211,9 @@ fn a_lost_copy_does_not_count_towards_later_acknowledgements() {
         drop(durable(&mut writer, 0, 1, HEARTBEAT));
         match why {
             Reject::Storage { .. } => {
-                let (log, segment, epoch) = (ChannelId(0), LogSegment(1), Epoch(1));
+                let log = ChannelId(0);
+                let segment = LogSegment(1);
+                let epoch = Epoch(1);
                 let refused = Answer::Rejected {
                     log,
                     segment,
@@ -265,7 +267,9 @@ fn holds(
     (segment, lsn): (LogSegment, u64),
     now: Duration,
 ) -> Vec<WriterAction> {
-    let (log, epoch, lsn) = (ChannelId(0), Epoch(1), Lsn(lsn));
+    let log = ChannelId(0);
+    let epoch = Epoch(1);
+    let lsn = Lsn(lsn);
     let held = Answer::Durable {
         log,
         segment,

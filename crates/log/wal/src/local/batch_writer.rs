@@ -64,16 +64,18 @@ impl BatchWriter {
     /// file is full.
     pub(super) fn mark(&mut self, epoch: Epoch) -> Result<(), WriteError> {
         assert!(epoch >= self.epoch, "epochs never decrease along a log");
-        match self.free_bytes() >= BLOCK {
-            true => self.write_batch(epoch, &[]),
-            false => Ok(()),
+        if self.free_bytes() >= BLOCK {
+            self.write_batch(epoch, &[])
+        } else {
+            Ok(())
         }
     }
 
     /// Begins the next file, unless the current one has no records yet. After an error the next
     /// write begins it.
     pub(super) fn end_file(&mut self) -> Result<(), WriteError> {
-        let (last, active) = (self.last, &mut self.active);
+        let last = self.last;
+        let active = &mut self.active;
         if active
             .take_if(|(file, _)| file.header.first <= last)
             .is_some()
@@ -101,11 +103,12 @@ impl BatchWriter {
         };
         let written = self.put(&file, at.offset, &header, records);
         if let Err(e) = written {
-            return Err(match is_full(&e) {
+            return Err(if is_full(&e) {
                 // The space was allocated before, so this happens only on copy-on-write file
                 // systems.
-                true => undo_write(&file, at.offset, header.span(), e),
-                false => WriteError::Fatal(e),
+                undo_write(&file, at.offset, header.span(), e)
+            } else {
+                WriteError::Fatal(e)
             });
         }
         file.file.sync().map_err(WriteError::Fatal)?;

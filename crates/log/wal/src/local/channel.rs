@@ -140,7 +140,8 @@ impl Channel {
         };
         let (files, recovered) = Files::open(Arc::clone(disk), dir.clone(), id, sizes)?;
         let files = Arc::new(files);
-        let (last, epoch) = (recovered.last, recovered.epoch.max(epoch_file.epoch()));
+        let last = recovered.last;
+        let epoch = recovered.epoch.max(epoch_file.epoch());
         tracing::info!(channel = %id, %last, %epoch, "log recovered");
         let channel = OpenChannel(Arc::new(Self {
             batches: Mutex::new(BatchWriter::new(Arc::clone(&files), recovered)),
@@ -376,7 +377,8 @@ impl Channel {
                 queue = wait(&self.changed, queue);
             }
             if queue.waiting.is_empty() {
-                let (state, epoch) = (queue.state, queue.epoch);
+                let state = queue.state;
+                let epoch = queue.epoch;
                 drop(queue);
                 if state == State::Closed && self.progress.borrow().committed > Lsn(0) {
                     self.mark_the_end(epoch);

@@ -87,7 +87,8 @@ impl Files {
             recycled_from: Some(Lsn(0)),
         };
         let spares = Spares::new(Arc::clone(&disk), &dir, sizes, SPARES_MAX);
-        let (mut firsts, mut marked) = (Vec::new(), Vec::new());
+        let mut firsts = Vec::new();
+        let mut marked = Vec::new();
         for name in disk.list(&dir).map_err(failed("list", &dir))? {
             if let Some(first) = first_lsn(&name) {
                 firsts.push(first);
@@ -179,9 +180,12 @@ impl Files {
             channel: self.channel,
             uuid: *uuid::Uuid::new_v4().as_bytes(),
             first,
-            previous_first: newest.map_or(Lsn(0), |newest| match replaced {
-                true => newest.previous_first,
-                false => newest.first,
+            previous_first: newest.map_or(Lsn(0), |newest| {
+                if replaced {
+                    newest.previous_first
+                } else {
+                    newest.first
+                }
             }),
             capacity,
         };
@@ -315,9 +319,10 @@ impl Files {
 
 /// Classifies the error of a step that left the log unchanged.
 fn classify(error: io::Error) -> WriteError {
-    match is_full(&error) {
-        true => WriteError::Full(error),
-        false => WriteError::Fatal(error),
+    if is_full(&error) {
+        WriteError::Full(error)
+    } else {
+        WriteError::Fatal(error)
     }
 }
 

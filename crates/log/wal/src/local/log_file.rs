@@ -158,9 +158,10 @@ impl LogFile {
             });
             lsn = lsn.next();
         }
-        match rest.is_empty() {
-            true => Ok(entries),
-            false => Err("bytes after the last record of a batch"),
+        if rest.is_empty() {
+            Ok(entries)
+        } else {
+            Err("bytes after the last record of a batch")
         }
     }
 

@@ -121,9 +121,10 @@ impl Run {
                 Err(WriteError::Fatal(_)) => {
                     self.seen.fatal += 1;
                     self.unknown = rest.iter().map(|p| (self.epoch, p.clone())).collect();
-                    let how = match self.rng.random_bool(0.5) {
-                        true => Self::kill,
-                        false => Self::cut_power,
+                    let how = if self.rng.random_bool(0.5) {
+                        Self::kill
+                    } else {
+                        Self::cut_power
                     };
                     return self.restart(how);
                 }
@@ -158,10 +159,7 @@ impl Run {
     }
 
     fn change_faults(&mut self) {
-        let mut likely = |p: f64| match self.rng.random_bool(0.3) {
-            true => p,
-            false => 0.0,
-        };
+        let mut likely = |p: f64| if self.rng.random_bool(0.3) { p } else { 0.0 };
         self.faults = Faults {
             short_write: likely(0.3),
             full_write: likely(0.05),

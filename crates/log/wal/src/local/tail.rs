@@ -29,7 +29,8 @@ struct Tail {
 pub(super) fn follow(channel: Arc<Channel>, from: Lsn) -> Result<TailStream, WalError> {
     let from = from.max(Lsn(1));
     let progress = channel.progress();
-    let (first, last) = (channel.files.first(), progress.borrow().committed);
+    let first = channel.files.first();
+    let last = progress.borrow().committed;
     if from < first {
         return Err(WalError::Trimmed { first });
     }

@@ -210,9 +210,10 @@ struct FullAtMarker(SimDisk);
 
 impl Disk for FullAtMarker {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        match path == file("newest-00000000000000000002") {
-            true => Err(io::ErrorKind::StorageFull.into()),
-            false => self.0.create(path),
+        if path == file("newest-00000000000000000002") {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            self.0.create(path)
         }
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -412,7 +413,8 @@ async fn a_full_queue_refuses_and_ready_waits_for_room() {
             Err(e) => panic!("{e}"),
         }
         writer.ready().await;
-        let (a, b) = (writer.append(payload(i)).1, writer.append(payload(i)).1);
+        let a = writer.append(payload(i)).1;
+        let b = writer.append(payload(i)).1;
         for done in [a, b] {
             match done.await {
                 Ok(_) => appended += 1,

@@ -167,7 +167,8 @@ impl EncodedRecord {
         self.bytes[self.timestamp_at..][..size_of::<u64>()].copy_from_slice(&ts.0.to_le_bytes());
         if let Some(signer) = &self.signer {
             // The next field, after its tag and its length.
-            let (at, tag) = (self.timestamp_at + size_of::<u64>() + 2, signer.tag(ts));
+            let at = self.timestamp_at + size_of::<u64>() + 2;
+            let tag = signer.tag(ts);
             self.bytes[at..][..tag.len()].copy_from_slice(&tag);
         }
         self.bytes.into()

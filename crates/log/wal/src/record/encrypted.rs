@@ -65,7 +65,8 @@ pub(super) fn encrypt(
         deletes,
         ..pb::Encrypted::default()
     };
-    let (mut shards, mut partitions) = (BTreeSet::new(), BTreeSet::new());
+    let mut shards = BTreeSet::new();
+    let mut partitions = BTreeSet::new();
     let tag = match &plain.body {
         Some(Body::Write(write)) => {
             message.collection = write.collection;
@@ -105,7 +106,8 @@ pub(super) fn encrypt(
     message.encode(&mut bytes).expect(GROWS);
     bytes.push(RECORD_TAG);
     encode_length_delimiter(ciphertext, &mut bytes).expect(GROWS);
-    let (start, associated) = (bytes.len(), associated_with_record(&message));
+    let start = bytes.len();
+    let associated = associated_with_record(&message);
     key.append_encrypted(&associated, &mut bytes, |out| {
         plain.encode(out).expect(GROWS);
     });
@@ -131,7 +133,8 @@ fn associated_with_timestamp(ts: Timestamp, ciphertext_header: &[u8]) -> Vec<u8>
 }
 
 fn associated_with_receipt(message: &pb::Encrypted) -> Vec<u8> {
-    let (client, sequence) = (message.client(), message.sequence());
+    let client = message.client();
+    let sequence = message.sequence();
     [
         &b"receipt"[..],
         &client.to_le_bytes(),
@@ -203,7 +206,8 @@ impl EncryptedRecord {
 
     /// The shards that it changes.
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
-        let (collection, indexes) = (self.collection(), self.message.shards.iter());
+        let collection = self.collection();
+        let indexes = self.message.shards.iter();
         indexes.map(move |&index| ShardId { collection, index })
     }
 

@@ -78,7 +78,8 @@ fn write(parts: Vec<WritePart>) -> Record {
 #[test]
 fn every_kind_of_record_survives_the_round_trip() {
     assert_eq!(Record::decode(payload(&parts())).unwrap(), write(parts()));
-    let (ts, collection) = (Timestamp(9), CollectionId(-1));
+    let ts = Timestamp(9);
+    let collection = CollectionId(-1);
     let truncation = EncodedRecord::truncate(collection).with_timestamp(ts);
     assert_eq!(
         Record::decode(truncation).unwrap(),
@@ -170,7 +171,8 @@ fn records_of_the_first_release_are_read_and_written_unchanged() {
 
 #[test]
 fn the_records_of_drops_change_nothing() {
-    let (ts, collection) = (9, 5);
+    let ts = 9;
+    let collection = 5;
     let partition = pb::DropPartition {
         ts,
         collection,
@@ -201,7 +203,8 @@ fn decoded_rows_count_as_many_bytes_as_the_original_ones() {
     let original = rows(&ids);
     let decoded = encoded(original.clone()).into_bytes();
     let decoded = EncodedRows::decode(decoded).unwrap();
-    let (expect, found) = (rows_bytes(&original), rows_bytes(&decoded));
+    let expect = rows_bytes(&original);
+    let found = rows_bytes(&decoded);
     assert!(expect.abs_diff(found) < 256, "{found} instead of {expect}");
     assert!((20_000..30_000).contains(&expect), "{expect}");
 }

@@ -131,7 +131,8 @@ impl Call {
     pub(super) fn names(&'static self, request: &DynamicMessage) -> Names {
         let all = serde_json::to_value(json::Shown(request)).unwrap_or_default();
         let body = self.task().map_or(&all, |field| &all[field.name()]);
-        let (mut subject, mut details) = (self.declared.subject.clone(), Vec::new());
+        let mut subject = self.declared.subject.clone();
+        let mut details = Vec::new();
         for path in &self.recorded {
             let mut text = match path.split('.').fold(body, |value, key| &value[key]) {
                 Json::Null | Json::Bool(false) => String::new(),

@@ -114,14 +114,16 @@ pub(crate) struct Shown<'m>(pub(crate) &'m DynamicMessage);
 
 impl Serialize for Shown<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let (message, of) = (self.0, self.0.descriptor());
+        let message = self.0;
+        let of = self.0.descriptor();
         if let Some(field) = document(&of) {
             return Field(&field, &message.get_field(&field)).serialize(out);
         }
         let mut map = out.serialize_map(None)?;
         let is_there = |it: &FieldDescriptor| !it.supports_presence() || message.has_field(it);
         for field in of.fields().filter(is_there) {
-            let (key, value) = (key(&field), message.get_field(&field));
+            let key = key(&field);
+            let value = message.get_field(&field);
             map.serialize_entry(&key, &Field(&field, &value))?;
             if let Some(ts) = value.as_u64().filter(|ts| *ts > 0 && is_timestamp(&field)) {
                 map.serialize_entry(&(key + UTC), &Timestamp(ts).to_utc())?;

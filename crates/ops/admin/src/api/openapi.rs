@@ -18,7 +18,8 @@ pub(super) fn document() -> Value {
         settings.definitions_path = "/components/schemas".into();
         settings.meta_schema = None;
     });
-    let (mut types, mut paths) = (settings.into_generator(), Map::new());
+    let mut types = settings.into_generator();
+    let mut paths = Map::new();
     for call in CALLS.iter().filter(|it| !it.declared.route.is_empty()) {
         let declared = &call.declared;
         let place = call.task().map_or(call.method.path(), |it| it.path());
@@ -89,7 +90,8 @@ fn schema(message: &MessageDescriptor) -> Value {
     if json::document(message).is_some() {
         return json!({});
     }
-    let (mut properties, mut required) = (Map::new(), Vec::new());
+    let mut properties = Map::new();
+    let mut required = Vec::new();
     for field in message.fields() {
         let key = json::key(&field);
         let mut value = match field.kind() {

@@ -129,7 +129,8 @@ fn import_route() -> MethodRouter<Api> {
     post(move |State(api): State<Api>, request: Request| async move {
         let (parts, body) = request.into_parts();
         check_origin(&parts)?;
-        let (admin, entrance) = (started(&api.service)?, started(&api.entrance)?);
+        let admin = started(&api.service)?;
+        let entrance = started(&api.entrance)?;
         Box::pin(upload::answer(admin, entrance, slots, parts, body)).await
     })
 }
@@ -213,7 +214,8 @@ impl UnaryService<Bytes> for Unary {
     type Future = BoxFuture<'static, Result<tonic::Response<Outgoing>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (api, call) = (self.0.clone(), self.1);
+        let api = self.0.clone();
+        let call = self.1;
         Box::pin(async move {
             let (call, request) = match call {
                 Some(call) => (call, request.map(Encoded::Protobuf)),

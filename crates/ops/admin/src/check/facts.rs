@@ -106,7 +106,8 @@ impl AdminService {
         let assignment = snapshot
             .resource_groups()
             .assign_nodes(zone_of.keys().copied());
-        let (mut with_one_replica, mut replicated) = (Vec::new(), Vec::new());
+        let mut with_one_replica = Vec::new();
+        let mut replicated = Vec::new();
         for meta in snapshot.collections() {
             let (Some(load), Some(database)) = (&meta.load, snapshot.database_by_id(meta.database))
             else {

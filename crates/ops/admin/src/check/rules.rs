@@ -275,7 +275,8 @@ pub(crate) fn runs_schedules(site: &SiteStatus) -> bool {
 }
 
 fn bucket(facts: &Facts) -> Vec<Gap> {
-    let (config, status) = (&facts.config, &facts.status);
+    let config = &facts.config;
+    let status = &facts.status;
     let mut gaps = Vec::new();
     if config.kind == Kind::Standalone && !config.store.kind.is_bucket() {
         gaps.push(gap(
@@ -417,9 +418,10 @@ fn zones_with<'s>(status: &'s Status, role: &str) -> BTreeSet<&'s str> {
 
 fn too_few_zones(role: &str, zones: &BTreeSet<&str>, needed: usize) -> Gap {
     let zones = Vec::from_iter(zones.iter().copied()).join(" and ");
-    let problem = match zones.is_empty() {
-        true => format!("no {role} is ready"),
-        false => format!("the role {role} is ready only in {zones}, and needs {needed} zones"),
+    let problem = if zones.is_empty() {
+        format!("no {role} is ready")
+    } else {
+        format!("the role {role} is ready only in {zones}, and needs {needed} zones")
     };
     let start = format!("holdfast server --config FILE --roles {role} --node NAME --zone ZONE");
     gap(problem, format!("in another zone: {start}"))

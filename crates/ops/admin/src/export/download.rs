@@ -59,11 +59,10 @@ pub(crate) async fn answer(
     parts: Parts,
     body: &[u8],
 ) -> Result<Response, Refusal> {
-    let request: ExportRequest = match body.is_empty() {
-        true => ExportRequest::default(),
-        false => {
-            serde_json::from_slice(body).map_err(|error| Failure::invalid(error.to_string()))?
-        }
+    let request: ExportRequest = if body.is_empty() {
+        ExportRequest::default()
+    } else {
+        serde_json::from_slice(body).map_err(|error| Failure::invalid(error.to_string()))?
     };
     let format = request
         .format

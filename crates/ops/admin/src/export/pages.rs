@@ -157,11 +157,13 @@ where
                 serde_json::to_string(&Vec::from_iter(listed))?,
             ));
         }
-        let (mut fields, mut left_out) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut left_out = Vec::new();
         for field in &schema.fields {
-            match field.is_function_output {
-                true => left_out.push(field.name.clone()),
-                false => fields.push(field_to_domain(field, FieldId(field.field_id))?),
+            if field.is_function_output {
+                left_out.push(field.name.clone())
+            } else {
+                fields.push(field_to_domain(field, FieldId(field.field_id))?)
             }
         }
         let mut structs = Vec::new();

@@ -31,7 +31,8 @@ impl Target {
             ensure!(export.overwrite, exists(&path));
         }
         let name = path.file_name().context("--to: it names no file")?;
-        let (name, process) = (name.to_string_lossy(), std::process::id());
+        let name = name.to_string_lossy();
+        let process = std::process::id();
         let partial = path.with_file_name(format!(".{name}.{process}.partial"));
         let file = File::create_new(&partial);
         let file = file.with_context(|| format!("cannot create {}", partial.display()))?;

@@ -107,7 +107,8 @@ impl Status {
         let AdminService {
             config, reporter, ..
         } = process;
-        let (me, members) = (reporter.me.to_string(), reporter.members.now());
+        let me = reporter.me.to_string();
+        let members = reporter.members.now();
         if config.kind == Kind::Standalone {
             let mut report = process.report_with_rows().await;
             let row_counts = Ok(report.row_counts.take().unwrap_or_default());
@@ -338,13 +339,15 @@ impl Cluster {
         NodeStatus {
             node: member.node.to_string(),
             zone: member.zone.to_string(),
-            roles: match is_standalone(member) {
-                true => vec!["standalone".to_owned()],
-                false => roles.collect(),
+            roles: if is_standalone(member) {
+                vec!["standalone".to_owned()]
+            } else {
+                roles.collect()
             },
-            state: match etcd.coordinator.as_deref() == Some(&*member.node) {
-                true => format!("{state}, active"),
-                false => state.to_owned(),
+            state: if etcd.coordinator.as_deref() == Some(&*member.node) {
+                format!("{state}, active")
+            } else {
+                state.to_owned()
             },
             version: member.version.to_string(),
             address: member.address.to_string(),

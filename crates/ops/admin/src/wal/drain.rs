@@ -40,7 +40,8 @@ struct SegmentNumber {
 /// # Errors
 /// There is no such node, no other can take its copies, or etcd does not answer.
 pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<DrainedLogNode> {
-    let (store, name) = (&client.store, how.node.as_str());
+    let store = &client.store;
+    let name = how.node.as_str();
     let key = node_key(name);
     let storage = loop {
         let Some(found) = store.get(&key).await? else {

@@ -79,7 +79,8 @@ pub async fn give_up(
     confirmed: bool,
 ) -> anyhow::Result<GivenUpDisk> {
     let lost = read_complete_survey(client).await?.lost_disk(disk)?;
-    let (text, storage) = (lost.describe(), lost.storage);
+    let text = lost.describe();
+    let storage = lost.storage;
     ensure!(
         confirmed,
         "{text}Nothing was changed. To confirm that the disk is lost for good: holdfast ctl wal give-up {storage} --yes"
@@ -99,7 +100,8 @@ pub async fn give_up(
             last: last.0,
         },
     });
-    let (storage, losses) = (storage.to_string(), Vec::from_iter(losses));
+    let storage = storage.to_string();
+    let losses = Vec::from_iter(losses);
     Ok(GivenUpDisk {
         node: lost.node.to_string(),
         storage,

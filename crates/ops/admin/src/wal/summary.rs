@@ -93,7 +93,8 @@ impl Survey {
             }
         });
         let logs = self.logs.iter().map(|(log, view)| {
-            let (head, segments) = (view.head.as_ref(), || view.segments.values());
+            let head = view.head.as_ref();
+            let segments = || view.segments.values();
             let phase = head.map_or("never opened", |head| match head.phase {
                 Phase::Open => "open",
                 Phase::Recovering => "recovering",

@@ -69,7 +69,9 @@ pub async fn verify(
             };
             let mut digests = BTreeMap::new();
             let mut problem = |node: &str, problem: String| {
-                let (log, segment, node) = (log.0, segment.0, node.to_owned());
+                let log = log.0;
+                let segment = segment.0;
+                let node = node.to_owned();
                 found.problems.push(CopyProblem {
                     log,
                     segment,

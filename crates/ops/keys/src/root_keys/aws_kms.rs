@@ -94,7 +94,8 @@ impl Kms {
         mut body: Value,
     ) -> Result<Value, RootKeyError> {
         body["EncryptionContext"] = json!({ "holdfast:keyring": keyring.to_string() });
-        let ((region, url), body) = (endpoint(&self.options, name)?, body.to_string());
+        let (region, url) = endpoint(&self.options, name)?;
+        let body = body.to_string();
         let headers = self.signed_headers(operation, region, &url, &body).await;
         let request = self.client.post(&url).headers(headers.map_err(Outage)?);
         let (status, answer) = self.client.send(request.body(body)).await?;

@@ -39,7 +39,9 @@ pub(super) enum Step<'s> {
 impl Set {
     /// Reads a StatefulSet, and those of `pods` that it owns.
     pub(super) fn new(set: &Value, pods: &[Value]) -> Self {
-        let (metadata, spec, status) = (&set["metadata"], &set["spec"], &set["status"]);
+        let metadata = &set["metadata"];
+        let spec = &set["spec"];
+        let status = &set["status"];
         let is_own = |pod: &&Value| {
             items(&pod["metadata"]["ownerReferences"]).any(|it| it["uid"] == metadata["uid"])
         };
@@ -78,7 +80,8 @@ impl Set {
 
 impl Pod {
     fn new(pod: &Value, revision: &Value) -> Self {
-        let (metadata, status) = (&pod["metadata"], &pod["status"]);
+        let metadata = &pod["metadata"];
+        let status = &pod["status"];
         let http_address = || {
             let own = items(&pod["spec"]["containers"]).find(|it| it["name"] == "holdfast")?;
             let port = items(&own["ports"]).find(|port| port["name"] == "http")?;

@@ -186,7 +186,8 @@ pub(super) async fn session(
         _ => None,
     };
     let opened = endpoints.api.entrance.get();
-    let (mut database, mut recovers) = (DEFAULT_DATABASE.to_owned(), Vec::new());
+    let mut database = DEFAULT_DATABASE.to_owned();
+    let mut recovers = Vec::new();
     let mut sees_roles = visitor.is_admin();
     if let (Visitor::User(who), Some(service)) = (&visitor, endpoints.api.service.get()) {
         let catalog = service.region.catalog.snapshot();

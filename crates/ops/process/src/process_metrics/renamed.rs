@@ -126,12 +126,13 @@ pub(crate) fn with_deprecated_names(mut page: String) -> String {
             continue;
         };
         // Writing to a string can't fail.
-        let _ = match is_type {
-            true => writeln!(
+        let _ = if is_type {
+            writeln!(
                 copies,
                 "# HELP {deprecated} Deprecated: use {name}.\n# TYPE {deprecated}{rest}"
-            ),
-            false => writeln!(copies, "{deprecated}{rest}"),
+            )
+        } else {
+            writeln!(copies, "{deprecated}{rest}")
         };
     }
     page += &copies;

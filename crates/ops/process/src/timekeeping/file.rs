@@ -69,7 +69,8 @@ impl ClockFile {
 
     /// The time since the reading, unless that was on another machine or before its last boot.
     pub(super) fn age(&self, now: Option<&Boot>) -> Option<Duration> {
-        let (then, now) = (self.boot.as_ref()?, now?);
+        let then = self.boot.as_ref()?;
+        let now = now?;
         let passed = now.uptime_ms.checked_sub(then.uptime_ms)?;
         (then.id == now.id).then_some(Duration::from_millis(passed))
     }

@@ -34,7 +34,9 @@ pub(super) async fn make_log(
             "the archive has writes that were not flushed, and the log-nodes have lost them: run this again \
              with --assume-dead, which makes a log of them in the object store",
         )?;
-        let (epoch, first, last) = (next.epoch, replay.before.next(), replay.end);
+        let epoch = next.epoch;
+        let first = replay.before.next();
+        let last = replay.end;
         let segment = segment_number(epoch, 0);
         let descriptor = SegmentDescriptor {
             epoch,

@@ -58,23 +58,19 @@ pub async fn from_backup(
         Err(failure) if failure.code == Code::Corrupt && all.len() > 1 => {}
         checked => drop(checked?),
     }
-    let users = match with_users {
-        true => users_of(&backup)?,
-        false => None,
-    };
+    let users = if with_users { users_of(&backup)? } else { None };
     let data = &new.data;
     let store = open_unused_store(config, data).await.context("store")?;
     let _space = store
         .reserve_space(backup.summary().bytes)
         .await
         .context("the backup does not fit")?;
-    let hold = match is_isolated {
-        true => None,
-        false => {
-            location
-                .hold(&from.name, &SystemClock::new().unix_ms().to_string())
-                .await
-        }
+    let hold = if is_isolated {
+        None
+    } else {
+        location
+            .hold(&from.name, &SystemClock::new().unix_ms().to_string())
+            .await
     };
     let filling = async {
         let meta: Arc<dyn MetaStore> = Arc::new(RedbStore::open(data.meta()).await?);
@@ -99,9 +95,10 @@ pub async fn from_backup(
             Logins::Unknown => note_unknown_logins(&config.data_dir)?,
         }
         let rows = fill(config, meta, store, &location, &mut backup).await?;
-        let notes = match with_users {
-            true => restore_users(&access, users.as_ref()).await?,
-            false => Vec::new(),
+        let notes = if with_users {
+            restore_users(&access, users.as_ref()).await?
+        } else {
+            Vec::new()
         };
         anyhow::Ok((rows, notes))
     };
@@ -109,11 +106,12 @@ pub async fn from_backup(
     if let Some(hold) = hold {
         hold.release().await;
     }
-    let (rows, mut notes) = match config.store.is_separate() {
-        true => filled.context(
+    let (rows, mut notes) = if config.store.is_separate() {
+        filled.context(
             "before another attempt, delete all objects in the store of the configuration",
-        )?,
-        false => filled?,
+        )?
+    } else {
+        filled?
     };
     new.publish()?;
     for collection in backup.collections.iter().filter(|it| it.meta.has_ttl()) {
@@ -136,11 +134,9 @@ async fn leave_out_locked(
     let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
     meta.txn(FormatLevel::for_new_store()).await.map(drop)?;
     let catalog = Catalog::open(meta, backup.ts).await?;
-    let (keys, clock, shutdown) = (
-        Keys::default(),
-        Arc::new(SystemClock::new()),
-        Shutdown::new(),
-    );
+    let keys = Keys::default();
+    let clock = Arc::new(SystemClock::new());
+    let shutdown = Shutdown::new();
     let _stop_checking_keys = shutdown.token().drop_guard();
     KeyService::attach(&config.encryption, &keys, &catalog, clock, &shutdown)?;
     for database in backup.databases.clone() {
@@ -229,7 +225,8 @@ async fn fill(
     // The clock that made the backup may be ahead of this one.
     let now = now.max(backup.ts.next());
     let catalog = Catalog::open(Arc::clone(&meta), now).await?;
-    let (clock, shutdown) = (Arc::new(SystemClock::new()), Shutdown::new());
+    let clock = Arc::new(SystemClock::new());
+    let shutdown = Shutdown::new();
     let _stop_checking_keys = shutdown.token().drop_guard();
     KeyService::attach(&config.encryption, store.keys(), &catalog, clock, &shutdown)?;
     let target = RestoreTarget {
@@ -237,7 +234,8 @@ async fn fill(
         catalog: Arc::clone(&catalog),
     };
     for database in &backup.databases {
-        let (name, properties) = (&database.name, &database.properties);
+        let name = &database.name;
+        let properties = &database.properties;
         let properties = catalog.properties_for_restore(name, properties).await?;
         match catalog.snapshot().database(name) {
             // The default database exists from the start.

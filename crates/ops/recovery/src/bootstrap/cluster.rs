@@ -244,7 +244,9 @@ async fn collect_disks(
     assume_dead: bool,
     say: &(dyn Fn(&str) + Sync),
 ) -> anyhow::Result<(Vec<DiskReport>, DiskInventory)> {
-    let (mut said, mut changed, mut has_advised) = (String::new(), Instant::now(), false);
+    let mut said = String::new();
+    let mut changed = Instant::now();
+    let mut has_advised = false;
     loop {
         let items = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
         let mut disks = DiskReport::read(&items)?;
@@ -322,9 +324,10 @@ async fn finish(etcd: &dyn MetaStore) -> anyhow::Result<()> {
 
 fn list<'n>(names: impl Iterator<Item = &'n Arc<str>>) -> String {
     let names: BTreeSet<&str> = names.map(|name| &**name).collect();
-    match names.is_empty() {
-        true => "none".to_owned(),
-        false => Vec::from_iter(names).join(", "),
+    if names.is_empty() {
+        "none".to_owned()
+    } else {
+        Vec::from_iter(names).join(", ")
     }
 }
 

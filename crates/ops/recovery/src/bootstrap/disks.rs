@@ -71,7 +71,8 @@ async fn note_changes(etcd: &EtcdStore, mirror: &Mirror) -> anyhow::Result<()> {
         });
         let disks = Some(disks.collect::<Vec<_>>());
         if noted != disks {
-            let (timeline, revision) = (etcd.timeline(), listed.revision);
+            let timeline = etcd.timeline();
+            let revision = listed.revision;
             mirror
                 .write_disks(Position { timeline, revision }, keys)
                 .await?;

@@ -134,7 +134,9 @@ fn encode(key: &str, held: &SegmentImage) -> Bytes {
 
 fn decode(key: &str, mut value: Bytes) -> anyhow::Result<SegmentImage> {
     let mut position = || value.try_get_u64_le().map(Lsn);
-    let (certain, possible, committed) = (position()?, position()?, position()?);
+    let certain = position()?;
+    let possible = position()?;
+    let committed = position()?;
     let descriptor = SegmentDescriptor::decode(key, &value)?;
     Ok(SegmentImage {
         epoch: descriptor.epoch,

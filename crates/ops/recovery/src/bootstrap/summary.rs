@@ -118,11 +118,10 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
                 problem,
                 has_earlier,
             } => {
-                let earlier = match has_earlier {
-                    true => {
-                        ", go back to its newest whole state with `holdfast bootstrap --assume-dead`"
-                    }
-                    false => "",
+                let earlier = if has_earlier {
+                    ", go back to its newest whole state with `holdfast bootstrap --assume-dead`"
+                } else {
+                    ""
                 };
                 format!(
                     "can't be opened, because {problem}. Copy what is missing into the object store{earlier}, \
@@ -135,9 +134,10 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
     lines.extend(outcome.gaps.iter().cloned());
     lines.extend(outcome.holes.iter().cloned());
     if let Some(begin) = outcome.shorter_window {
-        let begin = match begin == Timestamp::MAX {
-            true => "with this bootstrap".to_owned(),
-            false => format!("at {}", begin.to_utc()),
+        let begin = if begin == Timestamp::MAX {
+            "with this bootstrap".to_owned()
+        } else {
+            format!("at {}", begin.to_utc())
         };
         lines.push(format!(
             "the recovery window begins {begin}, because history/ has no earlier base"

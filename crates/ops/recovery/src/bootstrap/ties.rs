@@ -80,7 +80,8 @@ pub(super) async fn check_own_cluster(etcd: &dyn MetaStore, config: &Config) -> 
         is_isolated || etcd.range(keys::DATABASES).await?.items.is_empty(),
         "--isolated: this etcd has the metadata of a cluster, which would be replaced: give the new cluster an empty etcd"
     );
-    let (logs, store) = (&config.log_objects.dir, &config.store.path);
+    let logs = &config.log_objects.dir;
+    let store = &config.store.path;
     ensure!(
         logs.as_os_str().is_empty() || (!store.as_os_str().is_empty() && logs.starts_with(store)),
         "--isolated: the source may keep its log segments in {}, where the new cluster would delete them: remove log_objects.dir from the settings of all new nodes",

@@ -19,7 +19,8 @@ pub(super) async fn read(
     let catalog = recovered.catalog();
     let reading = async {
         let mut stored = objects.open_segment(log, &segment.manifest).await?;
-        let (mut contents, mut next) = (LogContents::default(), segment.first);
+        let mut contents = LogContents::default();
+        let mut next = segment.first;
         loop {
             let entries = stored.read(next).await?;
             if entries.is_empty() {

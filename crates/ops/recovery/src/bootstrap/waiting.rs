@@ -54,7 +54,8 @@ async fn read_disk(
     data: &DataDir,
 ) -> anyhow::Result<DiskReport> {
     let expected = ExpectedIdentity::new(cluster_id(meta).await.context("etcd")?);
-    let (dir, options) = (data.journal(), config.log_node.journal.clone());
+    let dir = data.journal();
+    let options = config.log_node.journal.clone();
     let shown = dir.display().to_string();
     let reading = tokio::task::spawn_blocking(move || {
         let (journal, _) = Journal::open_real(&dir, &expected, &options)?;
@@ -67,9 +68,10 @@ async fn read_disk(
         Ok::<_, anyhow::Error>(read)
     });
     let (identity, image, last_ts) = reading.await?.with_context(|| format!("journal {shown}"))?;
-    let state = match identity.may_lack_promises {
-        true => NodeState::DataLoss,
-        false => NodeState::ReadWrite,
+    let state = if identity.may_lack_promises {
+        NodeState::DataLoss
+    } else {
+        NodeState::ReadWrite
     };
     let node = NodeRegistration {
         node: config.node.as_str().into(),

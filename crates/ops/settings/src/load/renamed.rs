@@ -53,9 +53,10 @@ pub(super) fn current_name(key: &str) -> String {
 }
 
 fn join(table: &str, key: &str) -> String {
-    match table.is_empty() {
-        true => key.to_owned(),
-        false => format!("{table}.{key}"),
+    if table.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{table}.{key}")
     }
 }
 

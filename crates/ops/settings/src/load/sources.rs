@@ -128,9 +128,10 @@ fn insert_variable(given: &mut Dict, defaults: &Dict, key: &str, text: &str) {
         let default = defaults.get(key);
         let takes_text = matches!(default, None | Some(Value::String(..) | Value::Empty(..)));
         let is_text = matches!(value, Value::String(..));
-        let value = match takes_text && !is_text {
-            true => text.trim().into(),
-            false => value,
+        let value = if takes_text && !is_text {
+            text.trim().into()
+        } else {
+            value
         };
         given.insert(key.to_owned(), value);
         return;

@@ -181,7 +181,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_empty_or_other_place_is_refused_once_the_cluster_has_a_store() {
-        let (folders, meta) = (Folders(tempfile::tempdir().unwrap()), MemoryStore::new());
+        let folders = Folders(tempfile::tempdir().unwrap());
+        let meta = MemoryStore::new();
         assert_eq!(
             folders.check_claim(&meta, "true").await,
             Ok(ClaimState::Unclaimed)
@@ -208,7 +209,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_store_of_another_cluster_is_never_recorded() {
-        let (folders, meta) = (Folders(tempfile::tempdir().unwrap()), MemoryStore::new());
+        let folders = Folders(tempfile::tempdir().unwrap());
+        let meta = MemoryStore::new();
         folders.claim("theirs", ClusterId([8; 16])).await;
         let refused = folders.check_claim(&meta, "theirs").await.unwrap_err();
         assert!(refused.contains("belongs to cluster 0808"), "{refused}");
@@ -217,7 +219,8 @@ mod tests {
 
     #[tokio::test]
     async fn processes_that_start_at_the_same_time_agree() {
-        let (folders, meta) = (Folders(tempfile::tempdir().unwrap()), MemoryStore::new());
+        let folders = Folders(tempfile::tempdir().unwrap());
+        let meta = MemoryStore::new();
         folders.claim("true", OURS).await;
         let check_claim = || folders.check_claim(&meta, "true");
         let all = tokio::join!(check_claim(), check_claim(), check_claim());

@@ -203,7 +203,8 @@ impl ObjectStore for Client {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (client, prefix) = (self.clone(), prefix.cloned());
+        let client = self.clone();
+        let prefix = prefix.cloned();
         let begun = async move {
             let bucket = Arc::clone(&client.0.bucket);
             let listed = async { Ok(bucket.objects.list(prefix.as_ref())) };

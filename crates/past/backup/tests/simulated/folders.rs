@@ -224,7 +224,8 @@ impl World {
 #[tokio::test]
 async fn a_backup_copies_only_what_is_new_and_survives_the_deletion_of_others() {
     let world = World::new().await;
-    let (one, two) = (world.segment(1).await, world.segment(2).await);
+    let one = world.segment(1).await;
+    let two = world.segment(2).await;
     let (first, copied) = world.make("first", vec![one.clone()]).await;
     assert_eq!(copied, one.bytes);
     assert_eq!(first.summary().collections[0].rows, 8);
@@ -283,7 +284,8 @@ async fn nothing_is_deleted_while_a_backup_is_being_made() {
 async fn a_backup_that_is_deleted_while_it_is_made_is_not_completed() {
     let world = World::new().await;
     let state = world.state(vec![world.segment(1).await]);
-    let (location, store) = (&world.location, world.store());
+    let location = &world.location;
+    let store = world.store();
     let begun = location.begin("b").await.unwrap();
     let progress = Progress::new(None);
     location.delete("b", &progress).await.unwrap();
@@ -498,9 +500,11 @@ async fn only_what_no_recent_backup_needs_goes_to_a_cheaper_class() {
     }
     let columns = |at: usize| segments[at].files[0].object.blake3.to_string();
     let moved = async |before_ms| {
-        let (class, progress) = (Recorded::default(), Progress::new(None));
+        let class = Recorded::default();
+        let progress = Progress::new(None);
         let count = world.location.transition(&class, before_ms, &progress);
-        let (count, moved) = (count.await.unwrap(), class.0.lock().clone());
+        let count = count.await.unwrap();
+        let moved = class.0.lock().clone();
         assert_eq!(count, moved.len() as u64);
         let found = (0..4).filter(|at| moved.contains(&columns(*at)));
         let found: Vec<usize> = found.collect();
@@ -525,7 +529,8 @@ async fn only_what_no_recent_backup_needs_goes_to_a_cheaper_class() {
 #[tokio::test]
 async fn a_backup_that_finds_its_own_document_is_complete() {
     let world = World::new().await;
-    let (location, progress) = (&world.location, Progress::new(None));
+    let location = &world.location;
+    let progress = Progress::new(None);
     let mut state = world.state(vec![world.segment(1).await]);
     let begun = location.begin("b").await.unwrap();
     for _ in 0..2 {

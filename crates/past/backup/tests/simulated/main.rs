@@ -107,8 +107,11 @@ async fn copies_are_not_made_among_the_backups_of_the_own_store() {
 #[tokio::test(start_paused = true)]
 async fn a_prompt_pass_spares_the_files_of_a_snapshot_that_is_arriving() {
     let mut world = World::new(0);
-    let (old, mut new) = (world.start(0).await, world.start(0).await);
-    let (books, name, now) = (old.create("books").await, backup_of(1), world.now(&old));
+    let old = world.start(0).await;
+    let mut new = world.start(0).await;
+    let books = old.create("books").await;
+    let name = backup_of(1);
+    let now = world.now(&old);
     // Three files each: garbage, those of the snapshot, and the present ones.
     old.write(&books, 2, true, now).await.unwrap();
     old.write(&books, 3, true, now).await.unwrap();
@@ -159,7 +162,8 @@ enum Op {
 }
 
 fn op() -> impl Strategy<Value = Op> {
-    let (any, name) = (any::<usize>, || 0..3_u8);
+    let any = any::<usize>;
+    let name = || 0..3_u8;
     prop_oneof![
         4 => any().prop_map(Op::Write),
         3 => any().prop_map(Op::Merge),
@@ -228,7 +232,8 @@ impl Model {
                 }
             }
             Op::BackUp { name, collection } => {
-                let (name, (meta, rows)) = (format!("b{name}"), self.pick(*collection).unwrap());
+                let name = format!("b{name}");
+                let (meta, rows) = self.pick(*collection).unwrap();
                 let rows = *rows;
                 let made = process.back_up(&name, meta).await;
                 match made {
@@ -271,9 +276,10 @@ async fn run(bucket_ahead_minutes: i64, steps: &[Step]) {
     model.collections.push((books, 0));
     for (number, (op, death)) in (1..).zip(steps) {
         if let Some((calls, after)) = death {
-            let fate = match after {
-                true => Fate::DiesAfter,
-                false => Fate::DiesBefore,
+            let fate = if after {
+                Fate::DiesAfter
+            } else {
+                Fate::DiesBefore
             };
             process.client.set_fate(*calls, fate);
         }

@@ -84,12 +84,14 @@ impl Copier {
         let copied = Timestamp(self.history_copied.load(Ordering::Relaxed));
         let is_seeding = (topology(&self.catalog)?.group(&self.group))
             .is_some_and(|it| it.phase == Phase::Seeding);
-        let (mut txn, mut dropped) = (Txn::new(), BTreeSet::new());
+        let mut txn = Txn::new();
+        let mut dropped = BTreeSet::new();
         for (key, theirs) in changes {
             let is_read = key.starts_with(keys::CATALOG) || key == keys::CHANNEL_COUNT;
-            let ours = match is_read || theirs.is_none() {
-                true => self.meta.get(&key).await?.map(|found| found.value),
-                false => None,
+            let ours = if is_read || theirs.is_none() {
+                self.meta.get(&key).await?.map(|found| found.value)
+            } else {
+                None
             };
             let new = theirs.map(|value| for_this_site(&key, value, ours.as_ref()));
             let new = new.transpose()?;
@@ -151,7 +153,9 @@ impl Copier {
         pointer: Bytes,
         allows: &(dyn Fn(&Topology, &Group) -> bool + Sync),
     ) -> Result<(), Failure> {
-        let (store, object, manifest) = (self.store(), &fetched.object, &fetched.manifest);
+        let store = self.store();
+        let object = &fetched.object;
+        let manifest = &fetched.manifest;
         self.manifests.announce(&object.path).await?;
         store
             .receive_manifest(object, manifest, fetched.bytes.clone())
@@ -232,10 +236,8 @@ fn change_at(
     if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
         return Ok(None);
     }
-    let (mut before, after) = (
-        Definition::decode(key, ours)?,
-        Definition::decode(key, new)?,
-    );
+    let mut before = Definition::decode(key, ours)?;
+    let after = Definition::decode(key, new)?;
     // A bootstrap skips field ids at one site, which no client sees and no history records.
     if let (Some(Definition::Collection(before)), Some(Definition::Collection(after))) =
         (&mut before, &after)

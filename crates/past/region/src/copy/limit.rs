@@ -60,7 +60,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn objects_wait_for_records_and_records_only_for_each_other() {
-        let (limit, began) = (Limit::new(1_000.into()), Instant::now());
+        let limit = Limit::new(1_000.into());
+        let began = Instant::now();
         let objects = async {
             limit.take_rest(10_000).await;
             limit.take_rest(1_000).await;

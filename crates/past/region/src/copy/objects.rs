@@ -166,7 +166,8 @@ impl Copier {
         objects: &[ObjectInfo],
         all: &AtomicU64,
     ) -> Result<bool, Failure> {
-        let (copier, turns) = (self, &self.transfers);
+        let copier = self;
+        let turns = &self.transfers;
         transfer::copy_lacking(objects, &Download { copier, all, turns }, OBJECTS).await
     }
 
@@ -176,7 +177,8 @@ impl Copier {
         objects: &[ObjectInfo],
         all: &AtomicU64,
     ) -> Result<(), Failure> {
-        let (copier, turns) = (self, &self.urgent_transfers);
+        let copier = self;
+        let turns = &self.urgent_transfers;
         transfer::copy_lacking(objects, &Download { copier, all, turns }, OBJECTS)
             .await
             .map(drop)

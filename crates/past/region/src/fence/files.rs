@@ -47,7 +47,8 @@ impl Fence {
             pointers: pointers.into_iter().map(|it| it.key).collect(),
             ..keys.clone()
         };
-        let (name, term) = (&group.name, group.term);
+        let name = &group.name;
+        let term = group.term;
         while self.wait_for_permit(name, term, &files).await.is_err() {
             if self.wait_for_permit(name, term, &keys).await.is_err() {
                 return Err(MetaError::NoLease(
@@ -69,7 +70,8 @@ impl Fence {
         let Some(topology) = self.topology().filter(|_| waits) else {
             return;
         };
-        let (group, mut calls) = (topology.group_of(channel), Vec::new());
+        let group = topology.group_of(channel);
+        let mut calls = Vec::new();
         for site in topology.sites.iter().filter(|it| it.id != topology.me) {
             calls.push(self.prefetch_at(site, group, segments));
         }
@@ -83,14 +85,16 @@ impl Fence {
             segments: segments.to_vec(),
             is_poll: false,
         };
-        let (mut polls, mut failures) = (POLLS, 0);
-        let (mut reached, mut advanced) = (None, self.clock.monotonic());
+        let mut polls = POLLS;
+        let mut failures = 0;
+        let mut reached = None;
+        let mut advanced = self.clock.monotonic();
         let why = loop {
             match self.ask_to_prefetch(site, request.clone()).await {
                 Ok(reply) if reply.is_done => return,
                 Ok(reply) => {
-                    let (now, progress) =
-                        (self.clock.monotonic(), (reply.closed, reply.pending_bytes));
+                    let now = self.clock.monotonic();
+                    let progress = (reply.closed, reply.pending_bytes);
                     if reached.replace(progress) != Some(progress) {
                         advanced = now;
                     } else if now > advanced + STALL_MAX {

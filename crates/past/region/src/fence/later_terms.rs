@@ -167,7 +167,8 @@ impl Region {
         let Ok(topology) = self.topology() else {
             return false;
         };
-        let (mut calls, mut is_unsettled) = (Vec::new(), false);
+        let mut calls = Vec::new();
+        let mut is_unsettled = false;
         for group in &topology.groups {
             let leases = self.fence.leases_of(&group.name);
             if !leases.is_superseded(group) && group.phase != Phase::Fenced {

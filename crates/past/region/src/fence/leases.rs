@@ -68,7 +68,8 @@ impl Fence {
     }
 
     async fn renew(&self, topology: &Topology, group: &Group) -> Result<(), Failure> {
-        let (asked, name) = (self.clock.monotonic(), &group.name);
+        let asked = self.clock.monotonic();
+        let name = &group.name;
         if group.failover.pairing == Pairing::Alone {
             let (stored, _) = self.stored().await?;
             let stored = require_group(&stored, name)?;
@@ -156,7 +157,8 @@ impl Fence {
             return topology.sites.len() > 2
                 || matches!(group.phase, Phase::Fenced | Phase::Seeding);
         }
-        let (leases, now) = (self.leases_of(&group.name), self.clock.monotonic());
+        let leases = self.leases_of(&group.name);
+        let now = self.clock.monotonic();
         leases.permit(group, self.policy, now) == Permit::NotYet
             && (group.failover.has_witness || self.why_stopped(group).is_some())
     }
@@ -266,15 +268,17 @@ impl WriteGuard for Fence {
         let topology = self.topology().ok_or_else(no_other_site)?;
         let group = topology.group_of(channel);
         // Without a witness no other site takes over by itself.
-        match group.failover.has_witness || self.why_stopped(group).is_some() {
-            true => self.wait_for_lease(group).await,
-            false => Ok(()),
+        if group.failover.has_witness || self.why_stopped(group).is_some() {
+            self.wait_for_lease(group).await
+        } else {
+            Ok(())
         }
     }
 
     fn is_cut_off(&self, channel: ChannelId) -> bool {
         self.topology().is_some_and(|topology| {
-            let (group, now) = (topology.group_of(channel), self.clock.monotonic());
+            let group = topology.group_of(channel);
+            let now = self.clock.monotonic();
             topology.is_home(group)
                 && self
                     .leases_of(&group.name)
@@ -323,7 +327,8 @@ mod tests {
             .update_topology(|_| Ok(topology.clone()))
             .await
             .unwrap();
-        let (options, clock) = (Options::default(), ManualClock::new(1));
+        let options = Options::default();
+        let clock = ManualClock::new(1);
         let fence = Fence {
             policy: Policy::new(&options),
             throttles_imports: true,

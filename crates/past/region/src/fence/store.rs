@@ -64,7 +64,8 @@ fn unknown(problem: String) -> MetaError {
 
 impl FencedStore {
     async fn fenced_txn(&self, txn: Txn) -> Result<TxnOutcome, MetaError> {
-        let (fence, inner) = (&self.fence, &self.fence.meta);
+        let fence = &self.fence;
+        let inner = &self.fence.meta;
         let is_awaited = changes_any(&txn, is_definition);
         let mut read = fence.read_topology().await?;
         loop {

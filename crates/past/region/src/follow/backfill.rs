@@ -82,7 +82,8 @@ struct Copied {
 
 impl Follower {
     pub(super) async fn backfill_window(&self) -> Infallible {
-        let (work, mut copied) = (&self.backfill.window, Copied::default());
+        let work = &self.backfill.window;
+        let mut copied = Copied::default();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let requests = work.requested().await;
@@ -170,7 +171,8 @@ impl Follower {
             history.list().await?
         };
         let bases: BTreeSet<Entry> = listing.bases().collect();
-        let (mut seen, mut lacking) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut lacking = Vec::new();
         // The newest first: recent moments are the most likely to be wanted.
         for entry in bases.iter().rev() {
             if copied.bases.contains(entry) {
@@ -235,7 +237,8 @@ impl Follower {
         is_all: bool,
     ) -> Result<(), Failure> {
         let history = self.copier.history();
-        let (mut noted, mut added) = (history.unreceived().await?, Vec::new());
+        let mut noted = history.unreceived().await?;
+        let mut added = Vec::new();
         for (_, object) in lacking {
             if !noted.remove(&object.path) {
                 added.push(object.path.clone());
@@ -342,7 +345,8 @@ impl Follower {
         self.note_if_dropped(first.path.name().collection()).await?;
         let copying = self.copier.copy_imported(payload, &self.backfill.missing);
         unless_lost(copying.await)?;
-        let (history, mut lacking) = (self.copier.history(), Vec::new());
+        let history = self.copier.history();
+        let mut lacking = Vec::new();
         for file in &files {
             if self.lacks(file).await? {
                 lacking.push(file.path.clone());

@@ -147,7 +147,8 @@ impl Region {
 impl Follower {
     pub(super) async fn install_manifests(self: &Arc<Self>) -> Infallible {
         let installing = async {
-            let (mut running, mut shards) = (FuturesUnordered::new(), BTreeSet::new());
+            let mut running = FuturesUnordered::new();
+            let mut shards = BTreeSet::new();
             loop {
                 while shards.len() < SHARDS
                     && let Some((shard, pointer)) = self.pending.next(&shards)
@@ -204,7 +205,8 @@ impl Follower {
     /// Whether the log here has all that a manifest covers. Otherwise a failover would use its
     /// positions again.
     fn has_records(&self, manifest: &Manifest, progress: &Progress) -> bool {
-        let (shard, snapshot) = (manifest.shard, self.region.catalog.snapshot());
+        let shard = manifest.shard;
+        let snapshot = self.region.catalog.snapshot();
         let meta = snapshot.collection_in_any_state(shard.collection);
         match meta.and_then(|meta| meta.shards.get(shard.index as usize)) {
             Some(channel) => progress.end(*channel) >= manifest.last_lsn(),

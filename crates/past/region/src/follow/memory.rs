@@ -52,14 +52,17 @@ impl Follower {
 
     /// Has the primary flush the collection of the group that takes the most memory here.
     async fn flush_largest(&self) -> Result<(), Failure> {
-        let (region, address) = (&self.region, &self.copier.address);
-        let (snapshot, topology) = (region.catalog.snapshot(), region.topology()?);
+        let region = &self.region;
+        let address = &self.copier.address;
+        let snapshot = region.catalog.snapshot();
+        let topology = region.topology()?;
         let mut collections: Vec<_> = snapshot.collections().cloned().collect();
         collections.retain(|meta| {
             let mut channels = meta.shards.iter();
             channels.all(|id| topology.group_of(*id).name == self.copier.group)
         });
-        let (mut largest, mut most) = (None, FLUSH_BYTES_MIN);
+        let mut largest = None;
+        let mut most = FLUSH_BYTES_MIN;
         for meta in collections {
             let fresh = match region.streams.fresh_segments(meta.id.into()).await {
                 Err(failure) if failure.code == Code::Locked => continue,

@@ -88,7 +88,8 @@ impl Follower {
 
     /// Copies the segments that are queued, or waits for one.
     async fn prefetch_queued(&self) -> Result<(), Failure> {
-        let (meta, prefix) = (&self.region.meta, prefix(&self.copier.group));
+        let meta = &self.region.meta;
+        let prefix = prefix(&self.copier.group);
         let queued = meta.range(&prefix).await?;
         if queued.items.is_empty() {
             let mut changes = meta.watch(&prefix, queued.revision).await?;

@@ -234,7 +234,8 @@ impl Follower {
     }
 
     async fn report(&self, last: &mut Option<Followed>) -> Result<(), Failure> {
-        let (name, region) = (&self.copier.group, &self.region);
+        let name = &self.copier.group;
+        let region = &self.region;
         let before = match last.take() {
             Some(before) => before,
             None => region.followed(name).await?.unwrap_or_default(),

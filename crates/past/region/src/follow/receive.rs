@@ -78,8 +78,10 @@ impl Follower {
             .copier
             .messages(followed.request(self.term, after))
             .await?;
-        let (mut base, mut batch) = (Keys::new(), Batch::default());
-        let (mut waiting, mut copies) = (Waiting::default(), JoinSet::new());
+        let mut base = Keys::new();
+        let mut batch = Batch::default();
+        let mut waiting = Waiting::default();
+        let mut copies = JoinSet::new();
         loop {
             let mut next = Box::pin(next_event(&mut messages, &mut copies, waiting.is_full()));
             let event = match (&mut next).now_or_never() {
@@ -110,7 +112,8 @@ impl Follower {
                         self.add_record(&mut batch, channel, lsn, payload).await?;
                     }
                     Step::Copy { channel, payload } => {
-                        let (follower, files) = (Arc::clone(self), imported::objects(&payload)?);
+                        let follower = Arc::clone(self);
+                        let files = imported::objects(&payload)?;
                         copies.spawn(async move {
                             let missing = &follower.pending.missing;
                             follower
@@ -166,7 +169,8 @@ impl Follower {
             Body::Records(records) => return Ok(Some(records)),
             Body::Progress(report) => {
                 for point in &report.points {
-                    let (lsn, ts) = (point.lsn, point.ts);
+                    let lsn = point.lsn;
+                    let ts = point.ts;
                     self.entry(batch, point.channel).closed = Some(ChannelPoint { lsn, ts });
                 }
                 self.progress
@@ -182,7 +186,8 @@ impl Follower {
         let group = topology.group(&self.copier.group);
         let followed = self.region.followed(&self.copier.group).await?;
         let ts = followed.unwrap_or_default().closed.0;
-        let (mut ends, mut batch) = (Vec::new(), Batch::default());
+        let mut ends = Vec::new();
+        let mut batch = Batch::default();
         for channel in group
             .map(|it| self.region.channels_of(it))
             .unwrap_or_default()
@@ -253,7 +258,8 @@ impl Follower {
         mut base: Keys,
         end: &pb::ReplicatedBaseEnd,
     ) -> Result<bool, Failure> {
-        let (region, group) = (&self.region, &self.copier.group);
+        let region = &self.region;
+        let group = &self.copier.group;
         let _in_turn = self.pending.storing.lock().await;
         self.has_all_keys.store(false, Ordering::Relaxed);
         let closed = region.followed(group).await?.unwrap_or_default().closed;
@@ -290,10 +296,8 @@ impl Follower {
     /// Stores all keys but new pointers, which wait for their objects. The primary's logs had these `ends`
     /// after the imports among them were saved.
     async fn store_changes(&self, mut changes: Keys, ends: &Ends) -> Result<(), Failure> {
-        let (group, ours) = (
-            &self.copier.group,
-            Ends::from_iter(self.progress.borrow().ends()),
-        );
+        let group = &self.copier.group;
+        let ours = Ends::from_iter(self.progress.borrow().ends());
         Box::pin(self.region.note_arriving(group, &changes, &ours, ends)).await?;
         let mut now = Keys::new();
         while let Some((key, value)) = changes.pop_first() {

@@ -20,7 +20,8 @@ impl Follower {
     /// The restored collections that these changes add. The log has all rows of any other new
     /// collection, whether it has manifests or not.
     pub(super) fn newly_restored(&self, changes: &Keys) -> Result<Vec<CollectionId>, Failure> {
-        let (snapshot, mut restored) = (self.region.catalog.snapshot(), Vec::new());
+        let snapshot = self.region.catalog.snapshot();
+        let mut restored = Vec::new();
         for (key, value) in changes {
             if let Some((id, value)) = keys::collection_id(key).zip(value.as_ref())
                 && snapshot.collection_in_any_state(id).is_none()

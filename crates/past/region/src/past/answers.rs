@@ -29,7 +29,8 @@ impl Region {
         let term = require_group(&theirs, &request.group)?.term;
         let topology = self.as_primary(&request.group, term).await?;
         let group = require_group(&topology, &request.group)?;
-        let (history, now) = (self.history(), self.clock.unix_ms());
+        let history = self.history();
+        let now = self.clock.unix_ms();
         let listing = Box::pin(async {
             let since = history.complete_since(&topology, Timestamp::from_unix_ms(now));
             let since = since.await?.min(group.since);
@@ -55,7 +56,8 @@ impl Region {
         if request.names.len() > OBJECTS_MAX {
             return Err(Failure::invalid(format!("names: at most {OBJECTS_MAX}")));
         }
-        let (history, mut reads) = (&self.history(), Vec::new());
+        let history = &self.history();
+        let mut reads = Vec::new();
         for name in request.names {
             let (_, entry) = Entry::parse(&name)
                 .ok_or_else(|| Failure::invalid("names: not an object of the history"))?;
@@ -105,7 +107,8 @@ impl Region {
             first: request.first.max(1),
             payloads: Vec::new(),
         };
-        let (mut batches, mut bytes) = (archive.read(Lsn(reply.first)), 0);
+        let mut batches = archive.read(Lsn(reply.first));
+        let mut bytes = 0;
         while bytes < RECORDS_BYTES && reply.first + reply.payloads.len() as u64 <= request.last {
             match batches.next().await {
                 Some(Ok(batch)) => {
@@ -123,7 +126,8 @@ impl Region {
                 Some(Err(error)) => return Err(error.into()),
                 // They were flushed, and are not archived yet.
                 None => {
-                    let (first, last) = (Lsn(reply.first), Lsn(request.last));
+                    let first = Lsn(reply.first);
+                    let last = Lsn(request.last);
                     match self.own_records(None, channel, first, last).await {
                         Err(failure) if failure.code == Code::SnapshotTooOld => {}
                         payloads => reply.payloads = payloads?,

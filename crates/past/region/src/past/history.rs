@@ -36,9 +36,10 @@ impl Copier {
     pub(crate) fn answer<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Failure> {
         answer.map(Response::into_inner).map_err(|status| {
             self.reconnect_for_objects();
-            match status.code() == tonic::Code::Unimplemented {
-                true => Failure::new(Code::Unsupported, "the primary is of an older release"),
-                false => failure_of(&self.address, &status),
+            if status.code() == tonic::Code::Unimplemented {
+                Failure::new(Code::Unsupported, "the primary is of an older release")
+            } else {
+                failure_of(&self.address, &status)
             }
         })
     }
@@ -50,7 +51,8 @@ impl Copier {
         base: &Keys,
         closed: Timestamp,
     ) -> Result<(), Failure> {
-        let (until, snapshot) = (last_change(base)?, self.catalog.snapshot());
+        let until = last_change(base)?;
+        let snapshot = self.catalog.snapshot();
         // With several groups, the last change may be one of another primary.
         if until == snapshot.last_change() && topology(&self.catalog)?.groups.len() == 1 {
             return Ok(());
@@ -72,7 +74,8 @@ impl Copier {
         };
         let begin = ours.oldest_base().map_or(closed, |base| base.ts);
         let ours: BTreeSet<Entry> = ours.entries().collect();
-        let (mut wanted, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut wanted = Vec::new();
+        let mut seen = BTreeSet::new();
         for entry in &theirs.entries {
             let Kind::Change(subject) = entry.kind else {
                 continue;
@@ -87,7 +90,8 @@ impl Copier {
                 && is_first
                 && snapshot.collection_in_any_state(id).is_none()
             {
-                let (ts, kind) = (entry.ts, Kind::Base(Some(id)));
+                let ts = entry.ts;
+                let kind = Kind::Base(Some(id));
                 wanted.extend(theirs.entries.get(&Entry { ts, kind }));
             }
         }
@@ -160,7 +164,8 @@ impl Copier {
 
     /// The position up to which the archive of a site that has lost a failover stays valid.
     async fn shared_records(&self, log: &pb::ReplicatedLog) -> Result<Lsn, Failure> {
-        let (topology, channel) = (topology(&self.catalog)?, ChannelId(log.channel));
+        let topology = topology(&self.catalog)?;
+        let channel = ChannelId(log.channel);
         let fork = topology.group_of(channel).failover.diverged.as_ref();
         let fork = fork.and_then(|fork| fork.positions.get(&channel).copied());
         let last = fork.unwrap_or_default().min(Lsn(log.before));
@@ -223,7 +228,8 @@ impl Copier {
         &self,
         wanted: &[Entry],
     ) -> Result<(Vec<pb::HistoryObject>, Timestamp), Failure> {
-        let (mut objects, mut since) = (Vec::new(), Timestamp::ZERO);
+        let mut objects = Vec::new();
+        let mut since = Timestamp::ZERO;
         let mut client = client(self.link.connect_separately(&self.address)?);
         for some in wanted.chunks(OBJECTS_MAX) {
             let names = some.iter().map(|entry| entry.name(0)).collect();
@@ -254,10 +260,8 @@ pub(crate) async fn install_history(
     past: &pb::SeededPast,
 ) -> Result<(), Failure> {
     let history = History::new(Arc::clone(manifests));
-    let (objects, since) = (
-        decoded(past.objects.clone()),
-        Timestamp(past.complete_since),
-    );
+    let objects = decoded(past.objects.clone());
+    let since = Timestamp(past.complete_since);
     Ok(history
         .replace_group(topology, group, objects, since)
         .await?)

@@ -37,7 +37,8 @@ impl OwnSnapshots<'_> {
                 theirs.insert(CollectionSnapshot::decode(key, value)?.id);
             }
         }
-        let (known, mut unshared) = (self.unshared().await?, BTreeSet::new());
+        let known = self.unshared().await?;
+        let mut unshared = BTreeSet::new();
         for item in self.meta.range(keys::SNAPSHOTS).await?.items {
             let snapshot = CollectionSnapshot::decode(&item.key, &item.value)?;
             let group = self.topology.group_of_id(snapshot.collection.0);
@@ -86,7 +87,8 @@ fn listing(group: &str, unshared: &BTreeSet<i64>) -> Txn {
 }
 
 async fn salvage(store: &Arc<Store>, snapshot: &CollectionSnapshot) -> Result<(), Failure> {
-    let (collection, name) = (snapshot.collection, &snapshot.name);
+    let collection = snapshot.collection;
+    let name = &snapshot.name;
     match SnapshotBackups::new(Arc::clone(store))
         .salvage(snapshot)
         .await

@@ -120,8 +120,10 @@ impl Region {
 impl Replay<'_> {
     /// Finds a place for each collection. Returns the reports of those that have none.
     async fn prepare(&mut self, others: &[Found]) -> Result<Vec<AppliedCollection>, Failure> {
-        let (region, summary) = (self.region, &self.found.summary);
-        let (jobs, mut refused) = (region.catalog.jobs().await?, Vec::new());
+        let region = self.region;
+        let summary = &self.found.summary;
+        let jobs = region.catalog.jobs().await?;
+        let mut refused = Vec::new();
         for salvaged in &summary.collections {
             let old = definition(salvaged)?;
             let mut report = AppliedCollection {
@@ -167,8 +169,8 @@ impl Replay<'_> {
                         && !self.copies.contains(&old.id);
                     let mut pending = Pending::new(target, imports, report);
                     if is_truncated || pending.target.is_replaced {
-                        let (channels, at) =
-                            (&pending.target.meta.shards, old.created.max(old.truncated));
+                        let channels = &pending.target.meta.shards;
+                        let at = old.created.max(old.truncated);
                         pending.emptied = channels.iter().map(|it| (*it, at)).collect();
                     }
                     self.collections.insert(old.id, pending);
@@ -185,7 +187,8 @@ impl Replay<'_> {
     /// A note for each field that is yet to be added, and that the site of another salvage has
     /// dropped. The rows of that one may be back already, and are not written a second time.
     fn dropped_elsewhere(&self, old: &CollectionMeta, others: &[Found]) -> Vec<String> {
-        let (snapshot, mut notes) = (self.region.catalog.snapshot(), Vec::new());
+        let snapshot = self.region.catalog.snapshot();
+        let mut notes = Vec::new();
         let here = snapshot.collection(old.id);
         for Found { summary, .. } in others {
             let with_rows = summary.collections.iter().filter(|it| it.rows > 0);
@@ -194,7 +197,8 @@ impl Replay<'_> {
                 continue;
             };
             for field in fields_only_here(&theirs, old) {
-                let (id, name) = (&summary.id, &field.name);
+                let id = &summary.id;
+                let name = &field.name;
                 if field.id < theirs.next_field_id
                     && here.is_none_or(|it| it.schema.field(name).is_none())
                 {
@@ -208,10 +212,8 @@ impl Replay<'_> {
     async fn read_file(&self, file: u32) -> Result<(ChannelId, Vec<Record>), Failure> {
         let file = decode_records(&self.region.file(self.found, file).await?).map_err(damaged)?;
         let mut records = Vec::with_capacity(file.records.len());
-        let (keys, wanted) = (
-            self.region.store.keys(),
-            Vec::from_iter(self.collections.keys().copied()),
-        );
+        let keys = self.region.store.keys();
+        let wanted = Vec::from_iter(self.collections.keys().copied());
         for record in file.records {
             records.push(Decoder::decode_one(keys, &record.payload, &wanted).await?);
         }
@@ -311,7 +313,8 @@ impl Replay<'_> {
     /// Forgets the keys that the primary has changed since the fork, unless they are to be overwritten,
     /// and those of requests that their clients have sent again.
     async fn leave_newer_changes(&mut self) -> Result<(), Failure> {
-        let (region, summary) = (self.region, &self.found.summary);
+        let region = self.region;
+        let summary = &self.found.summary;
         let overwrites = self.conflicts == Conflicts::Overwrite;
         let wanted = self
             .collections
@@ -342,18 +345,17 @@ impl Replay<'_> {
                 continue;
             };
             let was_applied = region.meta.get(&applied_key(summary, *id)).await?.is_some();
-            let noted = match summary.is_fork_dated || was_applied {
-                true => {
-                    pending
-                        .note_newer_rows(
-                            region,
-                            Timestamp(summary.forked),
-                            was_applied,
-                            self.conflicts,
-                        )
-                        .await
-                }
-                false => Err(why.clone()),
+            let noted = if summary.is_fork_dated || was_applied {
+                pending
+                    .note_newer_rows(
+                        region,
+                        Timestamp(summary.forked),
+                        was_applied,
+                        self.conflicts,
+                    )
+                    .await
+            } else {
+                Err(why.clone())
             };
             if let Err(why) = noted {
                 pending.fail(&Failure::invalid(format!(
@@ -486,7 +488,8 @@ impl Replay<'_> {
         id: CollectionId,
         step: Step<'_>,
     ) -> Result<(), Failure> {
-        let (mut attempts, mut backoff) = (0, Backoff::new(PAUSE_MIN, PAUSE_MAX));
+        let mut attempts = 0;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let pending = &self.collections[&id];
             let (parts, keys) = pending.left_of(self.region, step, channel).await?;

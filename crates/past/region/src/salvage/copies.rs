@@ -36,7 +36,9 @@ impl Saver<'_> {
 
     /// Saves the rows as writes, one for each timestamp among those that are read together.
     pub(super) async fn save_copy(&mut self, meta: &Arc<CollectionMeta>) -> Result<(), Failure> {
-        let (region, schema, channel) = (self.region, &meta.schema, meta.shards[0]);
+        let region = self.region;
+        let schema = &meta.schema;
+        let channel = meta.shards[0];
         let fields = schema.fields.iter().map(|field| field.id);
         let fields: Vec<FieldId> = fields.filter(|id| !schema.is_computed(*id)).collect();
         let mut pages = Pages::export(region, meta, Timestamp::MAX, fields.clone()).await?;
@@ -47,7 +49,8 @@ impl Saver<'_> {
                 writes.entry(*ts).or_default().push(row);
             }
             for (ts, rows) in writes {
-                let (rows, mut values) = (UInt32Array::from(rows), HashMap::new());
+                let rows = UInt32Array::from(rows);
+                let mut values = HashMap::new();
                 for id in &fields {
                     let column = columns::column(&page.rows, *id);
                     let column = column

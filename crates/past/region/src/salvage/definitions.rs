@@ -72,7 +72,8 @@ impl Saver<'_> {
         let mut changed = self.region.meta.range("").await?.items;
         changed.retain(|item| item.mod_revision > revision);
         let is_changed = |key: &str| changed.iter().any(|item| item.key == key);
-        let (snapshot, mut lines) = (self.snapshot.clone(), Vec::new());
+        let snapshot = self.snapshot.clone();
+        let mut lines = Vec::new();
         for item in &changed {
             let dropped = item.key.strip_prefix(DROPPED);
             let key = dropped.unwrap_or(&item.key);
@@ -85,11 +86,13 @@ impl Saver<'_> {
                 }
                 if meta.moment.is_none() {
                     self.summary.redefined.push(collection_to_bytes(meta));
-                    let what = match self.entry(meta).is_new {
-                        true => "created, restored or renamed",
-                        false => "changed",
+                    let what = if self.entry(meta).is_new {
+                        "created, restored or renamed"
+                    } else {
+                        "changed"
                     };
-                    let (database, name) = (database_of(&snapshot, meta), &meta.name);
+                    let database = database_of(&snapshot, meta);
+                    let name = &meta.name;
                     lines.push(format!("collection {database}.{name} was {what}"));
                 }
             } else if let Some(job) = key.strip_prefix(keys::IMPORTS) {
@@ -97,7 +100,9 @@ impl Saver<'_> {
                 lines.push(format!("import {job} was created or changed"));
             } else if key.starts_with(keys::SNAPSHOTS) {
                 let made = CollectionSnapshot::decode(key, &item.value)?;
-                let (name, backup, site) = (&made.name, salvaged_name(&made), &self.summary.site);
+                let name = &made.name;
+                let backup = salvaged_name(&made);
+                let site = &self.summary.site;
                 lines.push(format!("snapshot {name} was created or changed; if the primary lacks it, it is the backup {backup} at {site}"));
             } else if let Some(name) = named(key) {
                 lines.push(match dropped {
@@ -142,7 +147,8 @@ impl Region {
 
     /// The changes of definitions in a salvage.
     pub(super) async fn lost_definitions(&self, summary: &Summary) -> Result<Vec<String>, Failure> {
-        let (snapshot, mut lines) = (self.catalog.snapshot(), summary.definitions.clone());
+        let snapshot = self.catalog.snapshot();
+        let mut lines = summary.definitions.clone();
         for bytes in &summary.redefined {
             let old = collection_from_bytes(bytes).map_err(damaged)?;
             let Some(now) = snapshot.collection(old.id) else {
@@ -161,7 +167,8 @@ impl Region {
                 ", compared with today"
             };
             if !found.is_empty() {
-                let (database, name) = (database_of(&snapshot, now), &now.name);
+                let database = database_of(&snapshot, now);
+                let name = &now.name;
                 lines.push(format!(
                     "collection {database}.{name}{basis}: {}",
                     found.join(", ")

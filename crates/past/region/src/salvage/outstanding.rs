@@ -24,7 +24,8 @@ impl Region {
         summary: &Summary,
         replaced: &BTreeMap<CollectionId, Arc<CollectionMeta>>,
     ) -> Result<Vec<String>, Failure> {
-        let (snapshot, mut wanted) = (self.catalog.snapshot(), replaced.clone());
+        let snapshot = self.catalog.snapshot();
+        let mut wanted = replaced.clone();
         for bytes in &summary.redefined {
             let old = collection_from_bytes(bytes).map_err(damaged)?;
             wanted.entry(old.id).or_insert_with(|| Arc::new(old));
@@ -44,7 +45,8 @@ impl Region {
                 left.retain(|it| lost.contains(it));
             }
             if !left.is_empty() {
-                let (database, name) = (database_of(&snapshot, &now), &now.name);
+                let database = database_of(&snapshot, &now);
+                let name = &now.name;
                 lines.push(format!("collection {database}.{name}: {}", left.join(", ")));
             }
         }
@@ -64,7 +66,8 @@ impl Region {
 
     /// Whether the key is that of a database which is here as the salvage has it.
     fn has_database(&self, summary: &Summary, key: &str) -> bool {
-        let (snapshot, salvaged) = (self.catalog.snapshot(), summary.collections.iter());
+        let snapshot = self.catalog.snapshot();
+        let salvaged = summary.collections.iter();
         let mut databases =
             salvaged.filter_map(|it| database_from_bytes(&it.database_definition).ok());
         databases.any(|old| {

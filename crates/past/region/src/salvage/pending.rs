@@ -226,7 +226,8 @@ impl Pending {
         if change.truncates {
             self.skip(|_, _| true);
         }
-        let (client, salvaged) = (request.map_or(0, |it| it.0), first_made(request));
+        let client = request.map_or(0, |it| it.0);
+        let salvaged = first_made(request);
         // What the former primary did to imported rows came after the import.
         let is_shared_import = self.imports.note_write(client);
         for part in &change.parts {
@@ -247,7 +248,8 @@ impl Pending {
 
     /// The keys of the rows that the primary has, and when they were written.
     async fn present<'r>(&self, region: &'r Region) -> Result<Pages<'r>, Failure> {
-        let (meta, mut at) = (&self.target.meta, region.coordinator.timestamp().await?);
+        let meta = &self.target.meta;
+        let mut at = region.coordinator.timestamp().await?;
         for channel in &meta.shards {
             at = at.max(region.acknowledged(*channel).await?.ts);
         }
@@ -261,7 +263,8 @@ impl Pending {
         region: &Region,
         until: Timestamp,
     ) -> Result<(), Failure> {
-        let (mut pages, meta) = (self.present(region).await?, &self.target.meta);
+        let mut pages = self.present(region).await?;
+        let meta = &self.target.meta;
         while let Some(page) = pages.next().await? {
             for (key, ts) in keys_of(meta, &page.rows)?.into_iter().zip(page.written) {
                 let emptied = self.emptied.get(&meta.shards[meta.shard_of(&key) as usize]);
@@ -382,9 +385,10 @@ impl Pending {
             }
             let count = self.skip(|_, last| last.partition == Some(partition.id));
             if count > 0 {
-                let (was, remedy) = match self.target.uncertain.contains(&partition.id) {
-                    true => ("may have been", "apply the salvage again"),
-                    false => ("was", "use --overwrite"),
+                let (was, remedy) = if self.target.uncertain.contains(&partition.id) {
+                    ("may have been", "apply the salvage again")
+                } else {
+                    ("was", "use --overwrite")
                 };
                 let problem = format!(
                     "{count} rows belong to partition {}, which {was} dropped since: to get them, create it and {remedy}",
@@ -437,7 +441,8 @@ impl Pending {
                 ));
             }
         };
-        let (mut parts, mut written) = (Vec::new(), HashSet::new());
+        let mut parts = Vec::new();
+        let mut written = HashSet::new();
         for part in &write.parts {
             let (Some(rows), Some(partition)) = (&part.rows, partitions.get(&part.partition))
             else {

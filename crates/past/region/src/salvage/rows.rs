@@ -70,7 +70,8 @@ impl<'r> Pages<'r> {
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Page>, Failure> {
-        let (store, proxy) = (&self.region.store, &self.region.proxy);
+        let store = &self.region.store;
+        let proxy = &self.region.proxy;
         loop {
             let Some((partition, segment)) = self.open.clone() else {
                 let Some(entry) = self.entries.pop() else {

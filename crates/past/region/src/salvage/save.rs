@@ -107,7 +107,9 @@ impl Region {
         diverged: &Fork,
     ) -> Result<(String, Option<Summary>), Failure> {
         let salvages = Salvages(&self.store);
-        let (ids, mut id, mut count) = (salvages.ids().await?, name.to_owned(), 1);
+        let ids = salvages.ids().await?;
+        let mut id = name.to_owned();
+        let mut count = 1;
         while ids.contains(&id) {
             let summary = decode(&salvages.get(&id, None).await?)?;
             let fork = |channel| {
@@ -217,7 +219,8 @@ impl Saver<'_> {
 
     /// Starts over, with all rows of the collections whose records are missing.
     async fn replace_missing(&mut self, group: &Group, diverged: &Fork) -> Result<(), Failure> {
-        let (before, more) = (self.whole.clone(), self.with_missing_records().await?);
+        let before = self.whole.clone();
+        let more = self.with_missing_records().await?;
         self.whole.extend(more);
         match self.save_rows(group, diverged).await {
             Ok(()) => self.summary.logs.iter_mut().for_each(|log| log.missing = 0),
@@ -250,7 +253,8 @@ impl Saver<'_> {
 
     /// Saves the records after `fork` up to `last`. Returns how many of them are gone.
     async fn save_log(&mut self, channel: ChannelId, fork: Lsn, last: Lsn) -> Result<u64, Failure> {
-        let (mut next, mut missing) = (fork.next(), 0);
+        let mut next = fork.next();
+        let mut missing = 0;
         while next <= last {
             match self.region.own_records(None, channel, next, last).await {
                 Ok(payloads) => {
@@ -285,7 +289,8 @@ impl Saver<'_> {
         {
             // Without a key, so that a locked database does not keep this site fenced.
             if !self.whole.contains(&meta.id) && !is_import(&payload) {
-                let (entry, (rows, deletes)) = (self.entry(&meta), record.counts());
+                let entry = self.entry(&meta);
+                let (rows, deletes) = record.counts();
                 entry.rows += rows;
                 entry.deletes += deletes;
                 return self.push(channel, payload).await.map(|()| true);
@@ -305,7 +310,8 @@ impl Saver<'_> {
         if let Record::Import(import) = &record {
             return Ok(is_whole || self.add_import(channel, &meta, import).await?);
         }
-        let (entry, mut deletes) = (self.entry(&meta), Vec::new());
+        let entry = self.entry(&meta);
+        let mut deletes = Vec::new();
         entry.truncates += u64::from(change.truncates);
         for part in &change.parts {
             let rows = match part.rows {
@@ -342,7 +348,8 @@ impl Saver<'_> {
         meta: &CollectionMeta,
         import: &ImportRecord,
     ) -> Result<bool, Failure> {
-        let (store, pool) = (&self.region.store, self.region.proxy.pool());
+        let store = &self.region.store;
+        let pool = self.region.proxy.pool();
         for part in &import.parts {
             let batches =
                 match holdfast_history::imported_rows(store, pool, &part.segments, meta).await {
@@ -350,10 +357,8 @@ impl Saver<'_> {
                     batches => batches?,
                 };
             for batch in batches {
-                let (count, pieces) = (
-                    batch.num_rows(),
-                    rows_bytes(&batch) as usize / BATCH_BYTES + 1,
-                );
+                let count = batch.num_rows();
+                let pieces = rows_bytes(&batch) as usize / BATCH_BYTES + 1;
                 let step = count.div_ceil(pieces).max(1);
                 for at in (0..count).step_by(step) {
                     let rows = EncodedRows::encode(batch.slice(at, step.min(count - at)));
@@ -407,9 +412,10 @@ impl Saver<'_> {
             epoch: Epoch(0),
             payload,
         });
-        match self.bytes >= BATCH_BYTES {
-            true => self.end_file(channel).await,
-            false => Ok(()),
+        if self.bytes >= BATCH_BYTES {
+            self.end_file(channel).await
+        } else {
+            Ok(())
         }
     }
 
@@ -423,7 +429,8 @@ impl Saver<'_> {
             timeline: 0,
             records: std::mem::take(&mut self.records),
         });
-        let (id, file) = (&self.summary.id, Some(self.summary.files));
+        let id = &self.summary.id;
+        let file = Some(self.summary.files);
         Salvages(&self.region.store).put(id, file, bytes).await?;
         (self.summary.files, self.bytes) = (self.summary.files + 1, 0);
         Ok(())
@@ -448,7 +455,8 @@ impl Region {
             return Err(Failure::invalid(format!("there is no channel {channel}")));
         }
         let mut records = self.records_of(only, channel, first).await?;
-        let (mut payloads, mut bytes) = (Vec::new(), 0);
+        let mut payloads = Vec::new();
+        let mut bytes = 0;
         while let Some(entry) = records.next().await {
             let entry = match entry {
                 // The next call reports it.

@@ -93,7 +93,8 @@ impl Region {
             collection: meta.name.clone(),
         };
         if (&name.database, &name.collection) != (&report.database, &report.collection) {
-            let (site, database) = (&summary.site, &salvaged.database);
+            let site = &summary.site;
+            let database = &salvaged.database;
             report
                 .notes
                 .push(format!("at {site} its name was {database}.{}", old.name));
@@ -262,13 +263,14 @@ impl<'r> Fitting<'r> {
             };
             if !fits {
                 let name = &field.name;
-                return Err(Failure::invalid(match self.meta.id == self.old.id {
-                    true => format!(
+                return Err(Failure::invalid(if self.meta.id == self.old.id {
+                    format!(
                         "its field {name} has another type than the salvaged values: drop that field, and apply the salvage again"
-                    ),
-                    false => format!(
+                    )
+                } else {
+                    format!(
                         "another collection has its name, and no such field {name}: rename that one"
-                    ),
+                    )
                 }));
             }
         }
@@ -306,7 +308,8 @@ impl<'r> Fitting<'r> {
     }
 
     async fn add_field(&self, field: &FieldSchema) -> Result<(), Failure> {
-        let (coordinator, schema) = (&self.region.coordinator, &self.old.schema);
+        let coordinator = &self.region.coordinator;
+        let schema = &self.old.schema;
         if field.is_dynamic {
             let on = setting(vec![(DYNAMIC.to_owned(), "true".to_owned())]);
             let wanted = AlterCollectionRequest {
@@ -377,7 +380,8 @@ impl<'r> Fitting<'r> {
                 .collect());
         }
         for partition in &self.old.partitions {
-            let (id, name) = (partition.id, &partition.name);
+            let id = partition.id;
+            let name = &partition.name;
             if uncertain.contains(&id) {
                 self.report
                     .notes
@@ -428,7 +432,8 @@ impl<'r> Fitting<'r> {
 
     /// Completes a collection that was created again. Its rows are written even if this fails.
     async fn add_indexes_and_aliases(&mut self) {
-        let (coordinator, old) = (&self.region.coordinator, self.old);
+        let coordinator = &self.region.coordinator;
+        let old = self.old;
         for index in &old.indexes {
             let field = old.schema.field_by_id(index.field);
             let Some(field) = field.and_then(|it| self.meta.schema.field(&it.name)) else {
@@ -485,10 +490,11 @@ fn has_replaced(summary: &Summary, restored: &CollectionMeta, here: &CollectionM
         .filter_map(|it| definition(it).ok());
     restored.is_restored()
         && restored.id != here.id
-        && match summary.existing.contains(&here.id.0) {
-            true => salvaged
-                .any(|it| it.id == here.id && it.name != here.name && it.name.contains("_before_")),
-            false => here.created.0 < summary.forked,
+        && if summary.existing.contains(&here.id.0) {
+            salvaged
+                .any(|it| it.id == here.id && it.name != here.name && it.name.contains("_before_"))
+        } else {
+            here.created.0 < summary.forked
         }
 }
 

@@ -41,7 +41,8 @@ impl Seeder<'_> {
         files.retain(|file| seed.damaged.iter().all(|path| path != file.path.as_str()));
         copier.copy_lacking(&files, &AtomicU64::new(0)).await?;
 
-        let (topology, group) = (topology(self.catalog)?, &copier.group);
+        let topology = topology(self.catalog)?;
+        let group = &copier.group;
         Box::pin(self.leave_lost_history(&seed)).await?;
         Box::pin(install_history(
             &copier.manifests,
@@ -97,7 +98,8 @@ impl Seeder<'_> {
 
     /// Replaces the logs of the group's channels by the staged records.
     async fn install_logs(&self, group: &str, seed: &Seed) -> Result<(), Failure> {
-        let (staging, mut writers) = (Staging::new(self.store, group), BTreeMap::new());
+        let staging = Staging::new(self.store, group);
+        let mut writers = BTreeMap::new();
         for log in &seed.base.logs {
             writers.insert(log.channel, self.reset_log(log).await?);
         }
@@ -122,7 +124,8 @@ impl Seeder<'_> {
 
     /// Discards the log of a channel. Its next record is the first of `log`.
     async fn reset_log(&self, log: &pb::ReplicatedLog) -> Result<Box<dyn WalWriter>, Failure> {
-        let (id, before) = (ChannelId(log.channel), Lsn(log.before));
+        let id = ChannelId(log.channel);
+        let before = Lsn(log.before);
         let topology = topology(self.catalog)?;
         let lowest = topology.first_epoch(topology.group_of(id));
         let key = keys::channel_epoch(id);

@@ -50,7 +50,8 @@ impl Base {
             ..pb::FollowRequest::default()
         };
         let mut messages = copier.messages(request).await?;
-        let (mut topology, mut keys) = (None, Keys::new());
+        let mut topology = None;
+        let mut keys = Keys::new();
         loop {
             match messages.try_next().await?.ok_or_else(ended)? {
                 Body::Topology(theirs) => {
@@ -58,7 +59,8 @@ impl Base {
                 }
                 Body::Base(part) => copier.select(part.keys, &mut keys)?,
                 Body::BaseEnd(end) => {
-                    let (topology, logs) = (topology.ok_or_else(ended)?, end.logs);
+                    let topology = topology.ok_or_else(ended)?;
+                    let logs = end.logs;
                     return Ok((
                         Self {
                             topology,
@@ -105,7 +107,8 @@ impl Seed {
             logs: wire.logs,
             has_snapshots: wire.has_snapshots,
         };
-        let (mut manifests, mut stored) = (Vec::new(), wire.manifests.into_iter());
+        let mut manifests = Vec::new();
+        let mut stored = wire.manifests.into_iter();
         for object in base.manifests()? {
             manifests.push(Fetched::new(&object, stored.next().unwrap_or_default())?);
         }
@@ -218,7 +221,8 @@ async fn copy_intact(
     manifest: &Manifest,
     missing: &AtomicU64,
 ) -> Result<Vec<String>, Failure> {
-    let (objects, mut failed): (Vec<_>, _) = (manifest.objects().cloned().collect(), Vec::new());
+    let objects: Vec<_> = manifest.objects().cloned().collect();
+    let mut failed = Vec::new();
     for one in objects.chunks(1) {
         match copier.copy_lacking(one, missing).await {
             Err(failure) if is_damage(&failure) => failed.push((one[0].path.clone(), failure)),
@@ -249,7 +253,9 @@ async fn stage_records(
     missing: &AtomicU64,
 ) -> Result<Vec<String>, Failure> {
     let mut ends: BTreeMap<u32, u64> = logs.iter().map(|it| (it.channel, it.before)).collect();
-    let (mut names, mut held, mut bytes) = (Vec::new(), pb::StagedRecords::default(), 0);
+    let mut names = Vec::new();
+    let mut held = pb::StagedRecords::default();
+    let mut bytes = 0;
     while let Some(body) = messages.try_next().await? {
         let Body::Records(records) = body else {
             return Err(ended());
@@ -284,7 +290,8 @@ async fn stage_records(
 /// Takes the term of another site, unless it is an earlier one, if the roles here are stopped. While
 /// they run, terms change by the rules of [`crate::terms`].
 async fn adopt(copier: &Copier, theirs: &Topology) -> Result<(), Failure> {
-    let (known, name) = (topology(&copier.catalog)?, &copier.group);
+    let known = topology(&copier.catalog)?;
+    let name = &copier.group;
     if known
         .group(name)
         .is_none_or(|it| it.phase != Phase::Seeding)

@@ -89,9 +89,10 @@ impl Feed {
             return self.send_seed(group).await;
         }
         let watermark = Watermark::new(region, group, theirs.me)?;
-        let sent = match request.only_compares {
-            true => Box::pin(self.compare(group, &request, &watermark)).await,
-            false => Box::pin(self.send_all(group, &request, watermark)).await,
+        let sent = if request.only_compares {
+            Box::pin(self.compare(group, &request, &watermark)).await
+        } else {
+            Box::pin(self.send_all(group, &request, watermark)).await
         };
         if sent
             .as_ref()
@@ -138,7 +139,8 @@ impl Feed {
         request: &pb::FollowRequest,
         watermark: Watermark,
     ) -> Result<(), Failure> {
-        let (after, mut logs) = (&request.after, Logs::default());
+        let after = &request.after;
+        let mut logs = Logs::default();
         // Both checks come before the base, which would drop what only the standby site still has.
         self.open_logs(group, after, &mut logs).await?;
         Box::pin(self.bridge_outage(group, request, &mut logs)).await?;
@@ -192,7 +194,8 @@ impl Feed {
         let count = self.region.channels.count().to_string();
         all.entry(keys::CHANNEL_COUNT.to_owned())
             .or_insert(count.into());
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         for (key, value) in all {
             bytes += key.len() + value.len();
             let value = Some(value);
@@ -301,12 +304,13 @@ impl Feed {
     /// Refuses to pass on what a later primary has written as if it were of this term.
     fn check_term(&self, group: &Group) -> Result<(), Failure> {
         let topology = self.region.topology()?;
-        match topology
+        if topology
             .group(&group.name)
             .is_some_and(|now| now.term == group.term)
         {
-            true => Ok(()),
-            false => Err(not_primary(&group.name, group.term)),
+            Ok(())
+        } else {
+            Err(not_primary(&group.name, group.term))
         }
     }
 
@@ -433,7 +437,8 @@ fn batches(channel: ChannelId, records: BoxStream<'static, Result<WalEntry, Fail
             channel: channel.0,
             ..pb::ReplicatedRecords::default()
         };
-        let (mut next, mut bytes) = (Some(records.next().await?), 0);
+        let mut next = Some(records.next().await?);
+        let mut bytes = 0;
         while let Some(entry) = next {
             let entry = match entry {
                 Ok(entry) => entry,
@@ -444,9 +449,10 @@ fn batches(channel: ChannelId, records: BoxStream<'static, Result<WalEntry, Fail
             }
             bytes += entry.payload.len();
             batch.payloads.push(entry.payload);
-            next = match bytes < MESSAGE_BYTES {
-                true => records.next().now_or_never().flatten(),
-                false => None,
+            next = if bytes < MESSAGE_BYTES {
+                records.next().now_or_never().flatten()
+            } else {
+                None
             };
         }
         Some((Ok(batch), records))

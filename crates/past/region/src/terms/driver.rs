@@ -139,9 +139,10 @@ impl Driver<'_> {
         }
         // Such a group may still be given up, so the witness must not have a value for it.
         if region.channels_of(&group).is_empty() {
-            return match topology.is_maintained(&topology.groups[0]) {
-                true => region.finish_group(&group).await,
-                false => Ok(()),
+            return if topology.is_maintained(&topology.groups[0]) {
+                region.finish_group(&group).await
+            } else {
+                Ok(())
             };
         }
         let machine = self.machine(&topology, name);
@@ -191,7 +192,8 @@ impl Driver<'_> {
     }
 
     async fn watch_health(&self, name: String) {
-        let (policy, mut outage) = (self.region.fence.policy, Outage::default());
+        let policy = self.region.fence.policy;
+        let mut outage = Outage::default();
         while let Ok((topology, group)) = known_group(&self.region.catalog, &name) {
             if policy.has_witness || group.failover.has_witness {
                 let began = self.now();
@@ -213,16 +215,18 @@ impl Driver<'_> {
                 let outcome = Box::pin(self.ask(&topology, &group, site)).await;
                 outage.note(&format!("calling site {}", other.name), outcome);
             }
-            let pause = match policy.needs_lease(&group) {
-                true => policy.timeout / 8,
-                false => CALL_EVERY,
+            let pause = if policy.needs_lease(&group) {
+                policy.timeout / 8
+            } else {
+                CALL_EVERY
             };
             sleep(pause).await;
         }
     }
 
     async fn ask(&self, ours: &Topology, group: &Group, site: SiteId) -> Result<(), Failure> {
-        let (region, fence) = (self.region, &self.region.fence);
+        let region = self.region;
+        let fence = &self.region.fence;
         let checked = (site == group.primary && fence.policy.has_witness).then_some(group);
         let exchanged = fence.exchange_and_check(ours, site, checked).await?;
         let theirs = require_group(&exchanged.topology, &group.name)?;

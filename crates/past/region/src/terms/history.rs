@@ -95,20 +95,23 @@ impl Region {
         group: &Group,
         diverged: &Fork,
     ) -> Result<bool, Failure> {
-        let (primary, mut fork) = (self.fence.peer(topology, group.primary)?, diverged.clone());
+        let primary = self.fence.peer(topology, group.primary)?;
+        let mut fork = diverged.clone();
         for channel in self.channels_of(group) {
             let Some(position) = fork.positions.get_mut(&channel) else {
                 continue;
             };
-            let (mut same, mut other) = (0_u64, self.log_end(channel).await?.0.min(position.0));
+            let mut same = 0_u64;
+            let mut other = self.log_end(channel).await?.0.min(position.0);
             if !self.differs(&primary, channel, other).await? {
                 continue;
             }
             while other - same > 1 {
                 let middle = same.midpoint(other);
-                match self.differs(&primary, channel, middle).await? {
-                    true => other = middle,
-                    false => same = middle,
+                if self.differs(&primary, channel, middle).await? {
+                    other = middle;
+                } else {
+                    same = middle;
                 }
             }
             *position = Lsn(same);

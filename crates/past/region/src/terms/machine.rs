@@ -282,7 +282,8 @@ impl Machine {
 
     /// Brings the witness up to date.
     fn publish(&self, group: &Group, is_away: bool) -> Option<Action> {
-        let (reading, value) = (self.witness?, value_of(group));
+        let reading = self.witness?;
+        let value = value_of(group);
         let is_due = match reading.value {
             // An empty witness may be another one than that which the partner asks.
             None => !(is_away && group.failover.has_witness),

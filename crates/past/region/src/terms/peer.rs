@@ -191,7 +191,8 @@ impl Peer {
         Box::pin(self.compare_history(group, wait)).await?;
         let mut records = Vec::with_capacity(wanted.records.len());
         for (channel, lsn) in &wanted.records {
-            let (channel, lsn) = (channel.0, lsn.0);
+            let channel = channel.0;
+            let lsn = lsn.0;
             records.push(ConfirmedRecord { channel, lsn });
         }
         let request = ConfirmRequest {

@@ -85,13 +85,15 @@ impl Region {
         if request.compares_history
             && let Err(failure) = Box::pin(self.compare_history(&request.group)).await
         {
-            return match matches!(failure.code, Code::Corrupt | Code::SnapshotTooOld) {
-                true => Err(Failure::new(Code::Unavailable, failure.message)),
-                false => Ok(Some(format!("a comparison with its primary ({failure})"))),
+            return if matches!(failure.code, Code::Corrupt | Code::SnapshotTooOld) {
+                Err(Failure::new(Code::Unavailable, failure.message))
+            } else {
+                Ok(Some(format!("a comparison with its primary ({failure})")))
             };
         }
         for record in &request.records {
-            let (channel, lsn) = (ChannelId(record.channel), Lsn(record.lsn));
+            let channel = ChannelId(record.channel);
+            let lsn = Lsn(record.lsn);
             match self.log_end(channel).await {
                 Ok(end) if end >= lsn => {}
                 Ok(end) => {
@@ -239,7 +241,8 @@ impl Terms for Region {
             .admission
             .admit_site("ReadRecords", request)
             .await?;
-        let (first, last) = (Lsn(request.first), Lsn(request.last));
+        let first = Lsn(request.first);
+        let last = Lsn(request.last);
         let read = self
             .own_records(None, ChannelId(request.channel), first, last)
             .await;

@@ -217,7 +217,8 @@ impl World {
     }
 
     fn disturb(&mut self) {
-        let (site, process) = (self.below(2) as usize, self.below(4) as usize);
+        let site = self.below(2) as usize;
+        let process = self.below(4) as usize;
         let until = self.tick + 10 + self.below(130);
         match self.below(16) {
             0 => self.sites[site].cut_until = until,
@@ -248,18 +249,18 @@ impl World {
 
     /// A switchover. If the other site lacks something, its process ends in the middle.
     fn hand_over(&mut self, site: usize) {
-        let (ours, theirs) = (&self.sites[site], &self.sites[1 - site]);
+        let ours = &self.sites[site];
+        let theirs = &self.sites[1 - site];
         if !is_home(&ours.group, site) {
             return;
         }
         let has_all =
             ours.log == theirs.log && gives_lease(&theirs.group, ours.group.term, id(site));
-        self.sites[site].group = match has_all {
-            true => {
-                let fork = self.fork(site, 1 - site, ours.group.term + 1);
-                forked(&ours.group, fork, Timestamp::ZERO)
-            }
-            false => in_phase(&ours.group, Phase::Held),
+        self.sites[site].group = if has_all {
+            let fork = self.fork(site, 1 - site, ours.group.term + 1);
+            forked(&ours.group, fork, Timestamp::ZERO)
+        } else {
+            in_phase(&ours.group, Phase::Held)
         };
     }
 
@@ -294,9 +295,10 @@ impl World {
             }
             return;
         }
-        let delay = match self.tick < self.slow_until && self.below(3) == 0 {
-            true => self.below(80),
-            false => self.below(2),
+        let delay = if self.tick < self.slow_until && self.below(3) == 0 {
+            self.below(80)
+        } else {
+            self.below(2)
         };
         self.messages.push((self.tick + delay, process, message));
     }
@@ -328,7 +330,8 @@ impl World {
     }
 
     fn receive(&mut self, process: usize, message: Message) -> Result<(), String> {
-        let (site, now) = (self.processes[process].site, self.now(process));
+        let site = self.processes[process].site;
+        let now = self.now(process);
         let other = 1 - site;
         match message {
             Message::Exchange { ours, asked } => {
@@ -376,7 +379,8 @@ impl World {
                     if !self.can_store(site) {
                         return Ok(());
                     }
-                    let (records, write) = (self.sites[site].log.len(), None);
+                    let records = self.sites[site].log.len();
+                    let write = None;
                     self.send(
                         process,
                         Message::Confirm {
@@ -455,7 +459,9 @@ impl World {
     }
 
     fn work(&mut self, process: usize) -> Result<(), String> {
-        let (tick, now, policy) = (self.tick, self.now(process), self.policy);
+        let tick = self.tick;
+        let now = self.now(process);
+        let policy = self.policy;
         let it = &mut self.processes[process];
         let site = it.site;
         if tick < it.paused_until {
@@ -490,7 +496,8 @@ impl World {
 
     fn write(&mut self, process: usize) -> Result<(), String> {
         let it = &self.processes[process];
-        let (site, term) = (it.site, it.view.term);
+        let site = it.site;
+        let term = it.view.term;
         let stored = &self.sites[site].group;
         // A switchover and a salvage wait until the owners of the channels have stopped writing.
         let has_stopped =
@@ -533,7 +540,8 @@ impl World {
         if was_handed_over || self.mode == Mode::Forced {
             return Ok(());
         }
-        let (newest, tick) = (self.newest.0, self.tick);
+        let newest = self.newest.0;
+        let tick = self.tick;
         Err(format!(
             "two sites acknowledge: terms {term} and {newest}, at tick {tick}"
         ))

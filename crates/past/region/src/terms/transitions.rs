@@ -82,7 +82,8 @@ pub(crate) fn heard(me: SiteId, ours: &Group, theirs: &Group, policy: Policy) ->
 /// The last records that this site shares with `theirs`. The first `common` forks are the same.
 fn divergence(me: SiteId, ours: &Group, theirs: &Group, common: usize) -> Fork {
     let mut found = theirs.forks.get(common).cloned().unwrap_or_default();
-    let (own, earlier) = (ours.forks.get(common), ours.failover.diverged.as_ref());
+    let own = ours.forks.get(common);
+    let earlier = ours.failover.diverged.as_ref();
     for other in own.into_iter().chain(earlier) {
         for (channel, lsn) in &mut found.positions {
             *lsn = (*lsn).min(other.positions.get(channel).copied().unwrap_or_default());

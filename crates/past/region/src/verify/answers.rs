@@ -47,7 +47,8 @@ pub(super) async fn answer(region: &Region, question: VerifyRequest) -> Result<V
 
 /// A timestamp after every write that this site has acknowledged.
 async fn now(region: &Region) -> Result<Timestamp, Failure> {
-    let (streams, snapshot) = (&region.streams, region.catalog.snapshot());
+    let streams = &region.streams;
+    let snapshot = region.catalog.snapshot();
     let mut channels = region.channels.now();
     channels.retain(|channel| snapshot.is_home(*channel));
     let points = channels
@@ -92,7 +93,8 @@ async fn definitions(region: &Region) -> Result<Definitions, Failure> {
 }
 
 async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> {
-    let (id, at) = (CollectionId(question.collection), Timestamp(question.at));
+    let id = CollectionId(question.collection);
+    let at = Timestamp(question.at);
     let is_complete = |now: Option<&Topology>| {
         now.is_none_or(|it| !it.incomplete.contains(&id) || it.is_lost(id))
     };

@@ -62,7 +62,8 @@ impl Site for Given {
                 })
             }
             VerifyRequest::Rows(RowsQuestion { listed, .. }) => {
-                let (mut digest, redefined) = (Digest::default(), 0);
+                let mut digest = Digest::default();
+                let redefined = 0;
                 for rows in self.rows.chunks(self.segment_rows) {
                     digest.add(&batch(rows), PartitionId(1), &listed)?;
                 }
@@ -73,7 +74,8 @@ impl Site for Given {
 }
 
 async fn differences(change: impl FnOnce(&mut Given)) -> Vec<String> {
-    let (east, mut west) = (site("east", 300), site("west", 7));
+    let east = site("east", 300);
+    let mut west = site("west", 7);
     change(&mut west);
     let verified = compare(&[&east, &west]).await.unwrap();
     assert_eq!((verified.collections, verified.rows), (1, 300));

@@ -41,7 +41,8 @@ impl RestoreService {
             collection: branch.to_collection.clone(),
         };
         self.check_free(&to)?;
-        let (database, collection) = (branch.database.clone(), branch.collection.clone());
+        let database = branch.database.clone();
+        let collection = branch.collection.clone();
         progress.enter("reading the state");
         let pinned = match branch.at {
             Some(at) => {
@@ -60,7 +61,8 @@ impl RestoreService {
             }
         };
         let since = self.parts.clock.monotonic();
-        let (state, parent) = (&pinned.state, pinned.only()?);
+        let state = &pinned.state;
+        let parent = pinned.only()?;
         progress.enter("publishing");
         let _not_given_up = self.branch_lock.read().await;
         let points = self.points_after(state.ts).await?;
@@ -110,7 +112,8 @@ impl RestoreService {
         if parent.meta.moment.is_none() {
             self.check_stays_encrypted(state, parent, &to.database)?;
         }
-        let (target, placement) = (self.restore_target(), self.place(&parent.meta, to, points)?);
+        let target = self.restore_target();
+        let placement = self.place(&parent.meta, to, points)?;
         let mut verifier = self.verifier();
         let mut files = Vec::from_iter(
             parent

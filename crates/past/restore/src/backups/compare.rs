@@ -69,7 +69,8 @@ impl RestoreService {
             partitions: None,
             allows_standby: false,
         };
-        let (mut rows, mut after) = (0, None);
+        let mut rows = 0;
+        let mut after = None;
         loop {
             let spec = page(meta, at, after.clone(), PAGE_ROWS);
             let served = self.parts.queries.query(NodeQuery {

@@ -67,7 +67,8 @@ impl RestoreService {
         claim: &Claim,
     ) -> Result<(Backup, Option<String>), Failure> {
         let BackupName { location, name } = &new.backup;
-        let (locations, place) = (Arc::clone(&self.parts.locations), location.clone());
+        let locations = Arc::clone(&self.parts.locations);
+        let place = location.clone();
         let objects = may_block(move || locations.for_backups(&place)).await?;
         let location = Location::open_or_create(objects, location).await?;
 
@@ -202,7 +203,8 @@ impl RestoreService {
         if location == OWN_STORE {
             return self.own_backups.place().await;
         }
-        let (locations, place) = (Arc::clone(&self.parts.locations), location.to_owned());
+        let locations = Arc::clone(&self.parts.locations);
+        let place = location.to_owned();
         let objects = may_block(move || locations.existing(&place)).await?;
         Location::open(objects, location).await
     }

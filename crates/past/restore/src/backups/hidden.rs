@@ -80,7 +80,8 @@ impl RestoreService {
     /// # Errors
     /// The moment can't be read, or a store is unreachable.
     pub async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
-        let (id, at) = (CollectionId(request.collection), Timestamp(request.at));
+        let id = CollectionId(request.collection);
+        let at = Timestamp(request.at);
         self.wait_for_changes_until(Some(id), at).await?;
         let today = self.resolve(&request.name).ok();
         if today.is_some_and(|meta| meta.id == id && self.answers_itself(&meta, at)) {
@@ -195,7 +196,8 @@ impl RestoreService {
     }
 
     async fn drop_unused_branches(&self) -> Result<(), Failure> {
-        let (catalog, state) = (&self.parts.catalog, &self.moments.state);
+        let catalog = &self.parts.catalog;
+        let state = &self.moments.state;
         state.lock().open.retain(|open| self.may_stay(open));
         let mut unused: Vec<_> = catalog.snapshot().hidden().cloned().collect();
         unused.retain(|meta| catalog.snapshot().maintains(meta) && !state.lock().open.has(meta.id));
@@ -221,10 +223,12 @@ impl RestoreService {
         };
         let name = request.name.clone();
         let (pinned, _) = self.collection_at(&name, at).await?;
-        let (then, since) = (pinned.only()?, self.parts.clock.monotonic());
+        let then = pinned.only()?;
+        let since = self.parts.clock.monotonic();
         // The caller's privileges are for this collection only.
         if today.is_some_and(|today| today.id != then.meta.id) {
-            let (name, at) = (&name.collection, at.to_utc());
+            let name = &name.collection;
+            let at = at.to_utc();
             let problem = format!("collection {name} did not have its name yet at {at}");
             return Err(Failure::invalid(problem));
         }

@@ -40,7 +40,8 @@ impl RestoreService {
             mut left_out,
         ) = self.state_now(new).await?;
         progress.enter("verifying");
-        let (verifier, place) = (self.verifier(), self.own_backups.place().await?);
+        let verifier = self.verifier();
+        let place = self.own_backups.place().await?;
         self.leave_out_damaged(&verifier, &mut state, &mut left_out)
             .await?;
         making.begun.left_out = left_out;

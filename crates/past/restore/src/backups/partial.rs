@@ -99,14 +99,16 @@ pub(super) async fn check_selected<'b>(
         Err(failure) if failure.code == Code::Corrupt => {}
         objects => return Ok((selected, objects?)),
     }
-    let (mut intact, mut objects) = (Vec::new(), Vec::new());
+    let mut intact = Vec::new();
+    let mut objects = Vec::new();
     for one in selected {
-        let paths = match location.is_own() {
-            true => location
+        let paths = if location.is_own() {
+            location
                 .files(one.collection)
                 .await
-                .map(|files| files.into_iter().map(|it| it.path).collect()),
-            false => location.check_objects(backup, &[one.collection]).await,
+                .map(|files| files.into_iter().map(|it| it.path).collect())
+        } else {
+            location.check_objects(backup, &[one.collection]).await
         };
         match paths {
             Err(failure) if failure.code == Code::Corrupt => report.damage.push(

@@ -160,8 +160,10 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
-        let (state, since) = (&pinned.state, self.parts.clock.monotonic());
-        let (mut report, mut noted) = (before.report, Vec::new());
+        let state = &pinned.state;
+        let since = self.parts.clock.monotonic();
+        let mut report = before.report;
+        let mut noted = Vec::new();
         report.damage.extend(pinned.left_out.iter().cloned());
         let leave_out = |name: &CollectionName, failure: Failure| {
             if state.collections.len() == 1 || !concerns_one(&failure) {
@@ -229,7 +231,8 @@ impl RestoreService {
             }
         }
         for (name, meta, source) in ready {
-            let (id, rows) = (meta.id, source.rows());
+            let id = meta.id;
+            let rows = source.rows();
             let published = self.publish_as(&name, Naming::Replace, meta, rows, &mut report);
             published
                 .await

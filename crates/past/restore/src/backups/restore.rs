@@ -165,9 +165,10 @@ impl RestoreService {
             check_name(NameOf::Collection, &to.collection)?;
             self.check_no_alias(to)?;
         }
-        let users = match restore.with_users {
-            true => users_of(&backup)?,
-            false => None,
+        let users = if restore.with_users {
+            users_of(&backup)?
+        } else {
+            None
         };
         progress.enter("checking");
         report.damage = backup.lacks(restore.scope.as_ref());
@@ -220,7 +221,8 @@ impl RestoreService {
         self.restore_plain_databases(&backup, restore, &mut report)
             .await?;
         for (selected, meta) in ready {
-            let (source, id) = (selected.collection.meta.id, meta.id);
+            let source = selected.collection.meta.id;
+            let id = meta.id;
             let published = self.publish(selected, meta, &mut report).await;
             published.map_err(|failure| match report.restored.len() {
                 0 => failure,
@@ -260,7 +262,8 @@ impl RestoreService {
         collection: &str,
         kept: &str,
     ) -> Result<BackupReport, Failure> {
-        let (catalog, now) = (&self.parts.catalog, self.hlc.next());
+        let catalog = &self.parts.catalog;
+        let now = self.hlc.next();
         let undone = catalog
             .undo_restore(database, collection, kept, now)
             .await?;
@@ -307,9 +310,10 @@ impl RestoreService {
     pub async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
         let unfinished = self.give_up_unfinished().await;
-        let trials = match self.maintains_first_group() {
-            true => self.drop_trials().await,
-            false => Ok(()),
+        let trials = if self.maintains_first_group() {
+            self.drop_trials().await
+        } else {
+            Ok(())
         };
         if let Err(error) = unfinished.and(trials) {
             tracing::warn!(%error, "the data of an unfinished restore could not be removed yet; the next restore tries again");
@@ -327,7 +331,8 @@ impl RestoreService {
 
     pub(super) async fn give_up_unfinished(&self) -> Result<(), Failure> {
         let _no_branches = self.branch_lock.write().await;
-        let (catalog, target) = (&self.parts.catalog, self.restore_target());
+        let catalog = &self.parts.catalog;
+        let target = self.restore_target();
         if self.maintains_first_group() {
             catalog.finish_renaming().await?;
         }
@@ -352,7 +357,8 @@ impl RestoreService {
         &self,
         ts: Timestamp,
     ) -> Result<HashMap<ChannelId, Lsn>, Failure> {
-        let (channels, streams) = (self.parts.channels.now().into_iter(), &self.parts.streams);
+        let channels = self.parts.channels.now().into_iter();
+        let streams = &self.parts.streams;
         let asked = channels.clone().map(|id| streams.point_of_channel(id, ts));
         let asked: Vec<_> = asked.collect();
         let points = try_join_all(asked).await?;
@@ -371,7 +377,8 @@ impl RestoreService {
         let collection = selected.collection;
         let placement = self.place(&collection.meta, &selected.to, points)?;
         let target = self.restore_target();
-        let (verifier, mut lost) = (self.verifier(), Vec::new());
+        let verifier = self.verifier();
+        let mut lost = Vec::new();
         // Copying verifies the files of other backups.
         if location.is_own() {
             let files = location.files(collection).await?;
@@ -613,7 +620,8 @@ fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>
     )?;
     let mut selected = Vec::new();
     for collection in &backup.collections {
-        let (database, name) = (backup.database_of(collection), &collection.meta.name);
+        let database = backup.database_of(collection);
+        let name = &collection.meta.name;
         if scope
             .as_ref()
             .is_none_or(|scope| scope.contains(database, name))

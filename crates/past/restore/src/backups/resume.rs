@@ -37,7 +37,8 @@ impl RestoreService {
     /// no earlier attempt can publish them.
     pub(super) async fn published_before(&self, claim: &Claim) -> Result<Published, Failure> {
         let mut published = Published::default();
-        let (catalog, checkpoint) = (&self.parts.catalog, claim.checkpoint().await?);
+        let catalog = &self.parts.catalog;
+        let checkpoint = claim.checkpoint().await?;
         let (noted, _) = checkpoint.as_chunks::<3>();
         let id = |noted: u64| CollectionId(noted.cast_signed());
         for &[parent, branch, rows] in noted {
@@ -83,7 +84,8 @@ impl RestoreService {
         report: &mut BackupReport,
         claim: &Claim,
     ) -> Result<Vec<Selected<'b>>, Failure> {
-        let (catalog, checkpoint) = (&self.parts.catalog, claim.checkpoint().await?);
+        let catalog = &self.parts.catalog;
+        let checkpoint = claim.checkpoint().await?;
         let mut left = Vec::new();
         'all: for selected in all {
             let source = selected.collection.meta.id.0.unsigned_abs();

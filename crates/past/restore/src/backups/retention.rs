@@ -191,10 +191,8 @@ mod tests {
             lacks: names(lacks),
             ..Candidate::default()
         });
-        let (mut backups, last) = (
-            BTreeMap::from_iter((1..).zip(series)),
-            "last=1".parse().unwrap(),
-        );
+        let mut backups = BTreeMap::from_iter((1..).zip(series));
+        let last = "last=1".parse().unwrap();
         assert_eq!(expired(&last, &backups), [1, 2, 3, 4, 5, 6]);
         backups.pop_last();
         assert_eq!(expired(&last, &backups), [1, 3, 5]);

@@ -183,7 +183,9 @@ impl RestoreService {
         work: &RowRestore<'_>,
         report: &mut BackupReport,
     ) -> Result<Vec<Option<(PartitionId, PartitionId)>>, Failure> {
-        let (then, now, pool) = (&work.then.meta, &work.now.meta, &work.pool);
+        let then = &work.then.meta;
+        let now = &work.now.meta;
+        let pool = &work.pool;
         if now.schema.partition_key().is_some() {
             return Ok(vec![None]);
         }
@@ -219,7 +221,8 @@ impl RestoreService {
         partition: Option<(PartitionId, PartitionId)>,
     ) -> Result<(), Failure> {
         let (was, is) = partition.unzip();
-        let (meta, pool) = (Arc::clone(&work.now.meta), Arc::clone(&work.pool));
+        let meta = Arc::clone(&work.now.meta);
+        let pool = Arc::clone(&work.pool);
         let old_segments = self.open_rows(work.then, shard, was, &pool).await?;
         if old_segments.is_empty() {
             return Ok(());
@@ -244,7 +247,8 @@ impl RestoreService {
             let new = self
                 .read_page(same_keys, &meta, &new_segments, &pool)
                 .await?;
-            let (of, fields) = (Arc::clone(&meta), work.fields.clone());
+            let of = Arc::clone(&meta);
+            let fields = work.fields.clone();
             let compared = pool
                 .run(move || compare(&of, &fields, is, &old, &new))
                 .await??;
@@ -384,10 +388,13 @@ fn compare(
     old: &Rows,
     new: &Rows,
 ) -> Result<Compared, Failure> {
-    let (old_keys, new_keys) = (keys_of(old)?, keys_of(new)?);
+    let old_keys = keys_of(old)?;
+    let new_keys = keys_of(new)?;
     let pairs = fields.pairs(&old.batch, &new.batch)?;
-    let (mut counts, mut last) = (RestoredRows::default(), None);
-    let (mut restored, mut next) = (Vec::new(), 0);
+    let mut counts = RestoredRows::default();
+    let mut last = None;
+    let mut restored = Vec::new();
+    let mut next = 0;
     for (row, key) in old_keys.iter().enumerate() {
         if new.is_cut && next == new_keys.len() {
             break;

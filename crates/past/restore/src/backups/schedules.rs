@@ -59,7 +59,8 @@ impl RestoreService {
     }
 
     async fn advance_schedule(&self, read: &StoredSchedule) -> Result<(), Failure> {
-        let (schedule, mut status) = (&read.schedule, read.status.clone());
+        let schedule = &read.schedule;
+        let mut status = read.status.clone();
         let now_ms = self.parts.clock.unix_ms();
         metrics::schedule(schedule, &status, now_ms);
         for step in [

@@ -36,11 +36,12 @@ const SNAPSHOTS_MAX: usize = 1_000;
 pub(super) fn check_not_of_snapshot(
     BackupName { location, name }: &BackupName,
 ) -> Result<(), Failure> {
-    match location.is_empty() && snapshot_of(name).is_some() {
-        false => Ok(()),
-        true => Err(Failure::invalid(format!(
+    if location.is_empty() && snapshot_of(name).is_some() {
+        Err(Failure::invalid(format!(
             "backups with names like {name} belong to snapshots, and come and go with them: use create_snapshot and drop_snapshot"
-        ))),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -73,7 +74,8 @@ impl RestoreService {
             _ => {}
         }
         let _not_removed = self.snapshot_lock.read().await;
-        let (location, backup) = (self.own_backups.place().await?, backup_of(id));
+        let location = self.own_backups.place().await?;
+        let backup = backup_of(id);
         // An earlier run of this task may have made it.
         let backup = match location.read(&backup).await {
             Err(none) if none.code == Code::InvalidArgument => {
@@ -247,7 +249,8 @@ impl RestoreService {
         let Some(meta) = definitions.collection(to).filter(|_| !snapshots.is_empty()) else {
             return Ok(());
         };
-        let (name, count) = (&meta.name, snapshots.len());
+        let name = &meta.name;
+        let count = snapshots.len();
         let group = |id: CollectionId| definitions.topology().map(|it| &it.group_of_id(id.0).name);
         if group(from) != group(to) {
             report.notes.push(format!(
@@ -284,7 +287,8 @@ impl RestoreService {
         };
         let (backups, _) = location.names().await?;
         let mut snapshots = catalog.collection_snapshots(None).await?;
-        let (definitions, now_ms) = (catalog.snapshot(), self.wall_clock().unix_ms());
+        let definitions = catalog.snapshot();
+        let now_ms = self.wall_clock().unix_ms();
         let mut dropped = BTreeSet::new();
         for &CollectionSnapshot { collection, .. } in &snapshots {
             // The definitions of this process may be behind.

@@ -134,7 +134,8 @@ impl RestoreService {
     /// Waits for the writes to these collections that other sites have acknowledged. Their timestamps
     /// may be ahead of the clock here.
     async fn wait_for_other_homes(&self, scopes: &[BackupScope]) -> Result<(), Failure> {
-        let (streams, snapshot) = (&self.parts.streams, self.parts.catalog.snapshot());
+        let streams = &self.parts.streams;
+        let snapshot = self.parts.catalog.snapshot();
         let Selection { collections, .. } = select(&snapshot, scopes)?;
         let mut asked = BTreeSet::new();
         for meta in collections {

@@ -17,7 +17,8 @@ impl RestoreService {
         transition: &Transition,
         claim: &Claim,
     ) -> Result<(), Failure> {
-        let (locations, it) = (Arc::clone(&self.parts.locations), transition.clone());
+        let locations = Arc::clone(&self.parts.locations);
+        let it = transition.clone();
         let class = may_block(move || locations.storage_class(&it.location, &it.class)).await?;
         let location = self.open_location(&transition.location).await?;
         let progress = Progress::new(None);

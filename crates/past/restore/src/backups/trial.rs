@@ -117,7 +117,9 @@ impl RestoreService {
         backup: &Backup,
         progress: &Progress,
     ) -> Result<Vec<String>, Failure> {
-        let (catalog, mut differences, mut created) = (&self.parts.catalog, Vec::new(), None);
+        let catalog = &self.parts.catalog;
+        let mut differences = Vec::new();
+        let mut created = None;
         let mut all = Vec::from_iter(&backup.collections);
         all.sort_by_cached_key(|it| trial_properties(backup, it));
         for collection in all {

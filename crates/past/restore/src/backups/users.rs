@@ -13,9 +13,10 @@ impl RestoreService {
         with_users: bool,
     ) -> Result<(Logins, Option<BackedUpUsers>), Failure> {
         let access = &self.parts.access;
-        let logins = match access.had_logins() {
-            true => Logins::On,
-            false => Logins::Off,
+        let logins = if access.had_logins() {
+            Logins::On
+        } else {
+            Logins::Off
         };
         if !with_users {
             return Ok((logins, None));

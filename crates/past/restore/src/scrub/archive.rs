@@ -36,7 +36,8 @@ impl Pass<'_> {
             self.acquire(file.size()).await;
             (file, archive.verify(file).await)
         });
-        let (mut reads, mut damaged) = (reads.buffered(READS).boxed(), Vec::new());
+        let mut reads = reads.buffered(READS).boxed();
+        let mut damaged = Vec::new();
         while let Some((file, read)) = reads.next().await {
             self.report.lock().objects += 1;
             let known = damaged.len() + imported.len();
@@ -65,7 +66,8 @@ impl Pass<'_> {
         }
         for gap in self.gaps(target, channel, archive).await? {
             let (first, last) = gap.into_inner();
-            let (mut next, mut repair) = (first, None);
+            let mut next = first;
+            let mut repair = None;
             while next <= last
                 && let Some((records, source)) =
                     self.fetch_records(target, channel, next..=last).await
@@ -145,7 +147,8 @@ impl Pass<'_> {
             .ok()
             .and_then(Result::ok)
             .map_or(Lsn(0), |it| it.lsn);
-        let (deadline, mut before) = (Instant::now() + ARRIVAL_MAX, Vec::new());
+        let deadline = Instant::now() + ARRIVAL_MAX;
+        let mut before = Vec::new();
         loop {
             let listing = archive.list().await?.with_filtered();
             let after = self.replayed_after(target, channel).await?;
@@ -200,7 +203,8 @@ impl Pass<'_> {
         channel: ChannelId,
         file: ArchivedFile,
     ) -> Option<(Vec<ArchivedRecord>, String)> {
-        let ((mut next, last), mut all) = (file.positions().into_inner(), Vec::new());
+        let (mut next, last) = file.positions().into_inner();
+        let mut all = Vec::new();
         loop {
             let (records, source) = self.fetch_records(target, channel, next..=last).await?;
             next.0 += records.len() as u64;

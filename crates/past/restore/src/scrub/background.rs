@@ -30,7 +30,8 @@ impl RestoreService {
             options, findings, ..
         } = parts.clone();
         *self.scrubber.parts.lock() = Some(Arc::new(parts));
-        let (service, stop) = (Arc::clone(self), term.token());
+        let service = Arc::clone(self);
+        let stop = term.token();
         // Only the active coordinator reports damage.
         let reset = move || {
             findings.retain(|_| false);
@@ -90,9 +91,10 @@ impl RestoreService {
                     .unchecked
                     .is_empty();
                 self.store_checkpoint(None).await;
-                match is_due {
-                    true => backoff.wait().await,
-                    false => backoff.reset(),
+                if is_due {
+                    backoff.wait().await
+                } else {
+                    backoff.reset()
                 }
             }
         }

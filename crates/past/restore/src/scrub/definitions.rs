@@ -36,12 +36,10 @@ impl RestoreService {
 
 impl Pass<'_> {
     pub(super) async fn scrub_mirror(&self, target: &Target) -> Result<(), Failure> {
-        let (mirror, timeline) = (
-            Mirror::new(Arc::clone(&target.store)),
-            Position::of(self.service.parts.manifests.meta())
-                .await?
-                .timeline,
-        );
+        let mirror = Mirror::new(Arc::clone(&target.store));
+        let timeline = Position::of(self.service.parts.manifests.meta())
+            .await?
+            .timeline;
         let present = self.service.parts.manifests.meta().range("").await?;
         if mirror.verify(timeline, &present).await?.is_empty() {
             return Ok(());

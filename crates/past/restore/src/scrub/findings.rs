@@ -36,10 +36,8 @@ impl Findings {
 
     /// Notes damage or its repair, and logs what is new.
     pub(super) fn note(&self, found: &ScrubFinding) {
-        let (key, problem) = (
-            (found.in_second_bucket, found.object.clone()),
-            &found.problem,
-        );
+        let key = (found.in_second_bucket, found.object.clone());
+        let problem = &found.problem;
         let mut known = self.0.lock();
         if let Some(repair) = &found.repair {
             known.remove(&key);

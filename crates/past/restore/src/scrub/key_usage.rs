@@ -60,7 +60,8 @@ impl RestoreService {
     /// The server's own stores are unreachable.
     pub async fn key_usage(&self) -> Result<KeyUsageReport, Failure> {
         let pass = Pass::new(self, ScrubRequest::default());
-        let (mut counts, mut unchecked) = (Counts::default(), Vec::new());
+        let mut counts = Counts::default();
+        let mut unchecked = Vec::new();
         let mut note = |place: &str, outcome: Result<(), Failure>| {
             unchecked.extend(outcome.err().map(|failure| format!("{place}: {failure}")));
         };
@@ -77,7 +78,8 @@ impl RestoreService {
         }
 
         let known = self.retention().await?;
-        let (mut window, mut second) = (Needs::default(), Needs::default());
+        let mut window = Needs::default();
+        let mut second = Needs::default();
         note(
             "recovery window",
             Box::pin(pass.add_window(&known, &[], &mut window)).await,
@@ -188,7 +190,8 @@ impl RestoreService {
         place: &str,
         counts: &mut Counts,
     ) -> Result<(), Failure> {
-        let (snapshot, mut seen) = (self.parts.catalog.snapshot(), HashSet::new());
+        let snapshot = self.parts.catalog.snapshot();
+        let mut seen = HashSet::new();
         for name in location.names().await?.0 {
             let backup = location.read(&name).await?;
             for collection in &backup.collections {

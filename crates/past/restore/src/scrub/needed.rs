@@ -192,7 +192,8 @@ impl Pass<'_> {
             if Some(entry) != listing.oldest_base() {
                 continue;
             }
-            let (oldest, snapshot) = ([base], self.service.parts.catalog.snapshot());
+            let oldest = [base];
+            let snapshot = self.service.parts.catalog.snapshot();
             for object in imported {
                 if let Some(shard) = object.path.name().shard()
                     && snapshot.collection(shard.collection).is_some()
@@ -211,7 +212,8 @@ impl Pass<'_> {
         imported: &[ObjectInfo],
         needs: &mut Needs,
     ) -> Result<(), Failure> {
-        let (mut begins, mut firsts) = (HashMap::new(), HashMap::new());
+        let mut begins = HashMap::new();
+        let mut firsts = HashMap::new();
         for (id, it) in &kept.collections {
             begins.insert(*id, self.kept_since(&kept.listing, *id, it.window).await?);
             firsts.extend(kept.first_base(*id).map(|base| (*id, base)));
@@ -253,7 +255,8 @@ impl Pass<'_> {
     ) -> Result<Timestamp, Failure> {
         let snapshot = self.service.parts.catalog.snapshot();
         let lost = snapshot.topology().map(|it| it.lost_until(id));
-        let (subject, mut since) = (Subject::Collection(id), lost.unwrap_or_default());
+        let subject = Subject::Collection(id);
+        let mut since = lost.unwrap_or_default();
         for ts in Vec::from_iter(listing.changes(subject, Timestamp::ZERO)) {
             let before = unless_damaged(self.first.history.definition_before(subject, ts).await)?;
             if let Some(Some(Definition::Collection(meta))) = before

@@ -114,7 +114,8 @@ impl Pass<'_> {
             let found = problem(self.check(target, objects[i], listed).await)?;
             Ok::<_, Failure>((i, found))
         });
-        let (mut checks, mut damaged) = (checks.buffered(LOOKS).boxed(), Vec::new());
+        let mut checks = checks.buffered(LOOKS).boxed();
+        let mut damaged = Vec::new();
         while let Some((i, found)) = checks.try_next().await? {
             self.advance(&target.span_of(&objects[i].path), found.is_some())
                 .await;
@@ -178,7 +179,8 @@ impl Pass<'_> {
         problem: &str,
     ) -> Result<bool, Failure> {
         let Needed { object, user, live } = needed;
-        let (mut problem, mut repair) = (format!("{user}: {problem}"), None);
+        let mut problem = format!("{user}: {problem}");
+        let mut repair = None;
         if self.request.repairs {
             match Box::pin(self.fetch(target, object)).await {
                 Ok(source) => repair = Some(format!("copied from {source}")),
@@ -235,11 +237,13 @@ impl Pass<'_> {
 
     /// Returns whether this site may do that for all of the shards. A standby site waits for its primary.
     async fn rebuild_index(&self, shards: &[ShardId], index: &ObjectPath) -> Result<bool, Failure> {
-        let (snapshot, mut is_done) = (self.service.parts.catalog.snapshot(), true);
+        let snapshot = self.service.parts.catalog.snapshot();
+        let mut is_done = true;
         for shard in shards {
-            match snapshot.maintains_id(shard.collection) {
-                true => self.remove_index(*shard, index).await?,
-                false => is_done = false,
+            if snapshot.maintains_id(shard.collection) {
+                self.remove_index(*shard, index).await?
+            } else {
+                is_done = false;
             }
         }
         Ok(is_done)

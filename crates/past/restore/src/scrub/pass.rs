@@ -210,7 +210,8 @@ impl<'s> Pass<'s> {
             collections,
             ..
         } = &self.request;
-        let (mut done, mut imported) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut imported = Vec::new();
         // A later checkpoint would cover what the failed part has not read.
         let stop_checkpoints = |_: &Failure| *self.checkpoint.lock() = None;
         if !only_live {
@@ -251,7 +252,8 @@ impl<'s> Pass<'s> {
         let failed = done
             .into_iter()
             .filter_map(|(part, done)| Some(format!("the {part} in the {place}: {}", done.err()?)));
-        let (failed, mut report) = (Vec::from_iter(failed), self.report.lock());
+        let failed = Vec::from_iter(failed);
+        let mut report = self.report.lock();
         if failed.is_empty() {
             let found = report
                 .findings
@@ -363,9 +365,10 @@ impl<'s> Pass<'s> {
 
     /// The other one of the two stores, with its name.
     pub(super) async fn other(&self, target: &Target) -> Option<(&Target, &'static str)> {
-        match target.is_second {
-            true => Some((&self.first, "the store")),
-            false => Some((self.second().await.ok()??, "the second bucket")),
+        if target.is_second {
+            Some((&self.first, "the store"))
+        } else {
+            Some((self.second().await.ok()??, "the second bucket"))
         }
     }
 

@@ -103,7 +103,8 @@ impl Pass<'_> {
             .check_all(&self.first, objects, &HashMap::new())
             .await?
         {
-            let (name, path) = (object.path.name(), object.path.clone());
+            let name = object.path.name();
+            let path = object.path.clone();
             let live = Vec::from_iter(name.shard().filter(|_| !is_index(&path)));
             let needed = Needed {
                 object,

@@ -45,7 +45,8 @@ impl Pass<'_> {
         object: &ObjectInfo,
         why: &mut String,
     ) -> Option<String> {
-        let (parts, store) = (&self.service.parts, &*target.store);
+        let parts = &self.service.parts;
+        let store = &*target.store;
         let mut has_worked = |source: &str, copied: Result<bool, Failure>| {
             if let Err(failure) = &copied
                 && failure.code != Code::Corrupt
@@ -96,9 +97,11 @@ impl Pass<'_> {
 
     /// The backup locations of the request, the settings, the schedules and the last backups.
     pub(super) async fn location_names(&self) -> BTreeSet<String> {
-        let (service, mut names) = (self.service, BTreeSet::new());
+        let service = self.service;
+        let mut names = BTreeSet::new();
         names.extend(self.parts.iter().flat_map(|parts| parts.locations.clone()));
-        let (catalog, meta) = (&service.parts.catalog, service.parts.manifests.meta());
+        let catalog = &service.parts.catalog;
+        let meta = service.parts.manifests.meta();
         names.extend(used_locations(catalog, meta).await.unwrap_or_default());
         names.extend(self.request.locations.iter().cloned());
         // The own store has no copies.
@@ -107,7 +110,8 @@ impl Pass<'_> {
     }
 
     async fn open_locations(&self) -> Vec<Location> {
-        let (service, mut locations) = (self.service, Vec::new());
+        let service = self.service;
+        let mut locations = Vec::new();
         for name in self.location_names().await {
             match timeout(ARRIVAL_MAX, service.open_location(&name)).await {
                 Ok(Ok(location)) => locations.push(location),
@@ -127,7 +131,8 @@ impl Pass<'_> {
 impl RestoreService {
     /// Remembers a backup location as a source of repairs.
     pub(crate) async fn remember_location(&self, location: &str) -> Result<(), Failure> {
-        let (meta, key) = (self.parts.manifests.meta(), keys::BACKUP_LOCATIONS);
+        let meta = self.parts.manifests.meta();
+        let key = keys::BACKUP_LOCATIONS;
         loop {
             let stored = meta.get(key).await?;
             let mut known = decode(stored.as_ref());

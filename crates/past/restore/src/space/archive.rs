@@ -84,7 +84,8 @@ impl RestoreService {
         let may_filter = kept.listing.oldest_base().is_some();
         // A standby site that has to catch up would be seeded again because of a scratch collection.
         let purges_drops = pace == Pace::Prompt || snapshot.topology().is_none();
-        let (mut freed, mut outcome) = (0, Ok(()));
+        let mut freed = 0;
+        let mut outcome = Ok(());
         for channel in self.parts.channels.now() {
             let swept = passes.archives.entry(channel).or_default();
             let before = std::mem::replace(&mut swept.checkpoint, checkpoints.checkpoint(channel));
@@ -163,7 +164,8 @@ impl Sweep<'_> {
             .chain(self.kept.default)
             .min();
         let upto = horizon.map_or(self.upto, |ts| self.position(ts).min(self.upto));
-        let (mut ids, mut lifetimes) = (BTreeSet::new(), Vec::new());
+        let mut ids = BTreeSet::new();
+        let mut lifetimes = Vec::new();
         for (id, after) in self.needed_after.iter().filter(|(_, after)| **after < upto) {
             let end = all[id].dropped.map_or((upto, Timestamp::MAX), |ts| {
                 (

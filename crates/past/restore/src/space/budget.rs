@@ -67,13 +67,16 @@ impl RestoreService {
     /// that takes long. Never returns.
     pub fn keep_budget(&self, period: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let (store, clock) = (&*self.parts.store, &self.parts.clock);
-            let (space, _running) = (store.space(), Running(store));
+            let store = &*self.parts.store;
+            let clock = &self.parts.clock;
+            let space = store.space();
+            let _running = Running(store);
             space.set_trimmed(store.is_local() && space.reserve() > 0);
             for reason in [Reason::Limit, Reason::Disk] {
                 metrics::trims(reason.name(), 0);
             }
-            let (mut rounds, mut is_refusing) = (Rounds::default(), false);
+            let mut rounds = Rounds::default();
+            let mut is_refusing = false;
             loop {
                 let began = clock.monotonic();
                 match Box::pin(self.budget_round(&mut rounds, is_refusing)).await {
@@ -153,14 +156,12 @@ impl RestoreService {
             let began = survey.usage.history_from;
             survey = self.survey().await?;
             if survey.usage.history_from != began {
-                let (reason, begins) = (
-                    excess.0,
-                    survey
-                        .usage
-                        .history_from
-                        .unwrap_or(survey.usage.measured)
-                        .to_utc(),
-                );
+                let reason = excess.0;
+                let begins = survey
+                    .usage
+                    .history_from
+                    .unwrap_or(survey.usage.measured)
+                    .to_utc();
                 tracing::warn!(%begins, "the oldest history was given up, because {}; recovery.window_min prevents that", reason.explanation());
                 metrics::trims(reason.name(), 1);
                 rounds.trimmed = Some((self.parts.clock.monotonic(), reason));

@@ -36,13 +36,14 @@ impl RestoreService {
         self.note_trimmed(None, cut)?;
         // This writes nothing, and makes room for the steps that do.
         self.reclaim_fully(cut).await?;
-        let (mut cut, mut flushed) = match keep.is_zero() {
-            true => self.begin_history_anew(PATIENCE).await?,
+        let (mut cut, mut flushed) = if keep.is_zero() {
+            self.begin_history_anew(PATIENCE).await?
+        } else {
             // The archive is deleted only up to a flush mark.
-            false => (
+            (
                 cut,
                 self.flush_channels(Timestamp::ZERO, Duration::ZERO).await,
-            ),
+            )
         };
         self.reclaim_fully(cut).await?;
         if flushed.is_err() && keep.is_zero() {
@@ -116,7 +117,8 @@ impl RestoreService {
         database: &str,
         collection: &str,
     ) -> Result<Vec<CollectionId>, Failure> {
-        let (kept, snapshot) = (self.retention().await?, self.parts.catalog.snapshot());
+        let kept = self.retention().await?;
+        let snapshot = self.parts.catalog.snapshot();
         let mut ids = Vec::new();
         for (id, it) in &kept.collections {
             let (Some(dropped), Some((parent, name))) = (it.dropped, &it.name) else {
@@ -217,7 +219,8 @@ impl RestoreService {
         drop(trimmed);
         // Their hidden branches have to go.
         self.moments.wanted.notify_one();
-        let (coordinator, snapshot) = (self.coordinator()?, self.parts.catalog.snapshot());
+        let coordinator = self.coordinator()?;
+        let snapshot = self.parts.catalog.snapshot();
         for meta in snapshot
             .collections()
             .filter(|meta| only.is_none_or(|id| id == meta.id))
@@ -246,7 +249,8 @@ impl RestoreService {
         dead_before: Timestamp,
         patience: Duration,
     ) -> Result<(), Failure> {
-        let (streams, clock) = (&self.parts.streams, &self.parts.clock);
+        let streams = &self.parts.streams;
+        let clock = &self.parts.clock;
         let end = streams.point_of_channel(channel, Timestamp::ZERO).await?;
         self.hlc.observe(end.ts);
         let request = FlushChannelRequest {

@@ -82,9 +82,10 @@ impl RestoreService {
             changes: found,
             has_more,
             begin: begin.0,
-            starts: match request.wants_starts {
-                true => self.starts(&past, meta, position).await?,
-                false => Vec::new(),
+            starts: if request.wants_starts {
+                self.starts(&past, meta, position).await?
+            } else {
+                Vec::new()
             },
         })
     }
@@ -149,7 +150,8 @@ fn check_rows_are_logged(past: &Past, id: CollectionId, ts: Timestamp) -> Result
 }
 
 fn before_window(at: Timestamp, begin: Timestamp) -> Failure {
-    let (at, begin) = (at.to_utc(), begin.to_utc());
+    let at = at.to_utc();
+    let begin = begin.to_utc();
     Failure::new(
         Code::SnapshotTooOld,
         format!(

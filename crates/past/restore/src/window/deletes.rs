@@ -68,7 +68,8 @@ impl DeletedKeys {
                 change.ts.to_utc()
             )));
         }
-        let (count, is_during) = (deleted_keys(change), change.ts <= self.id.last);
+        let count = deleted_keys(change);
+        let is_during = change.ts <= self.id.last;
         let is_part = is_during && count > 0 && (count >= LARGE_KEYS) == self.id.is_large;
         for part in &change.parts {
             for key in part.keys(primary)?.iter().flat_map(PkList::iter) {
@@ -121,7 +122,8 @@ impl RestoreService {
         channel: ChannelId,
         id: DeleteId,
     ) -> Result<DeletedKeys, Failure> {
-        let (past, moment) = (self.past().await?, just_before(id.first));
+        let past = self.past().await?;
+        let moment = just_before(id.first);
         let changes = self.readable_changes_of(&past, meta.id, moment).await?;
         self.check_in_window(&past, meta, &changes, moment)?;
         for entry in past.listing.bases_of(meta.id, moment) {
@@ -179,7 +181,8 @@ impl RestoreService {
         meta: &CollectionMeta,
         keys: &mut DeletedKeys,
     ) -> Result<(), Failure> {
-        let (channel, primary) = (keys.channel, meta.schema.primary().id);
+        let channel = keys.channel;
+        let primary = meta.schema.primary().id;
         let end = self
             .parts
             .streams

@@ -70,7 +70,8 @@ impl RestoreService {
                 }
             }
         }
-        let (mut collections, mut pins) = (Vec::new(), Vec::new());
+        let mut collections = Vec::new();
+        let mut pins = Vec::new();
         // One by one: the archive is not kept between two drops.
         for Dropped { mut meta, ts } in dropped {
             meta.database = database.id;
@@ -103,8 +104,10 @@ impl RestoreService {
     /// # Errors
     /// There is no history, or a store is unreachable.
     pub(crate) async fn list_dropped(&self, only: Option<&str>) -> Result<BackupReport, Failure> {
-        let (past, mut report) = (self.past().await?, BackupReport::default());
-        let (mut databases, mut drops) = (BTreeMap::new(), Vec::new());
+        let past = self.past().await?;
+        let mut report = BackupReport::default();
+        let mut databases = BTreeMap::new();
+        let mut drops = Vec::new();
         let changed: Vec<(Subject, Timestamp)> = past.listing.changed().collect();
         for (subject, ts) in changed {
             if exists(&past, subject) || ts > past.now {
@@ -256,9 +259,10 @@ impl RestoreService {
                                 && only.is_some_and(|name| found.may_be_called(name))
                         }
                     };
-                    match is_wanted {
-                        true => return Err(found.failure),
-                        false => continue,
+                    if is_wanted {
+                        return Err(found.failure);
+                    } else {
+                        continue;
                     }
                 }
                 read => read?,

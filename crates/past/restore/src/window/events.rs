@@ -103,7 +103,9 @@ impl RestoreService {
         };
         let it = self.incarnation(&past, id).await?;
         let mut it = it.ok_or_else(|| not_dropped(database, collection))?;
-        let (to, mut events, mut report) = (it.until, Vec::new(), BackupReport::default());
+        let to = it.until;
+        let mut events = Vec::new();
+        let mut report = BackupReport::default();
         let is_needed = |of: Option<Subject>| of.is_none_or(|of| of == Subject::Collection(id));
         let holes = self.window.history.check_where(is_needed).await?;
         report
@@ -153,7 +155,8 @@ impl RestoreService {
             if let Kind::Gap(after) = kind
                 && after < to
             {
-                let (after, until) = (after.to_utc(), ts.to_utc());
+                let after = after.to_utc();
+                let until = ts.to_utc();
                 report.notes.push(format!("moments between {after} and {until} can't be restored: the second bucket missed when schemas changed"));
             }
         }
@@ -179,7 +182,8 @@ impl RestoreService {
             ..
         } = it;
         let from = self.first_moment(past, meta, changes)?;
-        let (present, mut events) = (past.snapshot.collection(meta.id), Vec::new());
+        let present = past.snapshot.collection(meta.id);
+        let mut events = Vec::new();
         for (i, (ts, before)) in changes.iter().enumerate().filter(|(_, c)| c.0 >= from) {
             let next = changes.get(i + 1);
             // What a change has led to is unknown if the next one is in a hole.

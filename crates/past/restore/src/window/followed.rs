@@ -124,7 +124,8 @@ impl RestoreService {
             return Err(Failure::new(Code::SnapshotTooOld, problem));
         }
         // If those rows were removed before the next base, only the first one tells of them.
-        let (own, purged) = (Kind::Base(Some(meta.id)), listing.purged(meta.id));
+        let own = Kind::Base(Some(meta.id));
+        let purged = listing.purged(meta.id);
         let first = earlier.iter().find(|it| it.kind == own && it.ts >= purged);
         if let Some(first) = first {
             self.window.history.base(*first).await?;

@@ -117,8 +117,10 @@ impl RestoreService {
         past: &Past,
         new: &Incarnation,
     ) -> Result<Timestamp, Failure> {
-        let (history, id) = (&self.window.history, new.meta.id);
-        let (ts, kind) = (new.published().unwrap_or_default(), Kind::Base(Some(id)));
+        let history = &self.window.history;
+        let id = new.meta.id;
+        let ts = new.published().unwrap_or_default();
+        let kind = Kind::Base(Some(id));
         if !past.listing.bases_of(id, ts).contains(&Entry { ts, kind }) {
             return Ok(ts);
         }

@@ -51,9 +51,10 @@ impl RestoreService {
         // After the snapshot, so that it has every change of that.
         let (listing, inventory) = self.window.history.list_expected().await?;
         let oldest = listing.oldest_base().ok_or_else(|| {
-            let problem = match self.parts.recovery.window.is_zero() {
-                true => format!("no recovery window is kept: {WINDOW} is zero"),
-                false => "the recovery window has not begun: history/ has no base".to_owned(),
+            let problem = if self.parts.recovery.window.is_zero() {
+                format!("no recovery window is kept: {WINDOW} is zero")
+            } else {
+                "the recovery window has not begun: history/ has no base".to_owned()
             };
             Failure::new(Code::SnapshotTooOld, problem)
         })?;
@@ -189,7 +190,8 @@ pub(super) fn earlier(ts: Timestamp, by: Duration) -> Timestamp {
 }
 
 pub(super) fn outside(at: Timestamp, window: &str, begin: Timestamp) -> Failure {
-    let (at, begin) = (at.to_utc(), begin.to_utc());
+    let at = at.to_utc();
+    let begin = begin.to_utc();
     Failure::new(
         Code::SnapshotTooOld,
         format!(

@@ -45,14 +45,16 @@ impl CatalogAt {
     /// # Errors
     /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` if the answer is in a hole of the history.
     pub(super) fn resolve(&self, past: &Past, name: &CollectionName) -> Result<Meant, Failure> {
-        let (database, name) = (&name.database, &name.collection);
+        let database = &name.database;
+        let name = &name.collection;
         if let Ok(today) = past.snapshot.resolve(database, name) {
             for id in past.inventory.lineage(today.id) {
                 if let Some(unreadable) = self.unreadable.get(&Subject::Collection(id)) {
                     return Err(unreadable.failure.clone());
                 }
                 if let Some(then) = self.known.collection(id) {
-                    let (then, name) = (Arc::clone(then), today.name.clone());
+                    let then = Arc::clone(then);
+                    let name = today.name.clone();
                     return Ok(Meant { then, name });
                 }
             }
@@ -151,7 +153,9 @@ impl RestoreService {
             return Err(outside(at, "the recovery window", past.begin));
         }
         if let Some((after, until)) = past.listing.gap_at(at) {
-            let (at, after, until) = (at.to_utc(), after.to_utc(), until.to_utc());
+            let at = at.to_utc();
+            let after = after.to_utc();
+            let until = until.to_utc();
             let problem = format!(
                 "{at} is in a gap of the history: the second bucket missed when schemas changed between {after} and {until}; choose a time before or after that"
             );
@@ -168,7 +172,8 @@ impl RestoreService {
         let mut read: Vec<_> = stream::iter(reads).buffered(READS).collect().await;
         // Two databases may have had the same key. The earliest change counts, so it is applied last.
         read.sort_by_key(|(_, ts, _)| Reverse(*ts));
-        let (mut earlier, mut unreadable) = (Vec::new(), BTreeMap::new());
+        let mut earlier = Vec::new();
+        let mut unreadable = BTreeMap::new();
         for (subject, ts, before) in read {
             match before {
                 Ok(before) => earlier.push(before),

@@ -29,7 +29,8 @@ impl RestoreService {
             )));
         }
         let (dropped, targets) = self.replays_since_drop(&past, present, partition).await?;
-        let (mut rows, mut pins) = (None, Vec::new());
+        let mut rows = None;
+        let mut pins = Vec::new();
         for mut target in targets.into_iter().rev() {
             Arc::make_mut(&mut target.meta).partitions = vec![dropped.clone()];
             target.first_rows = rows;
@@ -79,12 +80,15 @@ impl RestoreService {
         present: &CollectionMeta,
         partition: &str,
     ) -> Result<(PartitionMeta, Vec<Target>), Failure> {
-        let (mut targets, mut at, name) = (Vec::new(), past.now, &present.name);
+        let mut targets = Vec::new();
+        let mut at = past.now;
+        let name = &present.name;
         let mut next = self.incarnation(past, present.id).await?;
         while let Some(it) = next {
             let target = |base_until: Timestamp| {
                 self.check_in_window(past, &it.meta, &it.changes, base_until)?;
-                let (id, shards) = (it.meta.id, it.meta.shards.clone());
+                let id = it.meta.id;
+                let shards = it.meta.shards.clone();
                 let meta = Arc::new(CollectionMeta {
                     id,
                     shards,

@@ -157,7 +157,8 @@ impl RestoreService {
         for change in changes {
             bases.extend(self.base_for(change).await?);
         }
-        let (history, ts) = (&self.window.history, self.date(changes));
+        let history = &self.window.history;
+        let ts = self.date(changes);
         let bases = bases.iter();
         let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));
         let bases: Vec<_> = bases.collect();
@@ -262,7 +263,8 @@ impl RestoreService {
 
 /// Whether a change drops a partition or a field.
 fn loses_rows(old: &CollectionMeta, new: &CollectionMeta) -> bool {
-    let (mut partitions, mut fields) = (old.partitions.iter(), old.schema.fields.iter());
+    let mut partitions = old.partitions.iter();
+    let mut fields = old.schema.fields.iter();
     partitions.any(|partition| new.partition_by_id(partition.id).is_none())
         || fields.any(|field| new.schema.fields.iter().all(|kept| kept.id != field.id))
 }

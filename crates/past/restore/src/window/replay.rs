@@ -107,7 +107,8 @@ impl RestoreService {
         bases: &mut BTreeMap<Entry, Arc<Base>>,
         pins: &mut Vec<Pin>,
     ) -> Result<Vec<ShardReplay>, Failure> {
-        let (history, meta) = (&self.window.history, &target.meta);
+        let history = &self.window.history;
+        let meta = &target.meta;
         for entry in listing.bases_of(meta.id, target.base_until) {
             let base = match bases.get(&entry) {
                 Some(base) => Arc::clone(base),
@@ -213,7 +214,8 @@ impl RestoreService {
         memory: &mut Reservation,
         output: &mut Output<'_>,
     ) -> Result<bool, Failure> {
-        let (until, wanted) = (latest(shards), Vec::from_iter(shards.keys().copied()));
+        let until = latest(shards);
+        let wanted = Vec::from_iter(shards.keys().copied());
         // The rows of an import are not in its record, so they are limited by taking one at a time.
         let runs: Vec<Vec<WalEntry>> = batch
             .chunk_by(|a, b| !is_import(&a.payload) && !is_import(&b.payload))

@@ -60,9 +60,10 @@ impl RestoreService {
                 (Ok(()), _) if entry.ts <= allowed => break,
                 (Ok(()), _) => first = Some(entry.ts),
                 (Err(failure), Some(first)) if concerns_one(&failure) => {
-                    let lines = match failure.code == Code::Corrupt {
-                        true => &mut report.damage,
-                        false => &mut report.notes,
+                    let lines = if failure.code == Code::Corrupt {
+                        &mut report.damage
+                    } else {
+                        &mut report.notes
                     };
                     lines.push(format!(
                         "not all moments from {} to {} can be restored: {failure}",
@@ -85,7 +86,8 @@ impl RestoreService {
         entry: Entry,
         found: &mut Found,
     ) -> Result<(), Failure> {
-        let (history, store) = (&self.window.history, &self.parts.store);
+        let history = &self.window.history;
+        let store = &self.parts.store;
         let base = history.base(entry).await?;
         Box::pin(self.check_first_rows(&past.listing, &it.meta, entry, &base)).await?;
         let shards: Vec<_> = it.meta.shard_ids().zip(it.meta.shards.clone()).collect();

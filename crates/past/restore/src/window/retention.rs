@@ -205,9 +205,10 @@ impl RestoreService {
     pub(crate) async fn record_purge(&self, id: CollectionId) -> Result<Timestamp, Failure> {
         let history = &self.window.history;
         let _in_order = self.window.written.lock().await;
-        let base = match self.parts.catalog.snapshot().collection(id).is_some() {
-            true => Some(history.present_base(Some(id)).await?),
-            false => None,
+        let base = if self.parts.catalog.snapshot().collection(id).is_some() {
+            Some(history.present_base(Some(id)).await?)
+        } else {
+            None
         };
         let ts = self.hlc.next();
         if let Some(base) = base {
@@ -220,9 +221,12 @@ impl RestoreService {
 
     /// The earliest time for which a window needs history; `None` if it keeps nothing.
     pub(crate) fn horizon(&self, window: Duration) -> Option<Timestamp> {
-        (!window.is_zero()).then(|| match self.parts.clock.is_proven(window) {
-            true => self.start_of_window(window),
-            false => Timestamp::ZERO,
+        (!window.is_zero()).then(|| {
+            if self.parts.clock.is_proven(window) {
+                self.start_of_window(window)
+            } else {
+                Timestamp::ZERO
+            }
         })
     }
 

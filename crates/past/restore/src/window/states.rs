@@ -57,7 +57,8 @@ impl RestoreService {
     ) -> Result<(PinnedState, String), Failure> {
         let reading = Box::pin(async {
             let moment = self.moment(at).await?;
-            let (at, today) = (moment.at, &moment.today);
+            let at = moment.at;
+            let today = &moment.today;
             // The last minutes need no window.
             let may_be_live = self.parts.recovery.window.is_zero()
                 || at >= self.start_of_window(self.options.dead_rows_retention);
@@ -99,7 +100,8 @@ impl RestoreService {
     ) -> Result<PinnedState, Failure> {
         let reading = Box::pin(async {
             let moment = self.moment(at).await?;
-            let (at, may_be_live) = (moment.at, self.parts.recovery.window.is_zero());
+            let at = moment.at;
+            let may_be_live = self.parts.recovery.window.is_zero();
             let (catalog, mut left_out) = match &moment.recorded {
                 Ok((_, then)) => {
                     let unreadable = unreadable_in(then, database).map_err(|f| dated(f, at))?;
@@ -238,7 +240,8 @@ impl RestoreService {
         collections: Vec<Arc<CollectionMeta>>,
         at: Timestamp,
     ) -> Result<Gathered, Failure> {
-        let (mut rows, mut targets) = (Gathered::default(), Vec::new());
+        let mut rows = Gathered::default();
+        let mut targets = Vec::new();
         for meta in collections {
             let changes = self.readable_changes_of(past, meta.id, at).await?;
             if let Err(failure) = self.check_in_window(past, &meta, &changes, at) {

@@ -35,11 +35,13 @@ impl Model {
         let now = self.get(key, self.revision());
         change
             .compare_latest(self.revision(), now)
-            .unwrap_or_else(|| match change.revision < self.compacted {
-                true => ChangeStatus::Compacted,
-                false => self
-                    .get(key, change.revision)
-                    .map_or(ChangeStatus::Missing, |put| change.compare(put)),
+            .unwrap_or_else(|| {
+                if change.revision < self.compacted {
+                    ChangeStatus::Compacted
+                } else {
+                    self.get(key, change.revision)
+                        .map_or(ChangeStatus::Missing, |put| change.compare(put))
+                }
             })
     }
 }

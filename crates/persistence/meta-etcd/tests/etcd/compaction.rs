@@ -30,7 +30,8 @@ pub(crate) async fn old_history_is_compacted_and_young_history_stays(cluster: Et
     let second = put(&*store, "a", "2").await.unwrap();
     let now = Arc::new(AtomicU64::new(HOUR_MS));
     let task = tokio::spawn({
-        let (store, now) = (Arc::clone(&store), Arc::clone(&now));
+        let store = Arc::clone(&store);
+        let now = Arc::clone(&now);
         async move { store.run_compaction(|| now.load(Ordering::SeqCst)).await }
     });
     let client = cluster.client().await;

@@ -25,10 +25,8 @@ impl Etcd {
     }
 
     pub(crate) async fn mock() -> Self {
-        let (mock, listener) = (
-            MockEtcd::new(),
-            TcpListener::bind("127.0.0.1:0").await.unwrap(),
-        );
+        let mock = MockEtcd::new();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(mock.clone().serve(listener));
         Self::Mock(mock, endpoint)

@@ -18,8 +18,10 @@ use tokio::time::Instant;
 use crate::either::Etcd;
 
 pub(crate) async fn random_requests_get_the_answers_of_etcd() {
-    let (real, mock) = (Etcd::real().await, Etcd::mock().await);
-    let (mut real, mut mock) = (real.client().await, mock.client().await);
+    let real = Etcd::real().await;
+    let mock = Etcd::mock().await;
+    let mut real = real.client().await;
+    let mut mock = mock.client().await;
     let text = |error| match error {
         Error::GRpcStatus(status) => format!("{:?} {}", status.code(), status.message()),
         other => panic!("{other}"),
@@ -112,7 +114,8 @@ pub(crate) async fn a_write_whose_reply_is_lost_reaches_a_late_watch() {
     };
     let store = EtcdStore::connect(etcd.options("a")).await.unwrap();
     let first = put(&store, "k", "1").await.unwrap();
-    let (delay, began) = (Duration::from_millis(20), Instant::now());
+    let delay = Duration::from_millis(20);
+    let began = Instant::now();
     mock.set_faults(Faults {
         delay,
         watch_delay: delay,

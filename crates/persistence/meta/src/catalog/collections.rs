@@ -246,9 +246,10 @@ impl Catalog {
                 let why = format!(
                     "duplicated new collection name {to_name} in database {to_database} with other collection name or alias"
                 );
-                return Err(match entry.is_alias {
-                    true => alias_name_conflict(to_database, to_name).within(why),
-                    false => Failure::invalid(why),
+                return Err(if entry.is_alias {
+                    alias_name_conflict(to_database, to_name).within(why)
+                } else {
+                    Failure::invalid(why)
                 });
             }
             let mut meta = found.meta;

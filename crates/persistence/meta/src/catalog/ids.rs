@@ -133,9 +133,10 @@ pub fn band_above_keys(id: CollectionId, next_id: Option<i64>) -> i64 {
 /// The first id from `next` on at which a block of this size lies in a stripe of the site.
 fn in_stripe(next: i64, size: i64, site: SiteId) -> i64 {
     let stripe = band_start(next) + i64::from(site.0) * STRIPE_IDS;
-    match next.saturating_add(size) > stripe.saturating_add(STRIPE_IDS) {
-        true => stripe.saturating_add(BAND_IDS),
-        false => next.max(stripe),
+    if next.saturating_add(size) > stripe.saturating_add(STRIPE_IDS) {
+        stripe.saturating_add(BAND_IDS)
+    } else {
+        next.max(stripe)
     }
 }
 
@@ -190,9 +191,10 @@ impl Catalog {
             }
             first = self.allocate_ids_from(given.end, count).await?;
         }
-        match first + i64::from(count) <= GENERATED_KEYS_END {
-            true => Ok(first),
-            false => Err(used_up()),
+        if first + i64::from(count) <= GENERATED_KEYS_END {
+            Ok(first)
+        } else {
+            Err(used_up())
         }
     }
 
@@ -288,7 +290,8 @@ impl Catalog {
         let mut blocks = self.ids.blocks.subscribe();
         loop {
             let snapshot = self.snapshot();
-            let (floor, revision) = (lowest_id(&snapshot), snapshot.revision());
+            let floor = lowest_id(&snapshot);
+            let revision = snapshot.revision();
             drop(snapshot);
             self.ids.blocks.send_modify(|own| discard_below(own, floor));
             // This can't fail: `self` holds the sender.

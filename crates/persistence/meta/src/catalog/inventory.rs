@@ -53,7 +53,8 @@ impl RecordedChange {
     /// Its key.
     #[must_use]
     pub fn key(&self) -> String {
-        let (prefix, ts) = (keys::HISTORY, self.ts.0);
+        let prefix = keys::HISTORY;
+        let ts = self.ts.0;
         match self.collection {
             Some(id) => format!("{prefix}{ts:020}.collection.{}", id.0),
             None => format!("{prefix}{ts:020}.database.{}", self.database.0),

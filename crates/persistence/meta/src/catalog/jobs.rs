@@ -428,7 +428,8 @@ impl Catalog {
     /// # Errors
     /// Any error of the store.
     pub async fn save_report(&self, job: &Job, report: &BackupJob) -> Result<u32, Failure> {
-        let (bytes, mut parts) = (codec::report_to_bytes(report.clone()), 0);
+        let bytes = codec::report_to_bytes(report.clone());
+        let mut parts = 0;
         for part in bytes.chunks(MAX_VALUE_BYTES / 2) {
             let key = keys::job_report_part(job.id, job.attempt, parts);
             let txn = Txn::new().put(&key, envelope::seal(&key, part));
@@ -491,11 +492,12 @@ impl Catalog {
 pub fn check_no_secret(place: &str) -> Result<(), Failure> {
     let after_scheme = place.split_once("://").map_or("", |(_, rest)| rest);
     let host = after_scheme.split('/').next().unwrap_or_default();
-    match host.contains([':', '@']) || after_scheme.contains('?') {
-        false => Ok(()),
-        true => Err(Failure::invalid(
+    if host.contains([':', '@']) || after_scheme.contains('?') {
+        Err(Failure::invalid(
             "a backup location has no keys, port or query in its URL: write s3://bucket/prefix, and put the rest into the server's settings",
-        )),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -197,7 +197,8 @@ impl Catalog {
         name: &str,
         properties: &[(String, String)],
     ) -> Result<Vec<(String, String)>, Failure> {
-        let (snapshot, mut restored) = (self.snapshot(), properties.to_vec());
+        let snapshot = self.snapshot();
+        let mut restored = properties.to_vec();
         let present = snapshot.database(name).ok();
         if let Some(keyring) = present.and_then(|it| snapshot.keyrings().of(it.id)) {
             set_root_keys(&mut restored, &keyring.root_keys());
@@ -206,7 +207,9 @@ impl Catalog {
         let Some(list) = Cipher::of(properties).root_keys else {
             return Ok(restored);
         };
-        let (manager, mut usable, mut problems) = (self.key_manager()?, Vec::new(), Vec::new());
+        let manager = self.key_manager()?;
+        let mut usable = Vec::new();
+        let mut problems = Vec::new();
         for root_key in parse_root_keys(list)? {
             let tried = manager.create(DEFAULT_DATABASE_ID, std::slice::from_ref(&root_key));
             match tried.await {
@@ -271,7 +274,8 @@ impl Catalog {
         before: &[(String, String)],
         database: &mut DatabaseMeta,
     ) -> Result<Option<Txn>, Failure> {
-        let (before, after) = (Cipher::of(before), Cipher::of(&database.properties));
+        let before = Cipher::of(before);
+        let after = Cipher::of(&database.properties);
         if before == after {
             return Ok(Some(Txn::new()));
         }
@@ -287,7 +291,8 @@ impl Catalog {
         let Some(root_keys) = wanted.filter(|_| after.is_enabled.is_some()) else {
             return Ok(Some(Txn::new()));
         };
-        let (manager, key) = (self.key_manager()?, keys::keyring(database.id));
+        let manager = self.key_manager()?;
+        let key = keys::keyring(database.id);
         let Some((mut keyring, version)) = self.read::<Keyring>(&key).await? else {
             let keyring = manager.create(database.id, &root_keys).await?;
             return self.store_keyring(&keyring, None).await.map(|_| None);

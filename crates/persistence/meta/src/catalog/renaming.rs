@@ -141,9 +141,10 @@ impl Catalog {
             // A collection may get a name that was one of its aliases.
             aliases.retain(|alias| !own.contains(alias));
             for name in std::iter::once(meta.name.clone()).chain(aliases) {
-                let holder = match had.contains_key(&name) {
-                    true => None,
-                    false => self.read_name(database, &name).await?,
+                let holder = if had.contains_key(&name) {
+                    None
+                } else {
+                    self.read_name(database, &name).await?
                 };
                 match holder.map(|(entry, _)| entry.collection) {
                     Some(id) if before.iter().any(|(old, _)| old.id == id) => return Ok(None),
@@ -291,9 +292,10 @@ fn with_names_of(entries: &Entries, meta: &CollectionMeta) -> CollectionMeta {
     let mut named = meta.clone();
     named.aliases.clear();
     for (name, entry) in entries.iter().filter(|(_, e)| e.collection == meta.id) {
-        match entry.is_alias {
-            true => named.aliases.push(name.clone()),
-            false => named.name.clone_from(name),
+        if entry.is_alias {
+            named.aliases.push(name.clone())
+        } else {
+            named.name.clone_from(name)
         }
     }
     named

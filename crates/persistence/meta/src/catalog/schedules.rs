@@ -31,7 +31,8 @@ impl Catalog {
         schedule.check()?;
         self.check_may_write_to(&schedule.template.backup.location)
             .await?;
-        let (name, key) = (schedule.name(), keys::schedule(schedule.name()));
+        let name = schedule.name();
+        let key = keys::schedule(schedule.name());
         for _ in 0..ATTEMPTS_MAX {
             if let Some((mut present, _)) = self.read::<Schedule>(&key).await? {
                 present.created_ms = schedule.created_ms;
@@ -112,8 +113,8 @@ impl Catalog {
         status: &ScheduleStatus,
         jobs: &[Job],
     ) -> Result<(), Failure> {
-        let (key, (schedule, noted)) =
-            (keys::schedule_status(read.schedule.name()), &read.versions);
+        let key = keys::schedule_status(read.schedule.name());
+        let (schedule, noted) = &read.versions;
         let txn = Txn::new()
             .expect_unchanged(&schedule.key, Some(schedule))
             .expect_unchanged(&key, noted.as_ref());

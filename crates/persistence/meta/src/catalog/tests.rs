@@ -106,7 +106,8 @@ async fn a_created_collection_is_found_before_the_call_returns() {
 async fn snapshots_tell_which_collections_changed_between_them() {
     let catalog = fresh().await;
     let create = async |name| catalog.create_collection(DB, &new(name), at(5)).await;
-    let (kept, dropped) = (create("kept").await.unwrap(), create("dropped").await);
+    let kept = create("kept").await.unwrap();
+    let dropped = create("dropped").await;
     let before = catalog.snapshot();
     let dropped = dropped.unwrap();
     let begun = catalog.begin_drop_collection(DB, "dropped", at(6)).await;

@@ -44,9 +44,10 @@ impl CatalogSnapshot {
     ) -> Timestamp {
         let both = self.topology().zip(meta.shards.first());
         let follows = both.is_some_and(|(topology, id)| topology.follows(topology.group_of(*id)));
-        let common = match follows {
-            true => reached.min(),
-            false => reached.max(),
+        let common = if follows {
+            reached.min()
+        } else {
+            reached.max()
         };
         common.unwrap_or_default()
     }

@@ -154,9 +154,10 @@ fn work_to_wire(work: Work) -> pb::Job {
             collection,
             is_forced,
         }) => pb::Job {
-            kind: match is_forced {
-                true => pb::JobKind::ForcedCompaction.into(),
-                false => pb::JobKind::Compaction.into(),
+            kind: if is_forced {
+                pb::JobKind::ForcedCompaction.into()
+            } else {
+                pb::JobKind::Compaction.into()
             },
             database,
             collection_name,

@@ -437,7 +437,8 @@ fn golden_bytes_of_a_struct_are_read_and_written() {
 #[test]
 fn a_decoded_collection_has_no_spare_capacity() {
     let meta = collection::from_wire(collection::to_wire(&full_collection())).unwrap();
-    let (fields, indexes) = (&meta.schema.fields, &meta.indexes);
+    let fields = &meta.schema.fields;
+    let indexes = &meta.indexes;
     assert_eq!(fields.capacity(), fields.len());
     assert_eq!(indexes.capacity(), indexes.len());
     assert_eq!(meta.partitions.capacity(), meta.partitions.len());

@@ -58,7 +58,8 @@ async fn only_a_store_that_nobody_has_used_starts_at_the_newest_level() {
 #[tokio::test]
 async fn the_level_is_raised_only_if_the_conditions_hold() {
     let store = old_store().await;
-    let (catalog, other) = (open(&store).await.unwrap(), open(&store).await.unwrap());
+    let catalog = open(&store).await.unwrap();
+    let other = open(&store).await.unwrap();
     let listed = store.range("member/").await.unwrap().revision;
     let nobody_joined = |since| Txn::new().expect("member/", Expect::NoPutAfter(since));
     let joined = put(&*store, "member/old", "").await.unwrap();
@@ -96,7 +97,8 @@ async fn an_unknown_level_is_refused_and_nothing_changes() {
 #[tokio::test]
 async fn the_level_of_a_file_is_read_without_changing_it() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, crashed) = (dir.path().join("meta"), dir.path().join("crashed"));
+    let path = dir.path().join("meta");
+    let crashed = dir.path().join("crashed");
     let store = RedbStore::open(&path).await.unwrap();
     store.txn(level_five()).await.map(drop).unwrap();
     std::fs::copy(&path, &crashed).unwrap();
@@ -122,7 +124,8 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
         mod_revision: 1,
     }];
     assert_eq!((run.level(&notes), run.level(&[])), (4, 1));
-    let (mut restarted, mut other_disk) = (run, run);
+    let mut restarted = run;
+    let mut other_disk = run;
     restarted.generation += 1;
     other_disk.storage = [2; 16];
     assert_eq!((restarted.level(&notes), other_disk.level(&notes)), (1, 1));

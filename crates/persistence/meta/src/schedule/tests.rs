@@ -120,7 +120,8 @@ fn the_newest_backup_of_each_period_stays() {
 
 #[test]
 fn only_backups_with_its_names_belong_to_a_schedule() {
-    let (schedule, time) = (hourly(), ms("2027-01-05T10:30"));
+    let schedule = hourly();
+    let time = ms("2027-01-05T10:30");
     assert_eq!(schedule.backup_at(time + 999).name, "h-20270105T103000Z");
     assert_eq!(schedule.time_of("h-20270105T103000Z"), Some(time));
     for other in [
@@ -201,14 +202,16 @@ async fn only_one_coordinator_starts_a_job_and_none_for_a_removed_schedule() {
     let read = async || catalog.schedules().await.unwrap().0.remove(0);
     let start = async |read, id| {
         let work = Work::Backup(BackupTask::Create(hourly().template), Default::default());
-        let (status, jobs) = (ScheduleStatus::default(), [Job::new(id, work, 1)]);
+        let status = ScheduleStatus::default();
+        let jobs = [Job::new(id, work, 1)];
         catalog
             .advance_schedule(&read, &status, &jobs)
             .await
             .unwrap();
         catalog.job(id).await.unwrap().is_some()
     };
-    let (first, second) = (read().await, read().await);
+    let first = read().await;
+    let second = read().await;
     assert!(start(first, 1).await && !start(second, 2).await);
     let third = read().await;
     catalog.remove_schedule("h").await.unwrap();

@@ -29,7 +29,8 @@ impl Txn {
         );
         let puts = puts.into_iter().map(|(key, value)| (key, Some(value)));
         let mut batches: Vec<Self> = Vec::new();
-        let (mut operations_left, mut bytes_left) = (0, 0);
+        let mut operations_left = 0;
+        let mut bytes_left = 0;
         for (key, value) in puts.chain(deletes.into_iter().map(|key| (key, None))) {
             let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
             let batch = match batches.pop_if(|_| operations_left > 0 && bytes <= bytes_left) {

@@ -51,7 +51,8 @@ impl MetaFault {
     /// The error of the call. For a late answer, that of a caller who gives up.
     #[must_use]
     pub fn error(self) -> MetaError {
-        let (what, problem) = ("the store of the test".to_owned(), "it is gone".to_owned());
+        let what = "the store of the test".to_owned();
+        let problem = "it is gone".to_owned();
         match self {
             Self::Unreachable | Self::UnreachableAfter(_) => {
                 MetaError::Unreachable { what, problem }

@@ -39,9 +39,10 @@ impl Topology {
     /// timestamp while it is. Its earlier bases may name manifests that were left behind.
     #[must_use]
     pub fn lost_until(&self, id: CollectionId) -> Timestamp {
-        match self.is_lost(id) {
-            true => Timestamp::MAX,
-            false => self.lost.get(&id).copied().unwrap_or_default(),
+        if self.is_lost(id) {
+            Timestamp::MAX
+        } else {
+            self.lost.get(&id).copied().unwrap_or_default()
         }
     }
 

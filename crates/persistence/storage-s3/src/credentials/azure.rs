@@ -65,9 +65,10 @@ fn connection_string(text: &str, account: &str) -> Result<Credentials, String> {
         };
         found.0.insert(name, value.trim().to_owned());
     }
-    match found.is_empty() {
-        true => Err("is no connection string with an AccountKey or a SharedAccessSignature".into()),
-        false => Ok(found),
+    if found.is_empty() {
+        Err("is no connection string with an AccountKey or a SharedAccessSignature".into())
+    } else {
+        Ok(found)
     }
 }
 
@@ -79,9 +80,10 @@ impl Credentials {
         });
         // The library prefers an identity to a token, and Kubernetes gives one to the whole pod.
         let has_key = builder.get_config_value(&AzureConfigKey::AccessKey);
-        match has_key.is_none() && self.0.contains_key(SAS_TOKEN) {
-            true => builder.with_credential_type("sas_token"),
-            false => builder,
+        if has_key.is_none() && self.0.contains_key(SAS_TOKEN) {
+            builder.with_credential_type("sas_token")
+        } else {
+            builder
         }
     }
 }

@@ -69,7 +69,8 @@ pub(super) async fn read(requests: &Requests, folders: &[String]) -> Found {
 
 /// The settings of the bucket, as JSON.
 pub(super) async fn describe(requests: &Requests) -> Result<String, String> {
-    let (service, bucket) = (requests.options.service_url(), &requests.options.bucket);
+    let service = requests.options.service_url();
+    let bucket = &requests.options.bucket;
     let url =
         format!("{service}/storage/v1/b/{bucket}?fields=lifecycle,versioning,softDeletePolicy");
     let answer = requests.send(Request::new(&Method::GET, &url)).await;

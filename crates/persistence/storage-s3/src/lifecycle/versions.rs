@@ -30,7 +30,8 @@ pub(super) struct Expiration {
 /// The bucket does not say.
 pub async fn read(options: &Options, credentials: &Credentials, sample: &str) -> Found {
     let reading = async {
-        let (requests, folder) = (Requests::new(options, credentials)?, options.key(""));
+        let requests = Requests::new(options, credentials)?;
+        let folder = options.key("");
         match options.provider {
             Provider::S3 => read_s3(&requests, &folder).await,
             Provider::Gcs => {

@@ -16,7 +16,8 @@ impl Listing {
     /// The positions after `after` and up to `last` that no file has, filtered or not, in order.
     #[must_use]
     pub fn missing(&self, after: Lsn, last: Lsn) -> Vec<RangeInclusive<Lsn>> {
-        let (mut missing, mut next) = (Vec::new(), after.next());
+        let mut missing = Vec::new();
+        let mut next = after.next();
         let mut all = self.clone();
         all.add(self.filtered.clone());
         for run in all.runs() {

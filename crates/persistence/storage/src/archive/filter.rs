@@ -101,7 +101,9 @@ impl Archive {
         if upto <= cursor.lsn {
             return Ok(0);
         }
-        let (mut reached, mut freed, mut unneeded) = (*cursor, 0, Vec::new());
+        let mut reached = *cursor;
+        let mut freed = 0;
+        let mut unneeded = Vec::new();
         for file in self.files_between(cursor.lsn, upto).await? {
             // Files may overlap.
             let before = if file.first > reached.lsn {

@@ -70,7 +70,9 @@ impl Name {
                 last: position(last)?,
             },
             [start, first, last] | [start, first, last, "filtered"] => {
-                let (start, first, last) = (position(start)?, position(first)?, position(last)?);
+                let start = position(start)?;
+                let first = position(first)?;
+                let last = position(last)?;
                 let is_valid = [Lsn(1), start, first, last].is_sorted();
                 is_valid.then_some(match rest.len() {
                     3 => Kind::Records { start, first, last },
@@ -148,7 +150,9 @@ impl fmt::Display for Name {
 
 impl fmt::Display for Folder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (top, timeline, start) = (top(self.channel), self.timeline, self.start.0);
+        let top = top(self.channel);
+        let timeline = self.timeline;
+        let start = self.start.0;
         write!(f, "{top}/{timeline:010}.{start:020}")
     }
 }
@@ -159,7 +163,9 @@ mod tests {
 
     #[test]
     fn names_read_as_documented() {
-        let (start, first, last) = (Lsn(4), Lsn(5), Lsn(17));
+        let start = Lsn(4);
+        let first = Lsn(5);
+        let last = Lsn(17);
         for (kind, file) in [
             (
                 Kind::Records { start, first, last },

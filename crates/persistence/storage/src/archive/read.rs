@@ -77,7 +77,9 @@ impl Archive {
             return Ok(Vec::new());
         }
         let files = listing.files_from(next);
-        let (mut count, mut bytes, mut reached) = (0, 0, next);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut reached = next;
         for file in files.iter().take(READS) {
             bytes += file.size;
             if file.first > reached || (count > 0 && bytes > BATCH_BYTES) {

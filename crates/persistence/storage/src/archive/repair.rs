@@ -70,7 +70,8 @@ impl Archive {
         file: ArchivedFile,
         records: Vec<ArchivedRecord>,
     ) -> Result<(), StorageError> {
-        let (name, positions) = (file.0.name, records.iter().map(|record| record.lsn.0));
+        let name = file.0.name;
+        let positions = records.iter().map(|record| record.lsn.0);
         let is_whole = positions.eq(file.0.first.0..=file.0.last.0);
         let (Kind::Records { start, last, .. } | Kind::Filtered { start, last, .. }, true) =
             (name.kind, is_whole)

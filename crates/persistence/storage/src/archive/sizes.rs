@@ -22,12 +22,11 @@ impl Archive {
     /// The object store is unreachable.
     pub async fn sizes(&self, known: &mut FolderSizes) -> Result<Vec<(Lsn, u64)>, StorageError> {
         let folders = self.overview().await?.folders;
-        let (mut parts, mut middle) = (Vec::new(), HashMap::new());
+        let mut parts = Vec::new();
+        let mut middle = HashMap::new();
         for (i, folder) in folders.iter().enumerate() {
-            let (key, is_closed) = (
-                (folder.timeline, folder.start),
-                i > 0 && i + OPEN_FOLDERS < folders.len(),
-            );
+            let key = (folder.timeline, folder.start);
+            let is_closed = i > 0 && i + OPEN_FOLDERS < folders.len();
             if let Some(whole) = known.0.get(&key).filter(|_| is_closed) {
                 middle.insert(key, *whole);
                 continue;

@@ -50,7 +50,8 @@ fn mark(lsn: u64) -> FlushMark {
 
 /// The records from `from` on, and the error that ends them.
 async fn read(archive: &Archive, from: u64) -> (Vec<ArchivedRecord>, Option<String>) {
-    let (mut batches, mut all) = (archive.read(Lsn(from)), Vec::new());
+    let mut batches = archive.read(Lsn(from));
+    let mut all = Vec::new();
     while let Some(batch) = batches.next().await {
         match batch {
             Ok(batch) => all.extend(batch),
@@ -137,7 +138,9 @@ async fn a_damaged_or_misplaced_file_is_named() {
     let archive = archive(&dir, 0);
     put(&archive, [1..=2, 3..=4, 5..=6]).await;
     let file = |first, last| {
-        let (start, first, last) = (Lsn(1), Lsn(first), Lsn(last));
+        let start = Lsn(1);
+        let first = Lsn(first);
+        let last = Lsn(last);
         archive
             .name(Kind::Records { start, first, last })
             .to_string()
@@ -239,7 +242,8 @@ async fn readers_owners_and_the_clean_up_never_list_the_middle_of_a_long_archive
     first.put_mark(&mark(30)).await.unwrap();
     assert_eq!(read(&first, 1).await, (records(0, 1..=32), None));
     // Whoever lists this folder sees a file that does not exist, and an end beyond the real one.
-    let (start, last) = (Lsn(16), Lsn(99));
+    let start = Lsn(16);
+    let last = Lsn(99);
     let trap = first.name(Kind::Records {
         start,
         first: start,
@@ -266,7 +270,8 @@ async fn readers_owners_and_the_clean_up_never_list_the_middle_of_a_long_archive
 #[tokio::test]
 async fn a_folder_that_a_replaced_owner_or_a_crash_has_begun_hides_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (with_small_folders(&dir), with_small_folders(&dir));
+    let old = with_small_folders(&dir);
+    let new = with_small_folders(&dir);
     put(&old, [1..=1]).await;
     put(&new, [2..=6, 7..=9]).await;
     put(&old, [2..=2, 3..=3, 4..=4]).await;

@@ -273,9 +273,10 @@ impl Index {
     /// Removes the block that is least worth keeping. `None` if all are pinned.
     fn evict(&mut self) -> Option<Arc<CachedBlock>> {
         let all = self.probation.len() + self.protected.len();
-        let victim = match self.probation.len() * PROBATION_SHARE > all {
-            true => self.pop_probation().or_else(|| self.pop_protected()),
-            false => self.pop_protected().or_else(|| self.pop_probation()),
+        let victim = if self.probation.len() * PROBATION_SHARE > all {
+            self.pop_probation().or_else(|| self.pop_protected())
+        } else {
+            self.pop_protected().or_else(|| self.pop_probation())
         };
         // Blocks may have been promoted after the protected ones were looked at.
         let victim = victim.or_else(|| self.pop_protected())?;

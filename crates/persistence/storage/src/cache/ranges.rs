@@ -207,11 +207,13 @@ impl Fetcher {
         misses: &mut HashMap<Key, u32>,
     ) -> (Pins, Vec<Shared<Request>>) {
         // No span may be dropped under the lock.
-        let (mut cached, mut requests) = (Vec::new(), Vec::new());
+        let mut cached = Vec::new();
+        let mut requests = Vec::new();
         let mut spans: Vec<Span> = Vec::new();
         let mut running = self.requests.lock();
         for (key, object) in blocks {
-            let (block, end) = (key.1, key.1.offset + key.1.len);
+            let block = key.1;
+            let end = key.1.offset + key.1.len;
             if let Some(pinned) = self.blocks.pin(&key) {
                 cached.push(pinned);
                 continue;
@@ -257,7 +259,8 @@ impl Span {
     }
 
     async fn fetch(self) -> Result<Pins, Failure> {
-        let (info, fetcher) = (&self.object.info, &self.object.fetcher);
+        let info = &self.object.info;
+        let fetcher = &self.object.fetcher;
         let weight = kib(self.range.len()).clamp(REQUEST_KIB_MIN, RUNNING_KIB);
         // The semaphore is never closed.
         let _running = fetcher.running.acquire_many(weight).await.ok();
@@ -283,7 +286,8 @@ impl Span {
 
     /// The plain bytes of the span, with one request.
     async fn get(&self) -> Result<Bytes, StorageError> {
-        let (info, Range { start, end }) = (&*self.object.info, self.range.clone());
+        let info = &*self.object.info;
+        let Range { start, end } = self.range.clone();
         let Some(key) = self.object.fetcher.store.read_key(info).await? else {
             return self.get_stored(start..end).await;
         };
@@ -293,13 +297,15 @@ impl Span {
             .get_stored(chunks.start as usize..chunks.end as usize)
             .await?;
         blocking("decrypt", &info.path, move || {
-            let (mut plain, offset) = (Vec::new(), start - start % CHUNK_BYTES);
+            let mut plain = Vec::new();
+            let offset = start - start % CHUNK_BYTES;
             decryptor
                 .decrypt(first, &stored, &mut plain)
                 .map_err(cipher::invalid)?;
-            match end - offset <= plain.len() {
-                true => Ok(Bytes::from(plain).slice(start - offset..end - offset)),
-                false => Err(cipher::invalid(Damaged::Size)),
+            if end - offset <= plain.len() {
+                Ok(Bytes::from(plain).slice(start - offset..end - offset))
+            } else {
+                Err(cipher::invalid(Damaged::Size))
             }
         })
         .await
@@ -327,8 +333,10 @@ impl Span {
 
     /// Verifies the blocks among the bytes of the span, and adds them to the cache.
     async fn store(&self, bytes: Bytes) -> Result<Pins, StorageError> {
-        let (info, fetcher) = (&self.object.info, &self.object.fetcher);
-        let (blocks, start) = (Arc::clone(&fetcher.blocks), self.range.start);
+        let info = &self.object.info;
+        let fetcher = &self.object.fetcher;
+        let blocks = Arc::clone(&fetcher.blocks);
+        let start = self.range.start;
         let keys: Vec<Key> = self.keys().collect();
         let stored = blocking("cache a block of", &info.path, move || {
             let part = |block: &Block| &bytes[block.offset - start..][..block.len];

@@ -147,7 +147,8 @@ fn runs(slots: &[u32], bytes: Range<usize>) -> impl Iterator<Item = (u64, Range<
     let slots = &slots[bytes.start / SLOT_BYTES..bytes.end.div_ceil(SLOT_BYTES)];
     let mut next = bytes.start;
     slots.chunk_by(|a, b| a + 1 == *b).map(move |run| {
-        let (start, skipped) = (next, next % SLOT_BYTES);
+        let start = next;
+        let skipped = next % SLOT_BYTES;
         next = bytes.end.min(start - skipped + run.len() * SLOT_BYTES);
         (offset_of(run[0]) + skipped as u64, start..next)
     })
@@ -163,7 +164,8 @@ fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
 
     let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-    let (offset, len) = (offset.cast_signed(), len.cast_signed());
+    let offset = offset.cast_signed();
+    let len = len.cast_signed();
     // SAFETY: the call takes numbers only, and the file is open and not mapped.
     match unsafe { libc::fallocate(file.as_raw_fd(), mode, offset, len) } {
         0 => Ok(()),

@@ -61,10 +61,8 @@ async fn an_object_is_fetched_once_and_found_by_the_next_process() {
     for _ in 0..3 {
         assert_eq!(store.map(&info).await.unwrap(), vec![1; 100]);
     }
-    let (a, b) = (
-        store.map(&info).await.unwrap(),
-        store.map(&info).await.unwrap(),
-    );
+    let a = store.map(&info).await.unwrap();
+    let b = store.map(&info).await.unwrap();
     assert_eq!(a.as_ptr(), b.as_ptr(), "all callers share one mapping");
     assert_eq!(bucket.get_count(), 1);
     drop(store);
@@ -157,11 +155,9 @@ async fn the_least_recently_used_copy_is_evicted() {
         bucket,
         store,
     } = &world;
-    let (a, b, c) = (
-        put(store, 1).await,
-        put(store, 2).await,
-        put(store, 3).await,
-    );
+    let a = put(store, 1).await;
+    let b = put(store, 2).await;
+    let c = put(store, 3).await;
     store.map(&a).await.unwrap();
     store.map(&b).await.unwrap();
     store.map(&a).await.unwrap();
@@ -177,12 +173,11 @@ async fn the_least_recently_used_copy_is_evicted() {
 async fn copies_in_use_stay_and_a_cache_full_of_them_refuses_more() {
     let world = world(250);
     let World { folder, store, .. } = &world;
-    let (a, b, c) = (
-        put(store, 1).await,
-        put(store, 2).await,
-        put(store, 3).await,
-    );
-    let (in_use, also) = (store.map(&a).await.unwrap(), store.map(&b).await.unwrap());
+    let a = put(store, 1).await;
+    let b = put(store, 2).await;
+    let c = put(store, 3).await;
+    let in_use = store.map(&a).await.unwrap();
+    let also = store.map(&b).await.unwrap();
     let full = store.map(&c).await.unwrap_err();
     assert!(
         matches!(
@@ -209,7 +204,8 @@ async fn a_failed_fetch_leaves_no_file_and_releases_its_bytes() {
         bucket,
         store,
     } = &world;
-    let (info, other) = (put(store, 1).await, put(store, 2).await);
+    let info = put(store, 1).await;
+    let other = put(store, 2).await;
     for fault in [
         Fault::Unavailable,
         Fault::Truncated(50),
@@ -258,7 +254,8 @@ async fn an_object_that_is_larger_than_the_cache_is_mapped_from_a_temporary_file
     let full = store.map(&info).await.unwrap_err().to_string();
     assert!(full.ends_with("raise store.cache_bytes_max"), "{full}");
 
-    let (uncached, before) = (store.uncached().unwrap(), copies(&folder));
+    let uncached = store.uncached().unwrap();
+    let before = copies(&folder);
     assert_eq!(uncached.map(&info).await.unwrap(), vec![1; 100]);
     assert_eq!(copies(&folder), before);
 

@@ -67,15 +67,14 @@ async fn objects_of_every_size_are_read_and_mapped() {
 
 #[tokio::test]
 async fn parts_and_blocks_need_not_end_with_chunks() {
-    let (dir, size) = (tempfile::tempdir().unwrap(), 3 * CHUNK_BYTES + 5);
+    let dir = tempfile::tempdir().unwrap();
+    let size = 3 * CHUNK_BYTES + 5;
     let [_, (store, _)] = stores(&dir);
     let object = put(&store, size).await.unwrap();
     let stored = store.read_part(&object.path, 0..object.size).await.unwrap();
     let decrypt = |stored: &[u8], step: usize| {
-        let (mut cipher, mut out) = (
-            StreamDecryptor::new(&object, &FixedKeys::data_key(1)).unwrap(),
-            Vec::new(),
-        );
+        let mut cipher = StreamDecryptor::new(&object, &FixedKeys::data_key(1)).unwrap();
+        let mut out = Vec::new();
         stored
             .chunks(step)
             .try_for_each(|part| cipher.update(part, &mut out))?;
@@ -95,15 +94,13 @@ async fn parts_and_blocks_need_not_end_with_chunks() {
         (CHUNK_BYTES, CHUNK_BYTES),
         (size - 9, 9),
     ] {
-        let (block, mut out, mut pinned) = (
-            Block {
-                offset,
-                len,
-                crc32c: None,
-            },
-            vec![0; len],
-            PinnedBlocks::default(),
-        );
+        let block = Block {
+            offset,
+            len,
+            crc32c: None,
+        };
+        let mut out = vec![0; len];
+        let mut pinned = PinnedBlocks::default();
         pinned.fetch(vec![(ranged.clone(), block)]).await.unwrap();
         assert!(ranged.read(block, 0, &mut out));
         assert_eq!(out, plain(size).slice(offset..offset + len));

@@ -176,7 +176,8 @@ fn a_manifest_without_complete_from_is_complete_only_from_what_it_covers() {
 #[test]
 fn a_manifest_with_deciles_of_times_keeps_its_bytes() {
     let golden = include_bytes!("golden/manifest-1-times.bin");
-    let (late, null) = (1_750_000_000_000_000, i64::MAX);
+    let late = 1_750_000_000_000_000;
+    let null = i64::MAX;
     let mut timed = manifest();
     plain(&mut timed.segments[0]).times = vec![TimeDeciles {
         field: FieldId(101),

@@ -190,7 +190,8 @@ impl Collector {
 
     /// All objects. Each is at least as old as listings have shown it, however far ahead it is dated.
     async fn list(&mut self, now: Now) -> Result<Vec<AgedObject>, LoadError> {
-        let (mut objects, mut young) = (Vec::new(), HashMap::new());
+        let mut objects = Vec::new();
+        let mut young = HashMap::new();
         for folder in FOLDERS {
             let mut listed = std::pin::pin!(self.manifests.store().list(folder));
             while let Some(object) = listed.try_next().await? {
@@ -276,7 +277,9 @@ impl Collector {
         evidence: &mut Evidence,
     ) -> Result<Lsn, LoadError> {
         let manifest = self.manifests.manifest(&newest).await?;
-        let (shard, version, covers) = (manifest.shard, manifest.version, manifest.covers_lsn);
+        let shard = manifest.shard;
+        let version = manifest.version;
+        let covers = manifest.covers_lsn;
         let mut reachable: Vec<ObjectPath> = vec![newest.path];
         let mut manifest = manifest;
         for kept in 0.. {

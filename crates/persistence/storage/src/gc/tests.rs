@@ -341,11 +341,9 @@ impl World {
 async fn a_replaced_segment_is_deleted_when_its_version_is_no_longer_retained() {
     let world = World::new();
     let mut collector = world.collector();
-    let (a, b, c) = (
-        world.upload(1).await,
-        world.upload(2).await,
-        world.upload(3).await,
-    );
+    let a = world.upload(1).await;
+    let b = world.upload(2).await;
+    let c = world.upload(3).await;
     world.commit(vec![a], 0).await;
     world.commit(vec![b], 0).await;
     let newest = world.commit(vec![c], 0).await;
@@ -541,7 +539,8 @@ async fn a_wall_clock_that_jumps_does_not_cut_the_wait_short() {
 #[tokio::test]
 async fn nothing_of_a_shard_with_a_damaged_manifest_is_collected() {
     let world = World::new();
-    let (a, b) = (world.upload(1).await, world.upload(2).await);
+    let a = world.upload(1).await;
+    let b = world.upload(2).await;
     let kept = world.commit(vec![a.clone()], 0).await;
     let newest = world.commit(vec![a, b], 0).await;
     let other = ShardId {

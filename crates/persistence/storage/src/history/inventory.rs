@@ -140,8 +140,8 @@ impl History {
         &self,
         is_wanted: impl Fn(Option<Subject>) -> bool + Send,
     ) -> Result<Vec<Hole>, LoadError> {
-        let (timeline, (listing, inventory)) =
-            (self.timeline().await?, self.list_expected().await?);
+        let timeline = self.timeline().await?;
+        let (listing, inventory) = self.list_expected().await?;
         let mut reads = Vec::new();
         for entry in listing.entries() {
             let subject = match entry.kind {

@@ -84,7 +84,8 @@ impl Entry {
             ["gap", after] => Kind::Gap(Timestamp(after.parse().ok()?)),
             _ => return None,
         };
-        let (timeline, ts) = (timeline.parse().ok()?, Timestamp(parts[0].parse().ok()?));
+        let timeline = timeline.parse().ok()?;
+        let ts = Timestamp(parts[0].parse().ok()?);
         let entry = Self { ts, kind };
         // Only one spelling is valid.
         (entry.name(timeline) == name).then_some((timeline, entry))
@@ -146,7 +147,8 @@ impl Listing {
     /// The bases up to `until` from which a collection can be replayed, the newest first.
     #[must_use]
     pub fn bases_of(&self, id: CollectionId, until: Timestamp) -> Vec<Entry> {
-        let (all, own) = (Kind::Base(None), Kind::Base(Some(id)));
+        let all = Kind::Base(None);
+        let own = Kind::Base(Some(id));
         let bases = self.of_kind(all).chain(self.of_kind(own));
         let mut bases: Vec<Entry> = bases.filter(|base| base.ts <= until).collect();
         bases.sort_unstable_by(|a, b| b.cmp(a));

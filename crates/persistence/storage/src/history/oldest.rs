@@ -40,7 +40,8 @@ impl History {
     /// # Errors
     /// A store is unreachable.
     pub async fn missing_base(&self) -> Result<Option<Entry>, LoadError> {
-        let (store, timeline) = (self.manifests.store(), self.timeline().await?);
+        let store = self.manifests.store();
+        let timeline = self.timeline().await?;
         for copy in store.list_named(COPIES).await? {
             let base = copy.split_once('/').unwrap_or_default().1;
             if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == timeline.number)

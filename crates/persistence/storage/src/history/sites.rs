@@ -79,7 +79,8 @@ impl Base {
         if shards.all(|shard| self.manifests.contains_key(shard)) {
             return Ok(None);
         }
-        let (prefix, mut own) = (keys::manifests(id), self.keys.clone());
+        let prefix = keys::manifests(id);
+        let mut own = self.keys.clone();
         own.retain(|(key, _)| key.starts_with(&prefix) || !key.starts_with(keys::MANIFESTS));
         let pointers = (earlier.keys.iter()).filter(|(key, _)| key.starts_with(&prefix));
         let pointers = pointers.filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
@@ -98,9 +99,12 @@ impl History {
         topology: &Topology,
         now: Timestamp,
     ) -> Result<Timestamp, LoadError> {
-        let trusted = |group: &Group| match topology.is_home(group) {
-            true => group.since,
-            false => now,
+        let trusted = |group: &Group| {
+            if topology.is_home(group) {
+                group.since
+            } else {
+                now
+            }
         };
         let first = topology.groups.iter().map(trusted).max();
         let known = self.change_complete(|known| known.or(first)).await?;
@@ -182,16 +186,19 @@ impl History {
     /// # Errors
     /// A store is unreachable.
     pub async fn write_all(&self, objects: &Objects) -> Result<(), LoadError> {
-        let (mut bases, mut others, mut inventory) = (Vec::new(), Vec::new(), Txn::new());
+        let mut bases = Vec::new();
+        let mut others = Vec::new();
+        let mut inventory = Txn::new();
         for (entry, all) in objects {
             let mut content = all.clone();
             for (key, value) in content.extract_if(.., |(key, _)| key.starts_with(keys::HISTORY)) {
                 inventory = inventory.put(key, value.unwrap_or_default());
             }
             let put = async move { self.write(*entry, &content).await };
-            match matches!(entry.kind, Kind::Base(_)) {
-                true => bases.push(put),
-                false => others.push(put),
+            if matches!(entry.kind, Kind::Base(_)) {
+                bases.push(put)
+            } else {
+                others.push(put)
             }
         }
         // The changes come last: after a break, only those that are missing are copied again.
@@ -252,9 +259,10 @@ impl History {
         self.write_all(&objects).await?;
         kept.extend(objects.keys());
         self.delete_except(&kept).await?;
-        match has_others {
-            true => self.note_missed(Some(since)).await,
-            false => self.change_complete(|_| Some(since)).await.map(drop),
+        if has_others {
+            self.note_missed(Some(since)).await
+        } else {
+            self.change_complete(|_| Some(since)).await.map(drop)
         }
     }
 
@@ -266,7 +274,8 @@ impl History {
             .into_iter()
             .fold(Txn::new(), |txn, item| txn.delete(item.key));
         self.commit(forgetting).await?;
-        let (timeline, store) = (self.timeline().await?, self.manifests.store());
+        let timeline = self.timeline().await?;
+        let store = self.manifests.store();
         let kept: BTreeSet<String> = kept
             .iter()
             .map(|entry| entry.name(timeline.number))
@@ -311,7 +320,8 @@ mod tests {
 
     fn bases(all: &[(u64, [&str; 2])]) -> Objects {
         let base = |(ts, keys): &(u64, [&str; 2])| {
-            let (ts, kind) = (Timestamp(*ts), Kind::Base(None));
+            let ts = Timestamp(*ts);
+            let kind = Kind::Base(None);
             let keys = keys.map(|key| (key.to_owned(), None));
             (Entry { ts, kind }, keys.to_vec())
         };

@@ -30,7 +30,8 @@ fn names_and_bytes_are_as_documented() {
         (Kind::Change(Subject::Database(DatabaseId(3))), "database.3"),
         (Kind::Gap(Timestamp(5)), "gap.00000000000000000005"),
     ] {
-        let (ts, expected) = (Timestamp(17), "history/0000000002/00000000000000000017");
+        let ts = Timestamp(17);
+        let expected = "history/0000000002/00000000000000000017";
         let name = Entry { ts, kind }.name(2);
         assert_eq!(name, format!("{expected}.{file}"));
         assert_eq!(Listing::new(2, vec![name]).newest(), ts);

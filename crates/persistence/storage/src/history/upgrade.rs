@@ -56,10 +56,8 @@ impl History {
                 .collection(id)
                 .map(|it| Definition::Collection(Box::new((**it).clone()))),
         };
-        let (mut changes, mut left) = (
-            Vec::new(),
-            Vec::from_iter(listing.changes(subject, Timestamp::ZERO)),
-        );
+        let mut changes = Vec::new();
+        let mut left = Vec::from_iter(listing.changes(subject, Timestamp::ZERO));
         while let Some(ts) = left.pop() {
             let collection = after.as_ref().and_then(Definition::collection);
             if collection.is_some_and(|it| it.redefined > ts) {

@@ -168,9 +168,12 @@ impl Manifest {
     /// Refuses a manifest that has other ancestors than these.
     pub(crate) fn check_ancestors(&self, allowed: &BTreeSet<CollectionId>) -> Result<(), String> {
         let mut others = self.paths();
-        others.try_for_each(|path| match allowed.contains(&path.name().collection()) {
-            true => Ok(()),
-            false => self.own(path),
+        others.try_for_each(|path| {
+            if allowed.contains(&path.name().collection()) {
+                Ok(())
+            } else {
+                self.own(path)
+            }
         })
     }
 

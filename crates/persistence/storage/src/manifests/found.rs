@@ -544,7 +544,9 @@ mod tests {
     async fn a_collection_that_is_being_dropped_needs_no_pointers() {
         let dir = tempfile::tempdir().unwrap();
         let (meta, manifests) = manifests(&dir).await;
-        let (store, new, ts) = (manifests.store(), new_collection("books"), Timestamp(1));
+        let store = manifests.store();
+        let new = new_collection("books");
+        let ts = Timestamp(1);
         let catalog = Catalog::open(Arc::clone(&meta), ts).await.unwrap();
         let created = catalog
             .create_collection("default", &new, ts)
@@ -580,7 +582,8 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let (meta, manifests) = manifests(&dir).await;
-            let (store, key) = (manifests.store(), keys::manifest(SHARD));
+            let store = manifests.store();
+            let key = keys::manifest(SHARD);
             commit(&manifests, 1).await;
             let old = meta.get(&key).await.unwrap().unwrap().value;
             commit(&manifests, 2).await;

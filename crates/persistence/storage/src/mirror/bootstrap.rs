@@ -153,7 +153,8 @@ impl Recovered {
 
     /// Whether a second bucket's note or a base says so. A failover may spare some shards of a collection.
     async fn had_manifest_since(&self, shard: ShardId, since: Timestamp) -> Result<bool, Failure> {
-        let (id, history) = (shard.collection, self.history());
+        let id = shard.collection;
+        let history = self.history();
         if self.store.exists(&paths::ancestor(shard, id)).await? {
             return Ok(true);
         }
@@ -224,7 +225,8 @@ async fn repeat_drops(catalog: &Catalog, found: &FoundManifests) -> Result<Vec<S
         let Some(collection) = snapshot.collection(*id) else {
             continue;
         };
-        let (database, name) = (database_of(&snapshot, collection), &collection.name);
+        let database = database_of(&snapshot, collection);
+        let name = &collection.name;
         for alias in &collection.aliases {
             catalog.drop_alias(database, alias).await?;
         }
@@ -343,7 +345,8 @@ pub async fn write(
     meta: &dyn MetaStore,
     keys: impl IntoIterator<Item = (String, Bytes)>,
 ) -> Result<(), MetaError> {
-    let (mut txn, mut bytes) = (Txn::new(), 0);
+    let mut txn = Txn::new();
+    let mut bytes = 0;
     for (key, value) in keys {
         let size = key.len() + value.len();
         if txn.puts.len() == MAX_TXN_OPERATIONS || bytes + size > MAX_TXN_BYTES {

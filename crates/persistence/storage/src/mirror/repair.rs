@@ -28,7 +28,8 @@ impl Mirror {
         timeline: u64,
         present: &Range,
     ) -> Result<Vec<(String, String)>, StorageError> {
-        let (mut names, mut damaged) = (self.names().await?, Vec::new());
+        let mut names = self.names().await?;
+        let mut damaged = Vec::new();
         names.retain(|name| name.timeline == timeline);
         for name in names {
             match self.load(&name).await {
@@ -88,7 +89,8 @@ impl Mirror {
         object: &str,
         is_second_bucket: bool,
     ) -> Result<bool, StorageError> {
-        let (name, revision) = (Name::parse(object), present.revision);
+        let name = Name::parse(object);
+        let revision = present.revision;
         if name.is_some_and(|name| name.revision > revision) {
             return Ok(false);
         }

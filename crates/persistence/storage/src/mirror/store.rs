@@ -285,7 +285,8 @@ impl Shared {
         let Some(sink) = self.sink.get().filter(|_| !self.outbox.lock().is_empty()) else {
             return Ok(());
         };
-        let (shared, store) = (Arc::clone(self), Arc::clone(&sink.mirror.store));
+        let shared = Arc::clone(self);
+        let store = Arc::clone(&sink.mirror.store);
         in_task(async move { store.unless_down(PATIENCE, shared.settle()).await }).await?
     }
 

@@ -350,16 +350,13 @@ impl Process {
         let database = format!("d{name}");
         let properties = vec![("value".to_owned(), value.to_string())];
         let exists = self.catalog.snapshot().database(&database).is_ok();
-        let defined = match exists {
-            true => {
-                let change = |_: &[(String, String)]| Ok(properties.clone());
-                self.catalog.alter_database(&database, change).await
-            }
-            false => {
-                self.catalog
-                    .create_database(&database, properties, NOW)
-                    .await
-            }
+        let defined = if exists {
+            let change = |_: &[(String, String)]| Ok(properties.clone());
+            self.catalog.alter_database(&database, change).await
+        } else {
+            self.catalog
+                .create_database(&database, properties, NOW)
+                .await
         };
         defined.map(drop)
     }

@@ -22,9 +22,10 @@ const ISOLATED: &str = ", isolated as ";
 pub(super) async fn owner(meta: &dyn MetaStore, cluster: String) -> Result<String, Failure> {
     let stored = meta.get(keys::ORIGIN).await?;
     let origin = Origin::decode(stored.as_ref().map(|it| &it.value))?;
-    Ok(match origin.is_isolated() {
-        true => format!("{cluster}{ISOLATED}{}", origin.isolated_id),
-        false => cluster,
+    Ok(if origin.is_isolated() {
+        format!("{cluster}{ISOLATED}{}", origin.isolated_id)
+    } else {
+        cluster
     })
 }
 

@@ -40,7 +40,8 @@ impl Session<'_> {
             history::carry_over(&self.second, earlier, self.timeline.number, |_| true).await?;
         }
         let newest = self.history.list().await?.newest();
-        let (timeline, revision) = (self.mirror_timeline, present.revision);
+        let timeline = self.mirror_timeline;
+        let revision = present.revision;
         let state = &mut *self.state.lock().await;
         let puts = state.jump(present, newest, self.parts.now());
         self.put_history(&puts).await?;
@@ -70,12 +71,14 @@ impl Session<'_> {
             };
             let closed = || Failure::new(Code::Unavailable, "the metadata store is closed");
             let batch = batch.ok_or_else(closed)?;
-            let (since, observed) = (received, self.observed(received));
+            let since = received;
+            let observed = self.observed(received);
             if batch.len() < BATCH_MAX {
                 received = Instant::now();
             }
             let state = &mut *self.state.lock().await;
-            let (mut puts, mut revision) = (Puts::default(), 0);
+            let mut puts = Puts::default();
+            let mut revision = 0;
             for changes in batch {
                 let changes = changes?;
                 state.apply(&changes, observed, &mut puts);
@@ -86,7 +89,8 @@ impl Session<'_> {
             }
             progress.waiting(Lane::Definitions, Some(since));
             objects = (objects + 1) % CHANGES_MAX;
-            let (timeline, mut pause) = (self.mirror_timeline, BACKOFF);
+            let timeline = self.mirror_timeline;
+            let mut pause = BACKOFF;
             loop {
                 let putting = async {
                     self.put_history(&puts).await?;

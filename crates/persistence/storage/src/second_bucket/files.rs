@@ -105,11 +105,15 @@ impl Files {
 
     /// Copies files and deletes garbage, until the store has lost its marker or its definitions.
     pub(super) async fn run(&mut self, session: &Session<'_>) -> Result<Infallible, Failure> {
-        let (progress, period) = (&session.parts.progress, session.parts.retention / 4);
-        let (mut base_due, mut garbage_due) = (Instant::now(), Instant::now());
-        let (mut seen, mut pause) = (None::<u64>, BACKOFF);
+        let progress = &session.parts.progress;
+        let period = session.parts.retention / 4;
+        let mut base_due = Instant::now();
+        let mut garbage_due = Instant::now();
+        let mut seen = None::<u64>;
+        let mut pause = BACKOFF;
         let mut known_gaps = 0;
-        let (mut first_rows_due, mut first_rows_pause) = (Instant::now(), LOOK_EVERY);
+        let mut first_rows_due = Instant::now();
+        let mut first_rows_pause = LOOK_EVERY;
         let mut known_arrivals = Vec::new();
         loop {
             // Files that never come must not delay those of other collections.
@@ -141,7 +145,8 @@ impl Files {
                 sleep(LOOK_EVERY).await;
                 continue;
             }
-            let (version, shards) = (state.version, state.shards());
+            let version = state.version;
+            let shards = state.shards();
             let base = (began >= base_due).then(|| state.date_base(session.parts.now()));
             self.owed.add(state.owed.drain(..));
             drop(state);
@@ -194,7 +199,8 @@ impl Files {
         shards: Shards,
         base: Option<Timestamp>,
     ) -> Result<(), Failure> {
-        let (mut failure, mut lacking) = (None, BTreeMap::new());
+        let mut failure = None;
+        let mut lacking = BTreeMap::new();
         for pointer in shards.keys.iter().filter_map(state::pointer) {
             match pointer {
                 Ok((shard, manifest)) if !self.has(shard, &manifest) => {
@@ -207,7 +213,8 @@ impl Files {
         self.report_absent(session).await;
         let copies = lacking.iter().map(|(shard, manifest)| {
             let previous = self.newest.get(shard).map(|(_, path)| path.clone());
-            let (shard, manifest) = (*shard, manifest.clone());
+            let shard = *shard;
+            let manifest = manifest.clone();
             async move {
                 let copied = session.copy_manifest(&manifest, previous).await;
                 (shard, manifest.path, copied)
@@ -386,7 +393,8 @@ impl Session<'_> {
     }
 
     pub(super) async fn prove_drop(&self, id: CollectionId) -> Result<(), StorageError> {
-        let (proof, bytes) = (paths::dropped(id), codec::encode_dropped());
+        let proof = paths::dropped(id);
+        let bytes = codec::encode_dropped();
         self.second.put_named(proof.as_str(), bytes).await
     }
 }
@@ -398,7 +406,8 @@ impl Destination for Session<'_> {
 
     fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let (first, place) = (self.parts.manifests.store(), location(&object.path));
+            let first = self.parts.manifests.store();
+            let place = location(&object.path);
             let to = self.second.place(&place);
             Ok(first.copy_to(object, to, &FullSpeed).await?)
         })

@@ -18,7 +18,8 @@ impl Session<'_> {
         if awaited.is_empty() {
             return Ok(());
         }
-        let (listing, mut outcome) = (self.history.list().await?, Ok(()));
+        let listing = self.history.list().await?;
+        let mut outcome = Ok(());
         for (id, ts) in awaited {
             let entry = Entry {
                 ts,
@@ -52,9 +53,10 @@ impl Session<'_> {
         let first = History::new(Arc::clone(&self.parts.manifests));
         let kept = first.list().await?;
         let is_trimmed = kept.oldest_base().is_none_or(|it| it.ts > entry.ts);
-        let base = match is_trimmed {
-            true => None,
-            false => Some(first.base(entry).await?),
+        let base = if is_trimmed {
+            None
+        } else {
+            Some(first.base(entry).await?)
         };
         if listing.purged(id) <= entry.ts {
             let shards = base.as_ref().map_or(1, |it| it.manifests().len());
@@ -68,9 +70,10 @@ impl Session<'_> {
         {
             self.history.write_base(entry.ts, Some(id), &base).await?;
         }
-        match is_trimmed || kept.purged(id) > entry.ts {
-            true => Ok(()),
-            false => Err(failure),
+        if is_trimmed || kept.purged(id) > entry.ts {
+            Ok(())
+        } else {
+            Err(failure)
         }
     }
 
@@ -105,9 +108,10 @@ impl Session<'_> {
         let is_dropped = !self.is_defined(id).await?;
         let arrival = self.state.lock().await.arrival(id);
         // A collection that was opened after a failover has no more manifests to wait for.
-        let (after, mut needed) = match arrival.lost_until > created {
-            true => (arrival.lost_until, 0),
-            false => (created, shards),
+        let (after, mut needed) = if arrival.lost_until > created {
+            (arrival.lost_until, 0)
+        } else {
+            (created, shards)
         };
         let listing = self.history.list().await?;
         let mut beginning = (is_dropped && listing.newest() > created).then_some(listing.newest());

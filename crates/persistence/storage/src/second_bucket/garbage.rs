@@ -28,10 +28,12 @@ const REQUESTS: usize = 16;
 impl Session<'_> {
     /// One pass. It also finds manifests that have lost objects, which are then copied again.
     pub(super) async fn delete_garbage(&self, files: &mut Files) -> Result<(), Failure> {
-        let (clock, retention) = (&self.parts.clock, self.parts.retention);
-        let horizon = match clock.is_proven(retention) {
-            true => Timestamp::from_unix_ms(clock.unix_ms_ago(retention)),
-            false => Timestamp::ZERO,
+        let clock = &self.parts.clock;
+        let retention = self.parts.retention;
+        let horizon = if clock.is_proven(retention) {
+            Timestamp::from_unix_ms(clock.unix_ms_ago(retention))
+        } else {
+            Timestamp::ZERO
         };
         let listing = self.history.list().await?;
         let listing = self.history.prune(listing, Some(horizon), self.parts.now());
@@ -42,7 +44,8 @@ impl Session<'_> {
         let Some(oldest) = listing.oldest_base() else {
             return Ok(());
         };
-        let (began, oldest) = (oldest.ts, self.history.base(oldest).await?);
+        let began = oldest.ts;
+        let oldest = self.history.base(oldest).await?;
         self.delete_files(files, &listing, (began, &oldest)).await?;
         for (channel, records) in &self.lanes() {
             records.second.clean_up(oldest.checkpoint(*channel)).await?;
@@ -79,7 +82,8 @@ impl Session<'_> {
             .parts
             .clock
             .unix_ms_ago(GRACE.min(self.parts.retention));
-        let (mut garbage, mut left) = (Vec::new(), HashSet::new());
+        let mut garbage = Vec::new();
+        let mut left = HashSet::new();
         for ListedObject {
             path, modified_ms, ..
         } in &objects

@@ -73,7 +73,8 @@ struct Passed {
 
 impl Passed {
     fn new(positions: RangeInclusive<Lsn>) -> Self {
-        let ((next, last), now) = (positions.into_inner(), Instant::now());
+        let (next, last) = positions.into_inner();
+        let now = Instant::now();
         Self {
             next,
             last,
@@ -92,7 +93,8 @@ impl Records {
         earlier: Option<Timeline>,
         present: &[Versioned],
     ) -> Result<(ChannelId, Arc<Self>), Failure> {
-        let (store, timeline) = (session.parts.manifests.store(), session.timeline);
+        let store = session.parts.manifests.store();
+        let timeline = session.timeline;
         let first = Archive::new(Arc::clone(store), timeline, channel);
         if let Some(earlier) = earlier {
             let old = Archive::new(Arc::clone(&session.second), earlier, channel);
@@ -104,7 +106,8 @@ impl Records {
         }
         let second = Archive::new(Arc::clone(&session.second), timeline, channel);
         let listing = second.list().await?;
-        let (mut copied, mut missing) = (listing.last(), listing.last_missing());
+        let mut copied = listing.last();
+        let mut missing = listing.last_missing();
         if copied > Lsn(0) {
             Box::pin(session.check_not_diverged(channel, copied)).await?;
         }
@@ -128,9 +131,10 @@ impl Records {
         };
         let progress = &session.parts.progress;
         progress.behind(Lane::Records(channel));
-        match missing > listing.marked() {
-            true => lane.note_missing(session, missing),
-            false => progress.done(Lane::Gap(channel)),
+        if missing > listing.marked() {
+            lane.note_missing(session, missing);
+        } else {
+            progress.done(Lane::Gap(channel));
         }
         Ok((channel, Arc::new(lane)))
     }
@@ -177,7 +181,8 @@ impl Records {
 
     async fn ask_owner(&self, session: &Session<'_>) -> Infallible {
         let lane = Lane::Records(self.channel);
-        let (server, progress) = (&session.parts.server, &session.parts.progress);
+        let server = &session.parts.server;
+        let progress = &session.parts.progress;
         // Whatever the next answer adds was acknowledged after this.
         let mut answered = progress.since(lane).unwrap_or_else(Instant::now);
         loop {
@@ -196,7 +201,8 @@ impl Records {
     }
 
     async fn keep_up(&self, session: &Session<'_>) -> Infallible {
-        let (lane, progress) = (Lane::Records(self.channel), &session.parts.progress);
+        let lane = Lane::Records(self.channel);
+        let progress = &session.parts.progress;
         let mut pause = BACKOFF;
         loop {
             let (is_known, oldest) = {
@@ -340,9 +346,10 @@ impl Records {
     /// A damaged or missing file is passed once the manifests have its rows. Returns up to where.
     fn pass_damage(&self, failure: Failure) -> Result<(Lsn, Failure), Failure> {
         let positions = self.positions.lock();
-        match failure.code == Code::Corrupt && positions.flushed > positions.copied {
-            true => Ok((positions.flushed, failure)),
-            false => Err(failure),
+        if failure.code == Code::Corrupt && positions.flushed > positions.copied {
+            Ok((positions.flushed, failure))
+        } else {
+            Err(failure)
         }
     }
 

@@ -47,10 +47,12 @@ pub(super) fn forks(
     let Some((before, now)) = before.get(keys::TOPOLOGY).zip(value(keys::TOPOLOGY)) else {
         return Ok(forks);
     };
-    let (before, now) = (Topology::from_bytes(before)?, Topology::from_bytes(now)?);
+    let before = Topology::from_bytes(before)?;
+    let now = Topology::from_bytes(now)?;
     let origin = Origin::decode(value(keys::ORIGIN))?;
     for channel in channels {
-        let (was, is) = (before.group_of(*channel), now.group_of(*channel));
+        let was = before.group_of(*channel);
+        let is = now.group_of(*channel);
         if was.name != is.name || !was_seeded(now.me, was, is) {
             continue;
         }

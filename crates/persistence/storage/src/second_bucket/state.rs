@@ -228,12 +228,14 @@ impl State {
         after: Option<Timestamp>,
         puts: &mut Puts,
     ) {
-        let (count, mut created) = (puts.history.len(), Vec::new());
+        let count = puts.history.len();
+        let mut created = Vec::new();
         for Event { key, value } in events {
             let stored = self.definitions.get(key).and_then(|old| old.value.clone());
             self.set(key, revision, value.as_ref());
             if is_copied(key) {
-                let (key, value) = (key.clone(), value.clone());
+                let key = key.clone();
+                let value = value.clone();
                 puts.definitions.push(KeyChange {
                     key,
                     revision,
@@ -243,7 +245,8 @@ impl State {
             if stored == *value {
                 continue;
             }
-            let (old, new) = (decode(key, stored.as_ref()), decode(key, value.as_ref()));
+            let old = decode(key, stored.as_ref());
+            let new = decode(key, value.as_ref());
             let subject = match old.as_ref().or(new.as_ref()).filter(|_| old != new) {
                 Some(Definition::Database(database)) => Subject::Database(database.id),
                 Some(Definition::Collection(meta)) => Subject::Collection(meta.id),
@@ -309,7 +312,8 @@ impl State {
         } else if is_copied(key) || key.starts_with(LOG_NODES) {
             self.definitions.remove(key);
             self.definitions.extend(value.map(|value| {
-                let (key, value) = (key.to_owned(), Some(value.clone()));
+                let key = key.to_owned();
+                let value = Some(value.clone());
                 let change = KeyChange {
                     key: key.clone(),
                     revision,

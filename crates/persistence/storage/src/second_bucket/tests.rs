@@ -109,7 +109,8 @@ async fn wipe(bucket: &FaultyStore, folder: &str) {
 
 impl World {
     async fn new(cluster: &'static str, second: Arc<FaultyStore>) -> Self {
-        let (first, meta) = (bucket(), Arc::new(MemoryStore::new()));
+        let first = bucket();
+        let meta = Arc::new(MemoryStore::new());
         let store = Arc::new(Store::without_cache(first.clone()));
         let last = AtomicU64::new(0);
         let server = Arc::new(FakeServer {
@@ -190,7 +191,8 @@ impl World {
     }
 
     async fn create(&self, name: &str) -> ShardId {
-        let (new, now) = (new_collection(name), self.parts.now());
+        let new = new_collection(name);
+        let now = self.parts.now();
         let created = self.catalog.create_collection("default", &new, now).await;
         let created = created.unwrap();
         assert_eq!(created.shards, [CHANNEL]);
@@ -198,7 +200,8 @@ impl World {
     }
 
     async fn drop_collection(&self, name: &str, shard: ShardId) {
-        let (id, now) = (shard.collection, self.parts.now());
+        let id = shard.collection;
+        let now = self.parts.now();
         let dropping = self.catalog.begin_drop_collection("default", name, now);
         dropping.await.unwrap();
         self.parts.manifests.delete_all(id).await.unwrap();
@@ -226,7 +229,8 @@ impl World {
     /// Replaces the rows of a shard by a new segment that covers all records. Returns one of its files.
     async fn flush(&self, shard: ShardId) -> ObjectPath {
         let last = self.server.last.load(Ordering::SeqCst);
-        let (id, mut files) = (SegmentId(1_000 + last as i64), Vec::new());
+        let id = SegmentId(1_000 + last as i64);
+        let mut files = Vec::new();
         for role in [FileRole::Columns, FileRole::Keys] {
             let path = paths::segment_file(shard, id, Epoch(1), 0, role);
             let put = self.parts.manifests.store().put(&path, "rows".into());
@@ -266,7 +270,8 @@ impl World {
     /// What a bootstrap from the second bucket says about each collection.
     async fn bootstrap(&self) -> BTreeMap<String, Completeness> {
         let recovered = Mirror::new(self.second()).bootstrap().await;
-        let (recovered, logs) = (recovered.unwrap().unwrap(), BTreeMap::new());
+        let recovered = recovered.unwrap().unwrap();
+        let logs = BTreeMap::new();
         assert!(recovered.undefined.is_empty());
         let outcome = recovered.open_shards(&logs, true).await;
         outcome.unwrap().collections
@@ -298,7 +303,8 @@ async fn it_catches_up_after_an_outage_and_a_change_of_coordinator_and_then_rest
     assert_eq!(world.records(1).await, [1, 2]);
 
     sleep(RETENTION * 2).await;
-    let (before, gets) = (objects(&second, "").await, world.first.get_count());
+    let before = objects(&second, "").await;
+    let gets = world.first.get_count();
     sleep(RETENTION).await;
     assert_eq!(objects(&second, "").await, before);
     assert_eq!(world.first.get_count(), gets);
@@ -311,10 +317,12 @@ async fn it_catches_up_after_an_outage_and_a_change_of_coordinator_and_then_rest
 #[tokio::test(start_paused = true)]
 async fn only_its_own_retention_deletes() {
     let mut world = World::new("ours", bucket()).await;
-    let (books, doomed) = (world.create("books").await, world.create("doomed").await);
+    let books = world.create("books").await;
+    let doomed = world.create("doomed").await;
     world.restart().await;
     world.write(false).await;
-    let (replaced, dropped) = (world.flush(books).await, world.flush(doomed).await);
+    let replaced = world.flush(books).await;
+    let dropped = world.flush(doomed).await;
     sleep(A_WHILE).await;
     world.write(false).await;
     let live = world.flush(books).await;
@@ -422,7 +430,8 @@ async fn check_gap_is_filled(world: &World) {
 #[tokio::test(start_paused = true)]
 async fn a_collection_that_has_not_arrived_is_refused_and_holds_up_no_other() {
     let mut world = World::new("ours", bucket()).await;
-    let (books, torn) = (world.create("books").await, world.create("torn").await);
+    let books = world.create("books").await;
+    let torn = world.create("torn").await;
     world.write(false).await;
     world.flush(books).await;
     let file = world.flush(torn).await;
@@ -513,10 +522,8 @@ async fn restore() -> (World, ShardId, ObjectPath) {
     world.write(false).await;
     let file = world.flush(brief).await;
     // As in a restore, the definition appears after the pointer.
-    let (meta, key) = (
-        Arc::clone(&world.parts.meta),
-        keys::collection(brief.collection),
-    );
+    let meta = Arc::clone(&world.parts.meta);
+    let key = keys::collection(brief.collection);
     let definition = meta.get(&key).await.unwrap().unwrap().value;
     let hide = Txn::new().delete(key.clone());
     meta.txn(hide).await.map(drop).unwrap();
@@ -550,9 +557,10 @@ async fn the_first_state_of_a_restored_collection_outlasts_an_outage_and_a_resta
         sleep(Duration::from_secs(5)).await;
         assert!(!world.has(&file).await);
         world.first.set_unavailable(false);
-        match restarts {
-            true => world.restart().await,
-            false => sleep(A_WHILE).await,
+        if restarts {
+            world.restart().await;
+        } else {
+            sleep(A_WHILE).await;
         }
         assert!(world.has(&file).await, "{restarts}");
         assert!(world.has(&paths::dropped(brief.collection)).await);
@@ -579,7 +587,8 @@ async fn a_standby_awaits_no_first_rows_that_were_purged_or_trimmed() {
         world.restart().await;
         world.stop().await;
         let branch = world.create("branch").await;
-        let (id, ts) = (branch.collection, world.parts.now());
+        let id = branch.collection;
+        let ts = world.parts.now();
         world.write(false).await;
         world.flush(branch).await;
         let first = History::new(Arc::clone(&world.parts.manifests));
@@ -624,7 +633,8 @@ async fn the_past_at_a_standby_begins_later_while_first_rows_are_missing() {
         world.restart().await;
         // Between two looks of the lane.
         sleep(Duration::from_millis(100)).await;
-        let (ts, branch) = (world.parts.now(), world.create("branch").await);
+        let ts = world.parts.now();
+        let branch = world.create("branch").await;
         let id = branch.collection;
         world.write(false).await;
         let file = world.flush(branch).await;

@@ -35,17 +35,18 @@ impl Store {
         key: &DataKey,
         throttle: &dyn Throttle,
     ) -> Result<ObjectInfo, StorageError> {
-        let (own, to) = (location(&object.path), location(&path));
-        let (from, old) = (
-            from.unwrap_or(self.place(&own)),
-            self.read_key(object).await?,
-        );
+        let own = location(&object.path);
+        let to = location(&path);
+        let from = from.unwrap_or(self.place(&own));
+        let old = self.read_key(object).await?;
         let stored = transfer::read(from, object.into(), throttle).await?;
         let stored = transfer::verified(stored, from.location, object.into());
         let plain = cipher::decrypted(stored, object, old.as_ref())?;
 
-        let (encryptor, mut hasher) = (Encryptor::new(key), Box::new(blake3::Hasher::new()));
-        let (header, size) = (encryptor.header(), encrypted_size(object.plain_size()));
+        let encryptor = Encryptor::new(key);
+        let mut hasher = Box::new(blake3::Hasher::new());
+        let header = encryptor.header();
+        let size = encrypted_size(object.plain_size());
         let parts = cipher::through(plain, encryptor, &path).map_ok(|part| {
             hasher.update(&part);
             part
@@ -99,7 +100,8 @@ impl Store {
         path: &ObjectPath,
         plain: Bytes,
     ) -> Result<ObjectInfo, StorageError> {
-        let (key, folder) = (key.clone(), self.scratch_folder.clone());
+        let key = key.clone();
+        let folder = self.scratch_folder.clone();
         let encrypt = move || {
             if plain.is_unique() || plain.len() <= IN_MEMORY_BYTES_MAX {
                 let (header, stored) = key.encrypt_object(plain.into());

@@ -44,7 +44,8 @@ pub(super) async fn read(
         if found.is_dir() {
             return Err(ErrorKind::NotFound.into());
         }
-        let (size, mut bytes) = (found.len(), Vec::new());
+        let size = found.len();
+        let mut bytes = Vec::new();
         if expected.is_none_or(|expected| expected == size) {
             bytes.try_reserve_exact(usize::try_from(size).unwrap_or(usize::MAX))?;
             file.take(size).read_to_end(&mut bytes)?;
@@ -68,9 +69,12 @@ pub(super) async fn list(name: &str, folder: PathBuf) -> Result<Vec<String>, Sto
                 let Some(entry) = unless_gone(entry)? else {
                     break;
                 };
-                let kind = entry.file_type().and_then(|kind| match kind.is_symlink() {
-                    true => Ok(fs::metadata(entry.path())?.file_type()),
-                    false => Ok(kind),
+                let kind = entry.file_type().and_then(|kind| {
+                    if kind.is_symlink() {
+                        Ok(fs::metadata(entry.path())?.file_type())
+                    } else {
+                        Ok(kind)
+                    }
                 });
                 let (Some(kind), Ok(file)) = (unless_gone(kind)?, entry.file_name().into_string())
                 else {

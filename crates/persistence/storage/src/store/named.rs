@@ -17,7 +17,8 @@ impl Store {
         let put = self.objects.put(&place, PutPayload::from(bytes)).await;
         put.map_err(|e| StorageError::of_store("put", &name, e))?;
         if let Backing::Local { directories, .. } = &self.backing {
-            let (directories, file) = (directories.clone(), name.to_owned());
+            let directories = directories.clone();
+            let file = name.to_owned();
             blocking("sync", &name, move || directories.sync_above_name(&file)).await?;
         }
         Ok(())

@@ -51,7 +51,8 @@ impl Store {
         key: Option<&DataKey>,
     ) -> Result<MappedFile, StorageError> {
         // The log and the cache may need the same disk.
-        let (needed, free) = (2 * info.size, self.disk_space().await?.free);
+        let needed = 2 * info.size;
+        let free = self.disk_space().await?.free;
         if needed > free {
             let path = info.path.to_string();
             return Err(StorageError::NoLocalSpace { path, needed, free });
@@ -77,7 +78,8 @@ impl Store {
         }
         out.flush().await.map_err(copying)?;
         let file = out.into_inner().into_std().await;
-        let (object, key) = (info.clone(), key.cloned());
+        let object = info.clone();
+        let key = key.cloned();
         let map = move || Ok(cipher::map_copy(&file, &object, key.as_ref()));
         let mapped = blocking("copy", &info.path, map).await?.map_err(copying)?;
         metrics::count_fetched_bytes("file", info.size);

@@ -89,9 +89,10 @@ pub(super) struct Demands {
 
 impl Demands {
     pub(super) fn set(&mut self, collection: CollectionId, demand: Demand) {
-        let old = match demand == Demand::default() {
-            true => self.each.remove(&collection),
-            false => self.each.insert(collection, demand),
+        let old = if demand == Demand::default() {
+            self.each.remove(&collection)
+        } else {
+            self.each.insert(collection, demand)
         };
         for (tier, total) in self.total.0.iter_mut().enumerate() {
             *total = *total + demand.0[tier] - old.unwrap_or_default().0[tier];
@@ -144,7 +145,8 @@ impl Demands {
                 .max(memory / GRAPHS_DIVISOR),
             Tier::Fast => (memory / 2).saturating_sub(self.with_graphs()),
         };
-        let (own, total) = (own.0[tier as usize], self.total.0[tier as usize]);
+        let own = own.0[tier as usize];
+        let total = self.total.0[tier as usize];
         if total <= room || own <= room / self.each.len().max(1) as u64 {
             return own;
         }
@@ -178,7 +180,8 @@ mod tests {
 
     /// Builds what is chosen, and checks that this is final.
     fn settle(demands: &mut Demands, id: i64, files: &mut [File], megabytes: u64) -> Vec<Tier> {
-        let (own, memory) = (Demand::of(files, 0), megabytes * 1_000_000);
+        let own = Demand::of(files, 0);
+        let memory = megabytes * 1_000_000;
         demands.set(CollectionId(id), own);
         let tiers = demands.choose(files, own, memory);
         for (file, tier) in files.iter_mut().zip(&tiers) {
@@ -190,7 +193,8 @@ mod tests {
 
     #[test]
     fn files_move_down_one_by_one_and_come_back_at_twice_the_memory() {
-        let (mut demands, mut files) = (Demands::default(), [MILLION; 2]);
+        let mut demands = Demands::default();
+        let mut files = [MILLION; 2];
         for (megabytes, expected) in [
             (35_000, [Fast, Fast]),
             (18_000, [Fast, Fast]),
@@ -213,7 +217,8 @@ mod tests {
     #[test]
     fn a_large_collection_gives_way_to_a_small_one() {
         let mut demands = Demands::default();
-        let (mut large, mut small) = ([MILLION; 3], [MILLION]);
+        let mut large = [MILLION; 3];
+        let mut small = [MILLION];
         assert_eq!(settle(&mut demands, 1, &mut large, 3_000), [Compact; 3]);
         assert_eq!(settle(&mut demands, 2, &mut small, 3_000), [Compact]);
         assert_eq!(

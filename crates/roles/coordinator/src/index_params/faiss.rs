@@ -21,7 +21,8 @@ pub(super) fn closest(params: &ParamMap) -> Result<(&'static str, ParamMap), Fai
             "{FACTORY} is required for the index type FAISS, such as \"IVF256,Flat\""
         ))
     })?;
-    let (mut index_type, mut params) = ("FLAT", params.clone());
+    let mut index_type = "FLAT";
+    let mut params = params.clone();
     for component in factory.split(',').map(str::trim) {
         let component = component.strip_prefix('B').unwrap_or(component);
         // What follows an underscore says how lists are found, or how a graph stores vectors.

@@ -113,9 +113,10 @@ pub(super) fn resolve(
     };
     let kind = match vector {
         VectorType::Binary if index_type == AUTOINDEX && metric == Metric::MhJaccard => {
-            IndexKind::MinHashLsh(match of_minhash {
-                true => bands_of_function(field),
-                false => minhash_params(field, params, ONE_BAND)?,
+            IndexKind::MinHashLsh(if of_minhash {
+                bands_of_function(field)
+            } else {
+                minhash_params(field, params, ONE_BAND)?
             })
         }
         _ if (index_type == MINHASH_LSH) != (metric == Metric::MhJaccard) => {
@@ -124,9 +125,10 @@ pub(super) fn resolve(
             ));
         }
         VectorType::Binary if index_type == MINHASH_LSH => {
-            let defaults = match of_minhash && !params.contains_key("mh_lsh_band") {
-                true => bands_of_function(field),
-                false => ONE_BAND,
+            let defaults = if of_minhash && !params.contains_key("mh_lsh_band") {
+                bands_of_function(field)
+            } else {
+                ONE_BAND
             };
             IndexKind::MinHashLsh(minhash_params(field, params, defaults)?)
         }
@@ -340,9 +342,10 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
         _ => {}
     }
     let has_lists = index_type.contains("IVF") || index_type.starts_with("SCANN");
-    let nlist = match has_lists {
-        true => integer(params, "nlist", 1, 65_536)?,
-        false => None,
+    let nlist = if has_lists {
+        integer(params, "nlist", 1, 65_536)?
+    } else {
+        None
     };
     one_of(params, LAYOUT, &["compact", "fast"])?;
     let can_cluster =
@@ -358,9 +361,10 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
     let fast = params
         .get(LAYOUT)
         .is_some_and(|layout| layout.eq_ignore_ascii_case("fast"));
-    let (m, ef_construction) = match index_type.starts_with("HNSW") {
-        true => graph_params(params)?,
-        false => (M_DEFAULT, EF_CONSTRUCTION_DEFAULT),
+    let (m, ef_construction) = if index_type.starts_with("HNSW") {
+        graph_params(params)?
+    } else {
+        (M_DEFAULT, EF_CONSTRUCTION_DEFAULT)
     };
     Ok(IndexKind::Hnsw {
         m,
@@ -440,9 +444,10 @@ fn check_sparse(params: &ParamMap, metric: Metric) -> Result<(), Failure> {
             )));
         }
     }
-    let [narrow, wide] = match metric == Metric::Bm25 {
-        true => ["u16", "u32"],
-        false => ["fp16", "fp32"],
+    let [narrow, wide] = if metric == Metric::Bm25 {
+        ["u16", "u32"]
+    } else {
+        ["fp16", "fp32"]
     };
     if let Some(other) = other_than(params, "quant_type", &["", narrow, wide]) {
         return Err(Failure::invalid(format!(

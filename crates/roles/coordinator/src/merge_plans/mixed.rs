@@ -58,7 +58,8 @@ impl<'a> Ranges<'a> {
         if key.mixes {
             before.resize(key.partitions.len() + 1, 0.0);
             for entry in &manifest.segments {
-                let (size, live) = (large::size(entry, options, limits), entry.live_rows());
+                let size = large::size(entry, options, limits);
+                let live = entry.live_rows();
                 for (partition, rows) in entry.by_partition(live) {
                     if let Ok(at) = key.partitions.binary_search(&partition) {
                         before[at + 1] += size * fraction(rows, live);
@@ -122,7 +123,9 @@ pub(crate) fn plan(
         let Some(group) = group.get(..options.small_segments_min) else {
             continue;
         };
-        let (mut sources, mut bytes, mut rows) = (Vec::new(), 0u64, 0u64);
+        let mut sources = Vec::new();
+        let mut bytes = 0u64;
+        let mut rows = 0u64;
         for entry in group {
             if !sources.is_empty()
                 && bytes.saturating_add(entry.bytes) > options.large_segment_bytes

@@ -95,7 +95,10 @@ fn simulate(stream: Stream) -> Shard {
     let options = holdfast_stream_node::Options::default();
     let mut rng = StdRng::seed_from_u64(stream.rows_per_second);
     let mut shard = Shard::default();
-    let (mut rows, mut inserted, mut flushed, mut resumes) = (0, 0, 0, 0);
+    let mut rows = 0;
+    let mut inserted = 0;
+    let mut flushed = 0;
+    let mut resumes = 0;
     let mut last_flush_bytes = 0;
     for now in 0..DAY {
         if now >= resumes {

@@ -291,7 +291,8 @@ fn terms_that_a_merge_computes_count_too() {
 }
 
 fn log(first: u64, count: u64, ms: u64) -> DeleteLogEntry {
-    let (first_lsn, last_lsn) = (Lsn(first), Lsn(first + 1));
+    let first_lsn = Lsn(first);
+    let last_lsn = Lsn(first + 1);
     let mut object = segment(SHARD, P, 1).files[0].object.clone();
     object.path = paths::delete_log(SHARD, first_lsn, last_lsn, Epoch(1), 0);
     DeleteLogEntry {

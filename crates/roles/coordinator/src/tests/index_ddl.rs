@@ -192,7 +192,8 @@ async fn a_replaced_coordinator_spares_a_partition_and_an_index_that_it_has_not_
     w.meta = prompt;
     w.restart().await;
     // It catches up when it asks for the collection.
-    let (gate, key) = (lagging.watch_gate(), keys::collection(c.id));
+    let gate = lagging.watch_gate();
+    let key = keys::collection(c.id);
     gate.send_replace(false);
     lagging.fail(move |call| {
         if matches!(call, MetaCall::Range(prefix) if prefix == key) {
@@ -203,7 +204,8 @@ async fn a_replaced_coordinator_spares_a_partition_and_an_index_that_it_has_not_
 
     w.service.create_partition(&on("c"), "p").await.unwrap();
     w.index("vec", &HNSW).await.unwrap();
-    let (partition, index) = (w.c().partition("p").unwrap().id, w.c().indexes[0].id);
+    let partition = w.c().partition("p").unwrap().id;
+    let index = w.c().indexes[0].id;
     let shard = c.shard_ids().next().unwrap();
     w.store_segments(partition, &[1], |s| {
         s.indexes = vec![index_entry(shard, s.id, index)];

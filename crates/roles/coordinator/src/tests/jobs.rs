@@ -353,7 +353,8 @@ async fn a_long_load_is_merged_on_its_way_but_only_into_final_segments() {
         w.collection().await;
         let hnsw = [("index_type", "HNSW"), ("metric_type", "L2")];
         w.index("vec", &hnsw).await.unwrap();
-        let (meta, ids) = (w.c(), Vec::from_iter(1..=segments));
+        let meta = w.c();
+        let ids = Vec::from_iter(1..=segments);
         let shard = meta.shard_ids().next().unwrap();
         let is_indexed = |id: i64| id > segments - indexed;
         w.store_segments(meta.partitions[0].id, &ids, |s| {

@@ -358,7 +358,8 @@ async fn properties_change_the_replicas_of_what_is_loaded_and_load_nothing() {
     let w = World::new().await;
     w.indexed().await;
     *w.queries.nodes.lock() = vec!["a".into(), "b".into()];
-    let (c, key) = (on("c"), "collection.replica.number");
+    let c = on("c");
+    let key = "collection.replica.number";
     let replicas = || w.c().load.as_ref().map(|load| load.replicas);
     w.service.load(&partitions(&["p"])).await.unwrap();
     for number in [2_u32, 1] {

@@ -165,7 +165,8 @@ async fn properties_set_the_replicas_if_a_load_does_not() {
     let groups = set("collection.resource_groups", "__default_resource_group");
     w.service.alter_collection(&on("c"), &groups).await.unwrap();
     load(whole()).await.expect("its own come first");
-    let (c, key) = (on("c"), "collection.replica.number");
+    let c = on("c");
+    let key = "collection.replica.number";
     w.service
         .alter_collection(&c, &set(key, "1"))
         .await

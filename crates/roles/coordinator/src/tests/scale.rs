@@ -58,11 +58,13 @@ impl Simulation {
         world.service.create_collection(create).await.unwrap();
         let hnsw = [("index_type", "HNSW"), ("metric_type", "L2")];
         world.index("vec", &hnsw).await.unwrap();
-        let (meta, mut rng) = (world.c(), StdRng::seed_from_u64(7));
+        let meta = world.c();
+        let mut rng = StdRng::seed_from_u64(7);
         let shards: Vec<ShardId> = meta.shard_ids().collect();
         let mut entries = vec![Vec::new(); shards.len()];
         for number in 0..segments {
-            let (at, id) = (number % shards.len(), 1_000_000 + number as i64);
+            let at = number % shards.len();
+            let id = 1_000_000 + number as i64;
             let mut entry = fixtures::segment(shards[at], meta.partitions[0].id, id);
             let mebibytes: u64 = match number % 7 {
                 0 => rng.random_range(64..256),
@@ -89,7 +91,8 @@ impl Simulation {
 
     /// Runs a step, and returns how much it has produced.
     async fn run(&self, step: &str) -> usize {
-        let (service, meta) = (&self.world.service, self.world.c());
+        let service = &self.world.service;
+        let meta = self.world.c();
         match step {
             "placement" => {
                 let placement = self.placement();
@@ -122,8 +125,10 @@ impl Simulation {
 
     /// The segments that the loop for merges looks at because of many commits.
     async fn plan_after_commits(&self) -> usize {
-        let (service, id) = (&self.world.service, self.world.c().id);
-        let (work, period) = (&service.merge_work, Duration::from_secs(86_400));
+        let service = &self.world.service;
+        let id = self.world.c().id;
+        let work = &service.merge_work;
+        let period = Duration::from_secs(86_400);
         let mut looked_at = 0;
         for _ in 0..COMMITS {
             work.announce_commit(id);
@@ -175,7 +180,8 @@ impl Simulation {
 
     /// Plans a pass over the objects of all segments and of as many that merges have replaced.
     fn condemn(&self) -> usize {
-        let (mut objects, mut evidence) = (Vec::new(), Evidence::default());
+        let mut objects = Vec::new();
+        let mut evidence = Evidence::default();
         let age = Duration::from_secs(3_600);
         for manifest in &self.manifests {
             evidence.shards.insert(manifest.shard, manifest.version);
@@ -183,7 +189,8 @@ impl Simulation {
             for entry in &manifest.segments {
                 let replaced = fixtures::segment(manifest.shard, entry.partition, entry.id.0 << 8);
                 for object in entry.objects().chain(replaced.objects()) {
-                    let (path, size) = (object.path.clone(), object.size);
+                    let path = object.path.clone();
+                    let size = object.size;
                     objects.push(AgedObject { path, size, age });
                 }
             }
@@ -214,9 +221,11 @@ async fn work_grows_no_faster_than_the_segments() {
         println!("{step}: {}", simulation.run(&step).await);
         return;
     }
-    let (billion, ten_billion) = (Simulation::new(720).await, Simulation::new(7_200).await);
+    let billion = Simulation::new(720).await;
+    let ten_billion = Simulation::new(7_200).await;
     for step in STEPS {
-        let (before, after) = (billion.run(step).await, ten_billion.run(step).await);
+        let before = billion.run(step).await;
+        let after = ten_billion.run(step).await;
         println!("{step}: {before} for 720 segments, {after} for 7,200");
         // A query-node has as much to do in a cluster that is ten times as large, and a commit is
         // followed by as much planning.

@@ -104,7 +104,8 @@ async fn a_disk_that_was_replaced_is_remembered() {
 #[tokio::test]
 async fn a_disk_that_was_replaced_may_come_back() {
     let store = MemoryStore::new();
-    let (mut first, mut second) = (disk(1, 0), disk(2, 0));
+    let mut first = disk(1, 0);
+    let mut second = disk(2, 0);
     assert!(!start(&store, &mut first).await);
     assert!(!start(&store, &mut second).await);
     assert!(!start(&store, &mut first).await);

@@ -54,7 +54,8 @@ impl Series {
             Lines::new(samples, key, names).push("", "", &count.load(Relaxed));
         }
         for (key, buckets) in &*self.histograms.0.lock() {
-            let (mut lines, mut total) = (Lines::new(samples, key, names), 0);
+            let mut lines = Lines::new(samples, key, names);
+            let mut total = 0;
             let bounds = BOUNDS.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
             for (bound, count) in bounds.zip(&buckets.counts) {
                 total += count.load(Relaxed);

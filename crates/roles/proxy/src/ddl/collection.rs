@@ -174,13 +174,14 @@ fn key_partitions(asked: i64, has_key: bool) -> Result<Option<u32>, Failure> {
         .ok()
         .filter(|&n| n as usize <= MAX_PARTITIONS);
     let Some(partitions) = in_range else {
-        return Err(Failure::invalid(match asked > 0 {
-            true => format!(
+        return Err(Failure::invalid(if asked > 0 {
+            format!(
                 "num_partitions: {asked} is too many: partition number ({asked}) exceeds max configuration ({MAX_PARTITIONS})"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "num_partitions: {asked} is too few: the specified partitions should be greater than 0 if partition key is used"
-            ),
+            )
         }));
     };
     if !has_key {
@@ -208,7 +209,8 @@ pub(crate) async fn has(
     caller: &Caller,
     request: milvus::HasCollectionRequest,
 ) -> Result<milvus::BoolResponse, Failure> {
-    let (database, name) = (&request.db_name, &request.collection_name);
+    let database = &request.db_name;
+    let name = &request.collection_name;
     let value = match past::collection(proxy, caller, database, name, 0).await {
         Ok(_) => true,
         Err(failure) if failure.code == Code::CollectionNotFound => false,
@@ -226,11 +228,9 @@ pub(crate) async fn describe(
     caller: &Caller,
     request: milvus::DescribeCollectionRequest,
 ) -> Result<milvus::DescribeCollectionResponse, Failure> {
-    let (database, name, id) = (
-        caller.database(&request.db_name),
-        &request.collection_name,
-        request.collection_id,
-    );
+    let database = caller.database(&request.db_name);
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let found = match past::split(name) {
         (_, None) => resolve::collection_or_id(proxy, caller, database, name, id),
         (_, Some(_)) => {
@@ -268,10 +268,8 @@ fn description(
     database_id: DatabaseId,
     meta: &CollectionMeta,
 ) -> milvus::DescribeCollectionResponse {
-    let (mut shown, zone) = (
-        schema::to_wire(&as_sent(&meta.schema), &meta.name),
-        meta.zone(),
-    );
+    let mut shown = schema::to_wire(&as_sent(&meta.schema), &meta.name);
+    let zone = meta.zone();
     for field in &mut shown.fields {
         schema::show_default_in(field, &zone);
     }

@@ -68,7 +68,8 @@ async fn add_field(
     let field = analyzer_versions::assign(proxy, field).await?;
     let meta = meta?;
     if field.enables_analyzer() {
-        let (field, schema) = (field.clone(), meta.schema.clone());
+        let field = field.clone();
+        let schema = meta.schema.clone();
         // This may load dictionaries.
         let check = move || holdfast_segment::analyzers(&field, &schema).map(drop);
         proxy.pool.run(check).await??;
@@ -82,7 +83,8 @@ pub(crate) async fn add_struct(
     caller: &Caller,
     request: milvus::AddCollectionStructFieldRequest,
 ) -> Result<Status, Failure> {
-    let (database, name) = (&request.db_name, &request.collection_name);
+    let database = &request.db_name;
+    let name = &request.collection_name;
     let name = resolve::target_or_id(proxy, caller, database, name, request.collection_id)?;
     let given = request.struct_array_field_schema.as_ref();
     let given = given.ok_or_else(|| Failure::invalid("struct array field schema is nil"))?;
@@ -120,11 +122,9 @@ pub(crate) async fn alter_schema(
     caller: &Caller,
     request: milvus::AlterCollectionSchemaRequest,
 ) -> Result<milvus::AlterCollectionSchemaResponse, Failure> {
-    let (database, name, id) = (
-        &request.db_name,
-        &request.collection_name,
-        request.collection_id,
-    );
+    let database = &request.db_name;
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let target = resolve::target_or_id(proxy, caller, database, name, id)?;
     match request.action.and_then(|action| action.op) {
         None => {
@@ -132,13 +132,14 @@ pub(crate) async fn alter_schema(
                 "action: neither add_request nor drop_request is given",
             ));
         }
-        Some(Op::AddRequest(add)) => match add.func_schema.is_empty() {
-            true => add_field(proxy, &target, &field_to_add(add)?).await?,
-            false => {
+        Some(Op::AddRequest(add)) => {
+            if add.func_schema.is_empty() {
+                add_field(proxy, &target, &field_to_add(add)?).await?
+            } else {
                 let (function, output) = function_to_add(add)?;
                 function::add_with_output(proxy, target, &function, output).await?;
             }
-        },
+        }
         Some(Op::DropRequest(drop)) => match drop.identifier {
             Some(Identifier::FunctionName(function)) => {
                 if !drop.drop_function_output_fields {

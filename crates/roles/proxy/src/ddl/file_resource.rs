@@ -32,7 +32,8 @@ pub(crate) async fn add(
             "missing parameter[missing_param=file resource name]",
         ));
     }
-    let (files, file) = (proxy.files.clone(), path.clone());
+    let files = proxy.files.clone();
+    let file = path.clone();
     let reading =
         tokio::task::spawn_blocking(move || files.read_text(&file, FileResource::BYTES_MAX));
     let content = reading
@@ -60,7 +61,8 @@ pub(crate) async fn remove(
     if proxy.catalog.file_resource(&name).await?.is_none() {
         return Ok(status::ok());
     }
-    let (snapshot, wanted) = (proxy.snapshot(), name.clone());
+    let snapshot = proxy.snapshot();
+    let wanted = name.clone();
     let users = move || {
         let users = snapshot
             .collections()

@@ -34,11 +34,9 @@ pub(crate) async fn add(
     caller: &Caller,
     request: milvus::AddCollectionFunctionRequest,
 ) -> Result<Status, Failure> {
-    let (database, name, id) = (
-        &request.db_name,
-        &request.collection_name,
-        request.collection_id,
-    );
+    let database = &request.db_name;
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let (target, meta) = collection(proxy, caller, database, name, id)?;
     let function = given(request.function_schema)?;
     if let Some(kind) = local_kind(&function) {
@@ -60,11 +58,9 @@ pub(crate) async fn alter(
     caller: &Caller,
     request: milvus::AlterCollectionFunctionRequest,
 ) -> Result<Status, Failure> {
-    let (database, name, id) = (
-        &request.db_name,
-        &request.collection_name,
-        request.collection_id,
-    );
+    let database = &request.db_name;
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let (target, meta) = collection(proxy, caller, database, name, id)?;
     let name = &request.function_name;
     let function = given(request.function_schema)?;
@@ -99,11 +95,9 @@ pub(crate) async fn drop(
     caller: &Caller,
     request: milvus::DropCollectionFunctionRequest,
 ) -> Result<Status, Failure> {
-    let (database, name, id) = (
-        &request.db_name,
-        &request.collection_name,
-        request.collection_id,
-    );
+    let database = &request.db_name;
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let (target, meta) = collection(proxy, caller, database, name, id)?;
     let name = request.function_name;
     match find(&meta.schema, &name).map(|f| f.kind) {

@@ -153,7 +153,9 @@ pub(crate) async fn describe(
             hostname: node.to_owned(),
         })
         .collect();
-    let (mut loaded, mut outgoing, mut incoming) = (HashMap::new(), HashMap::new(), HashMap::new());
+    let mut loaded = HashMap::new();
+    let mut outgoing = HashMap::new();
+    let mut incoming = HashMap::new();
     let add = |counts: &mut HashMap<String, i32>, collection: &str, n: usize| {
         if n > 0 {
             *counts.entry(collection.to_owned()).or_default() += number(n);

@@ -63,7 +63,8 @@ pub(crate) async fn partitions(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     check_named(&request.partition_names)?;
     check_partitions(&request.partition_names)?;
-    let (fields, replicas) = (request.load_fields, request.replica_number);
+    let fields = request.load_fields;
+    let replicas = request.replica_number;
     let mut load = load(
         name,
         request.partition_names,
@@ -164,15 +165,17 @@ pub(crate) async fn replicas(
     caller: &Caller,
     request: milvus::GetReplicasRequest,
 ) -> Result<milvus::GetReplicasResponse, Failure> {
-    let (name, id) = (&request.collection_name, request.collection_id);
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let meta = resolve::collection_or_id(proxy, caller, &request.db_name, name, id)?;
     let Some(load) = &meta.load else {
         return Err(collection_not_loaded(&meta.name));
     };
     let all = meta.partitions.iter().map(|p| p.id);
-    let partitions: Vec<i64> = match load.partitions.is_empty() {
-        true => all.map(|id| id.0).collect(),
-        false => load.partitions.iter().map(|id| id.0).collect(),
+    let partitions: Vec<i64> = if load.partitions.is_empty() {
+        all.map(|id| id.0).collect()
+    } else {
+        load.partitions.iter().map(|id| id.0).collect()
     };
     let snapshot = proxy.catalog.snapshot();
     let nodes = node_names(&*proxy.queries);
@@ -186,9 +189,10 @@ pub(crate) async fn replicas(
             leader_id: nodes[0],
             leader_addr: String::new(),
             dm_channel_name: name,
-            node_ids: match request.with_shard_nodes {
-                true => nodes.clone(),
-                false => Vec::new(),
+            node_ids: if request.with_shard_nodes {
+                nodes.clone()
+            } else {
+                Vec::new()
             },
         };
         // Nodes of other groups that stand in for a group that has no nodes.

@@ -71,11 +71,9 @@ pub(crate) async fn show(
     request: milvus::ShowPartitionsRequest,
 ) -> Result<milvus::ShowPartitionsResponse, Failure> {
     let only_loaded = only_loaded(request.r#type)?;
-    let (database, name, id) = (
-        &request.db_name,
-        &request.collection_name,
-        request.collection_id,
-    );
+    let database = &request.db_name;
+    let name = &request.collection_name;
+    let id = request.collection_id;
     let meta = resolve::collection_or_id(proxy, caller, database, name, id)?;
     let found: Vec<&PartitionMeta> = if request.partition_names.is_empty() {
         meta.partitions.iter().collect()

@@ -81,7 +81,8 @@ pub(crate) async fn start(
         }
     };
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    let (replicas, groups) = (request.replica_number, &request.resource_groups);
+    let replicas = request.replica_number;
+    let groups = &request.resource_groups;
     let load = super::load::load(name, Vec::new(), request.load_fields, replicas, groups)?;
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     let mut fields = Vec::new();
@@ -139,9 +140,10 @@ pub(crate) async fn describe(
     let task = task.ok_or_else(|| {
         Failure::invalid("taskID: there is no such prewarm task, or its collection was dropped")
     })?;
-    let progress = match task.until_ms > now_ms {
-        true => task.request(proxy).await,
-        false => Err(Failure::invalid("its ttl_seconds are over: prewarm again")),
+    let progress = if task.until_ms > now_ms {
+        task.request(proxy).await
+    } else {
+        Err(Failure::invalid("its ttl_seconds are over: prewarm again"))
     };
     let (state, percent, error_message) = match progress {
         Ok(LoadProgress { loaded, total }) if loaded >= total => {

@@ -75,7 +75,8 @@ impl Route {
         caller: &Caller,
         request: &dyn AnyRequest,
     ) -> Option<Self> {
-        let ((class, _), target) = (request.kind(), request.subject());
+        let (class, _) = request.kind();
+        let target = request.subject();
         let needs_primary = match class {
             // The recovery window is the primary's.
             Class::Read => READS_OF_THE_PRIMARY.contains(&call) || is_of_the_past(&target),

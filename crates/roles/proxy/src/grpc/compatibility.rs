@@ -94,7 +94,9 @@ fn the_page_states_how_many_calls_work() {
             .filter(|(_, works, _)| *works == wanted)
             .count()
     };
-    let (yes, partly, no) = (count("yes"), count("partly"), count("no"));
+    let yes = count("yes");
+    let partly = count("partly");
+    let no = count("no");
     let sentence = format!(
         "Of the {} calls of `MilvusService`, {yes} work, {partly} work in part, and {no} do not.",
         yes + partly + no

@@ -263,13 +263,15 @@ fn answer(proxy: &Proxy, (job, import): (&Job, &Import)) -> milvus::GetImportSta
 /// The generated keys of the stored rows: the first of each range, and the one after its last.
 /// Files whose rows supply their own keys have none.
 fn key_ranges(import: &Import) -> Vec<i64> {
-    let (mut ranges, mut end) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut end = 0;
     for file in &import.files {
         let mut row = end;
         end += file.rows;
         let stored = end.min(import.rows);
         while !file.has_keys && row < stored {
-            let (block, within) = (row / KEY_BLOCK_ROWS, row % KEY_BLOCK_ROWS);
+            let block = row / KEY_BLOCK_ROWS;
+            let within = row % KEY_BLOCK_ROWS;
             let block = usize::try_from(block).ok();
             let Some(first) = block.and_then(|block| import.keys.get(block)) else {
                 break;

@@ -112,7 +112,8 @@ impl Chunk {
     /// Whether the piece may be added. The rows of a chunk get one timestamp, so a row that replaces
     /// another has to wait for the next chunk.
     pub(super) fn takes(&self, proxy: &Proxy, piece: &ReadyPiece) -> bool {
-        let (budget, bytes) = (&proxy.budget, piece.bytes());
+        let budget = &proxy.budget;
+        let bytes = piece.bytes();
         let mut keys = piece.keys.iter();
         self.pieces.is_empty()
             || self.memory.bytes() + bytes <= budget.total() / BUDGET_DIVISOR
@@ -142,7 +143,8 @@ impl Chunk {
             return Ok(());
         };
         let meta = collection(proxy, task.collection)?;
-        let (meta, job) = (&*meta, task.job);
+        let meta = &*meta;
+        let job = task.job;
         let parts = self.pieces.iter().flat_map(|piece| &piece.parts);
         let mut shards: BTreeMap<u32, Vec<WritePart>> = BTreeMap::new();
         let mut segments: HashSet<(u32, PartitionId)> = HashSet::new();

@@ -134,8 +134,11 @@ impl<'j> Importing<'j> {
     async fn check(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
         let mut waiting: VecDeque<_> = groups.iter().cloned().collect();
         waiting.retain(|group| self.import.files[group.start].version.is_empty());
-        let (count, mut running) = (waiting.len() as u64, VecDeque::new());
-        let (mut rows, mut bytes, mut has_keys) = (0, 0, false);
+        let count = waiting.len() as u64;
+        let mut running = VecDeque::new();
+        let mut rows = 0;
+        let mut bytes = 0;
+        let mut has_keys = false;
         loop {
             while (running.len() as u64) < self.workers.count()
                 && let Some(group) = waiting.pop_front()
@@ -186,7 +189,8 @@ impl<'j> Importing<'j> {
         self.workers.refresh(&self.import, group.start).await?;
         let selections = self.sizes().checks(bytes_of(&files), groups);
         let checks = selections.into_iter().map(|selection| {
-            let (worker, task) = (self.workers.choose(), self.task(&files, 0, selection));
+            let worker = self.workers.choose();
+            let task = self.task(&files, 0, selection);
             Check {
                 group: group.clone(),
                 files: (selection.reader + 1 == selection.readers).then(|| files.clone()),
@@ -230,7 +234,8 @@ impl<'j> Importing<'j> {
 
     /// Has the rows stored that are not yet.
     async fn write(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
-        let (mut waiting, mut begin) = (groups.iter(), 0);
+        let mut waiting = groups.iter();
+        let mut begin = 0;
         let mut writers = Vec::new();
         let disk = self.reserve_disk().await?;
         while self.import.rows < self.import.rows_total() {
@@ -293,23 +298,22 @@ impl<'j> Importing<'j> {
         self.wait_for_limits(batch.end - batch.start).await?;
         writer.worker.store_batch(&writer.id).await?;
         self.note_stored(batch.end);
-        match asks_model(self.proxy, &self.import) {
+        if asks_model(self.proxy, &self.import) {
             // Rewriting a piece would incur its cost again.
-            true => self.save_now().await,
-            false => self.save().await,
+            self.save_now().await
+        } else {
+            self.save().await
         }
     }
 
     fn task(&self, files: &[ImportFile], rows_before: u64, selection: Selection) -> ImportTask {
-        let (
-            import,
-            Selection {
-                from,
-                stripe_rows,
-                reader,
-                readers,
-            },
-        ) = (&self.import, selection);
+        let import = &self.import;
+        let Selection {
+            from,
+            stripe_rows,
+            reader,
+            readers,
+        } = selection;
         ImportTask {
             id: uuid::Uuid::new_v4().as_u64_pair().1,
             job: self.claim.job().id,
@@ -358,7 +362,8 @@ impl<'j> Importing<'j> {
     /// Waits until the limits of the collection allow so many rows. Each counts for an equal share
     /// of the bytes of all files.
     async fn wait_for_limits(&self, rows: u64) -> Result<(), Failure> {
-        let (proxy, import) = (self.proxy, &self.import);
+        let proxy = self.proxy;
+        let import = &self.import;
         let bytes =
             bytes_of(&import.files) as f64 * rows as f64 / import.rows_total().max(1) as f64;
         let steps = (bytes / RATE_STEP_BYTES).floor().max(1.0);
@@ -379,9 +384,10 @@ impl<'j> Importing<'j> {
         }
         let waiting = async {
             while left > 0 {
-                match admit().await? {
-                    true => left -= 1,
-                    false => tokio::time::sleep(LOOK_PERIOD).await,
+                if admit().await? {
+                    left -= 1;
+                } else {
+                    tokio::time::sleep(LOOK_PERIOD).await
                 }
             }
             Ok(())

@@ -45,7 +45,8 @@ impl Pieces {
             sources.push(source);
         }
         let schema = Arc::clone(&collection(proxy, task.collection)?.schema);
-        let (name, selection) = (name_of(&sources), selection(task));
+        let name = name_of(&sources);
+        let selection = selection(task);
         let options = CsvOptions {
             separator: u8::try_from(task.separator)
                 .map_err(|_| Failure::internal("a separator of several bytes"))?,

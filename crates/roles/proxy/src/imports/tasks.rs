@@ -78,9 +78,10 @@ impl Tasks {
         let room = Arc::new(Semaphore::new(if task.is_direct { 2 } else { 1 }));
         let mut left_over = None;
         while let Ok(permit) = Arc::clone(&room).acquire_owned().await {
-            let batch = match task.is_direct {
-                true => self.fill_chunk(task, &mut pieces, &mut left_over).await?,
-                false => pieces.next().await.map(Batch::Piece),
+            let batch = if task.is_direct {
+                self.fill_chunk(task, &mut pieces, &mut left_over).await?
+            } else {
+                pieces.next().await.map(Batch::Piece)
             };
             let Some(batch) = batch else { break };
             send((batch, permit));

@@ -54,7 +54,9 @@ impl Workers {
             name: import.files[file].name.clone(),
         };
         let expected = self.local.file_version(&name).await?;
-        let (job, all, mut questions) = (self.job, list(), Vec::new());
+        let job = self.job;
+        let all = list();
+        let mut questions = Vec::new();
         for (_, worker) in &all {
             questions.push(timeout(ANSWER_MAX, worker.file_version(&name)));
         }

@@ -55,7 +55,8 @@ pub(crate) async fn run(
             )));
         }
     }
-    let (with_detail, with_hash) = (request.with_detail, request.with_hash);
+    let with_detail = request.with_detail;
+    let with_hash = request.with_hash;
     // The flag is set only when nobody is waiting for the results.
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
@@ -251,21 +252,20 @@ pub(crate) async fn phrase_slop(
         )));
     }
     let analyzer = analyzer(proxy, analyzer_params).await?;
-    let slops: Vec<Option<u32>> = match query_text.is_empty() {
-        true => Vec::new(),
-        false => {
-            let waiting = CancelOnDrop::new();
-            let cancel = waiting.flag();
-            let compute = move || {
-                let analyzer = cancellable(&analyzer, &cancel);
-                TextQuery::phrase(&analyzer, &query_text, 0).map(|phrase| {
-                    let texts = data_texts.iter().take_while(|_| !cancel.is_cancelled());
-                    texts.map(|text| phrase.slop_of(&analyzer, text)).collect()
-                })
-            };
-            let slops = proxy.pool.run(compute).await?;
-            slops.map_err(|e| Failure::invalid(format!("query_text: {e}")))?
-        }
+    let slops: Vec<Option<u32>> = if query_text.is_empty() {
+        Vec::new()
+    } else {
+        let waiting = CancelOnDrop::new();
+        let cancel = waiting.flag();
+        let compute = move || {
+            let analyzer = cancellable(&analyzer, &cancel);
+            TextQuery::phrase(&analyzer, &query_text, 0).map(|phrase| {
+                let texts = data_texts.iter().take_while(|_| !cancel.is_cancelled());
+                texts.map(|text| phrase.slop_of(&analyzer, text)).collect()
+            })
+        };
+        let slops = proxy.pool.run(compute).await?;
+        slops.map_err(|e| Failure::invalid(format!("query_text: {e}")))?
     };
     Ok(milvus::ComputePhraseMatchSlopResponse {
         status: Some(status::ok()),

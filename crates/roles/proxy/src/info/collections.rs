@@ -64,7 +64,8 @@ mod tests {
                 collection_name: names.iter().map(|n| (*n).to_owned()).collect(),
                 collection_id: ids.to_vec(),
             };
-            let (proxy, caller) = (proxy.clone(), fakes::caller(""));
+            let proxy = proxy.clone();
+            let caller = fakes::caller("");
             async move { describe(&proxy, &caller, request).await }
         };
         let answer = ask(&["a", "b"], &[id]).await.unwrap();

@@ -59,9 +59,10 @@ pub(crate) async fn metrics(
         }
     }
     let principal = caller.principal();
-    let detail = match principal.allows(Privilege::DescribeResourceGroup, Place::Cluster) {
-        true => Detail::Full,
-        false => Detail::Outline,
+    let detail = if principal.allows(Privilege::DescribeResourceGroup, Place::Cluster) {
+        Detail::Full
+    } else {
+        Detail::Outline
     };
     let me = match detail {
         Detail::Full => GraphNode::new("proxy", proxy.node()),
@@ -113,9 +114,10 @@ impl GraphNode {
         let known = |number: u64| (is_here && detail == Detail::Full).then_some(number);
         // Tools take the uptime from a coordinator. Which process that is can change at any time,
         // so they get this process's uptime.
-        let started = match is_here || self.id == NODE {
-            true => proxy.started.to_utc(),
-            false => String::new(),
+        let started = if is_here || self.id == NODE {
+            proxy.started.to_utc()
+        } else {
+            String::new()
         };
         json!({
             "identifier": self.id,

@@ -83,7 +83,8 @@ impl RequestReader {
     ) -> Result<(BufferedBody, Reservation), ReadError> {
         let mut received = BufferedBody(VecDeque::new());
         let mut memory = self.budget.charge(kind, 0);
-        let (mut bytes, mut is_checked) = (0, false);
+        let mut bytes = 0;
+        let mut is_checked = false;
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
             let data = frame.as_ref().ok().and_then(Frame::data_ref);
             let len = data.map_or(0, Bytes::len);
@@ -105,12 +106,13 @@ impl RequestReader {
     }
 
     fn check_size(&self, bytes: usize) -> Result<(), ReadError> {
-        match bytes > self.message_bytes_max {
-            true => Err(ReadError::Malformed(refusal::too_large(
+        if bytes > self.message_bytes_max {
+            Err(ReadError::Malformed(refusal::too_large(
                 bytes as u64,
                 self.message_bytes_max,
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

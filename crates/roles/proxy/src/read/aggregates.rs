@@ -30,7 +30,9 @@ pub(super) async fn run(
     let values: u64 = found.iter().map(PartialGroup::answer_bytes).sum();
     let mut memory = ReadMemory::new(&proxy.budget);
     memory.reserve(bytes + VALUE_COPIES * values, Groups::REMEDY)?;
-    let (aggregation, offset, limit) = (Arc::clone(aggregation), plan.offset, plan.limit);
+    let aggregation = Arc::clone(aggregation);
+    let offset = plan.offset;
+    let limit = plan.limit;
     let merge = move || aggregation.answer(found, offset, limit);
     proxy.pool.run_sized(bytes, merge).await?
 }

@@ -118,10 +118,8 @@ impl Boosts {
             .iter()
             .map(|params| Boost::of(params, meta, zone, memory));
         let boosts: Vec<Boost> = read.collect::<Result<_, _>>()?;
-        let (function_mode, boost_mode) = (
-            Mode::of(all, "function_mode")?,
-            Mode::of(all, "boost_mode")?,
-        );
+        let function_mode = Mode::of(all, "function_mode")?;
+        let boost_mode = Mode::of(all, "boost_mode")?;
         Ok((!boosts.is_empty()).then_some(Self {
             boosts,
             function_mode,
@@ -138,12 +136,14 @@ impl Boosts {
         compared: &Compared,
         mut found: HitLists,
     ) -> Result<HitLists, Failure> {
-        let (metric, limit) = (search.plan.metric, search.plan.limit + search.plan.offset);
+        let metric = search.plan.metric;
+        let limit = search.plan.limit + search.plan.offset;
         let mut memory = ReadMemory::new(&proxy.budget);
         let hits: usize = found.iter().map(Vec::len).sum();
         // The best so far, and those of one part.
         memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
-        let (mut best, mut weights) = (vec![Vec::new(); found.len()], Weights::new());
+        let mut best = vec![Vec::new(); found.len()];
+        let mut weights = Weights::new();
         let unfiltered = |boost: &Boost| boost.filter.is_none().then_some(true);
         let mut part = Part {
             applies: self.boosts.iter().map(unfiltered).collect(),
@@ -227,7 +227,8 @@ impl Boosts {
     /// The smallest value that boosts can turn this distance into, for a row of a part.
     fn least_distance(&self, part: &Part, metric: Metric, distance: f32) -> f32 {
         // The extremes of the weight so far. Those of a sum or a product come from those of its terms.
-        let (mut extremes, mut may_have_none) = (Vec::<f32>::new(), true);
+        let mut extremes = Vec::<f32>::new();
+        let mut may_have_none = true;
         for (boost, applies) in self.boosts.iter().zip(&part.applies) {
             if *applies == Some(false) {
                 continue;
@@ -256,9 +257,10 @@ impl Boosts {
         let boosts = self.boosts.iter().zip(&part.applies);
         let decided = boosts.filter_map(|(boost, applies)| {
             let filter = boost.filter.as_deref()?;
-            Some(match (*applies)? {
-                true => filter.clone(),
-                false => filter.complement(),
+            Some(if (*applies)? {
+                filter.clone()
+            } else {
+                filter.complement()
             })
         });
         let own = search.filter.as_deref().cloned();

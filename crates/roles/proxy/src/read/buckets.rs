@@ -76,7 +76,8 @@ pub(crate) async fn answer(
 ) -> Result<Results, Failure> {
     let mut memory = ReadMemory::new(&proxy.budget);
     let inputs = read_inputs(aggregation, proxy, view, &found, &mut memory).await?;
-    let (shared, metric) = (Arc::clone(aggregation), plan.metric);
+    let shared = Arc::clone(aggregation);
+    let metric = plan.metric;
     let divide = move || shared.of_queries(found, inputs, metric);
     let buckets = proxy.pool.run(divide).await??;
     wire::answer(proxy, view, aggregation, buckets, (plan, output)).await

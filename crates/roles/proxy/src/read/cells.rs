@@ -82,7 +82,8 @@ impl<'a> FieldReader<'a> {
         if self.left.is_empty() {
             return Ok(None);
         }
-        let (proxy, count) = (self.proxy, (self.left.len() as u64).min(STEP_ROWS));
+        let proxy = self.proxy;
+        let count = (self.left.len() as u64).min(STEP_ROWS);
         let reserved = proxy
             .budget
             .try_reserve_items(MemoryKind::Query, count, self.row_bytes);

@@ -64,7 +64,8 @@ impl<'a> AnswerColumns<'a> {
         let bytes = rows.get_array_memory_size() as u64;
         let _until_encoded = self.proxy.budget.charge(MemoryKind::Query, bytes);
         self.reserve(self.bytes() as u64 + bytes)?;
-        let (output, schema) = (self.output.clone(), Arc::clone(&self.schema));
+        let output = self.output.clone();
+        let schema = Arc::clone(&self.schema);
         let mut columns = std::mem::take(&mut self.columns);
         let encoded = self.proxy.pool.run_sized(bytes, move || {
             let pieces = output.to_wire(&schema, &rows)?;
@@ -74,10 +75,12 @@ impl<'a> AnswerColumns<'a> {
             Ok::<_, Failure>(columns)
         });
         self.columns = encoded.await??;
-        let (bytes, bytes_max) = (self.bytes(), self.proxy.options.answer_bytes_max);
-        match bytes > bytes_max {
-            true => Err(reply::too_large(bytes, bytes_max)),
-            false => Ok(()),
+        let bytes = self.bytes();
+        let bytes_max = self.proxy.options.answer_bytes_max;
+        if bytes > bytes_max {
+            Err(reply::too_large(bytes, bytes_max))
+        } else {
+            Ok(())
         }
     }
 
@@ -114,18 +117,20 @@ impl<'a> AnswerColumns<'a> {
         };
         let kind = MemoryKind::Query;
         let budget = &self.proxy.budget;
-        let (used, limit) = (budget.used(kind), budget.limit(kind));
+        let used = budget.used(kind);
+        let limit = budget.limit(kind);
         let available = budget.available(kind) / 100 * LARGE_PERCENT;
         let is_refused = bytes > LARGE_BYTES && used.saturating_add(more) > available;
-        let reserved = match is_refused {
-            true => Err(OverBudget {
+        let reserved = if is_refused {
+            Err(OverBudget {
                 kind,
                 bytes: more,
                 used,
                 available,
                 limit,
-            }),
-            false => budget.try_reserve(kind, more),
+            })
+        } else {
+            budget.try_reserve(kind, more)
         };
         self.memory
             .merge(reserved.map_err(|over| over.to_failure().within(self.remedy))?);

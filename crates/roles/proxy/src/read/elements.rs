@@ -74,7 +74,8 @@ impl ElementQuery {
 }
 
 fn cursor(params: &Params, schema: &CollectionSchema) -> Result<Option<(Pk, i64)>, Failure> {
-    let (key, offset) = (params.text(LAST_KEY), params.text(LAST_OFFSET));
+    let key = params.text(LAST_KEY);
+    let offset = params.text(LAST_OFFSET);
     if key.is_none() && offset.is_none() {
         return Ok(None);
     }
@@ -94,13 +95,14 @@ fn cursor(params: &Params, schema: &CollectionSchema) -> Result<Option<(Pk, i64)
         let problem = "value for query iterator last element offset is invalid, expected a non-negative integer";
         params.invalid(LAST_OFFSET, problem)
     })?;
-    let key = match schema.primary().data_type == DataType::Int64 {
-        true => Pk::Int(key.parse().map_err(|_| {
+    let key = if schema.primary().data_type == DataType::Int64 {
+        Pk::Int(key.parse().map_err(|_| {
             let problem =
                 "value for query iterator last primary key is invalid, expected an integer";
             params.invalid(LAST_KEY, problem)
-        })?),
-        false => Pk::Str(key.into()),
+        })?)
+    } else {
+        Pk::Str(key.into())
     };
     Ok(Some((key, offset)))
 }
@@ -142,8 +144,10 @@ impl ElementPage {
         schema: &Arc<CollectionSchema>,
         rows: RecordBatch,
     ) -> Result<RecordBatch, Failure> {
-        let (query, schema) = (self.query.clone(), Arc::clone(schema));
-        let (mut skipped, mut left) = (self.skipped, self.left);
+        let query = self.query.clone();
+        let schema = Arc::clone(schema);
+        let mut skipped = self.skipped;
+        let mut left = self.left;
         let bytes = rows.get_array_memory_size() as u64;
         let cut = proxy.pool.run_sized(bytes, move || {
             let mut offsets = query.offsets(&rows, &schema)?;

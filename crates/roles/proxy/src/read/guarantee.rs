@@ -48,9 +48,10 @@ pub(crate) fn guarantee(
         now_ms = now_ms.next_multiple_of(BOUND_STEP_MS);
     }
     let guarantee = guarantee_at(now_ms, meta.consistency, requested)?;
-    let level = match requested.use_default_consistency {
-        true => meta.consistency,
-        false => requested.consistency_level,
+    let level = if requested.use_default_consistency {
+        meta.consistency
+    } else {
+        requested.consistency_level
     };
     // The timestamp may not cover the client's writes through another proxy or site: REST has none, and
     // the SDKs keep one for each name by which they call a collection.

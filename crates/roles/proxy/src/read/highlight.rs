@@ -139,10 +139,11 @@ impl Highlighter {
             let mut reader = FieldReader::new(proxy, view, &rows, &read);
             let mut datas = Vec::with_capacity(rows.len());
             while let Some((batch, _until_marked)) = reader.next().await? {
-                let (field, style) = (Arc::clone(field), Arc::clone(&self.style));
+                let field = Arc::clone(field);
+                let style = Arc::clone(&self.style);
                 let queries = queries[datas.len()..datas.len() + batch.num_rows()].to_vec();
-                let (budget, bytes_max) =
-                    (Arc::clone(&proxy.budget), proxy.options.answer_bytes_max);
+                let budget = Arc::clone(&proxy.budget);
+                let bytes_max = proxy.options.answer_bytes_max;
                 let cancel = waiting.flag();
                 let marked = proxy.pool.run(move || {
                     // Tags and overlapping fragments can make a row much longer than its text, so
@@ -150,9 +151,10 @@ impl Highlighter {
                     let count = |bytes: usize| -> Result<(), Failure> {
                         memory.merge(budget.try_reserve(MemoryKind::Query, bytes as u64)?);
                         let bytes = usize::try_from(memory.bytes()).unwrap_or(usize::MAX);
-                        match bytes > bytes_max {
-                            true => Err(reply::too_large(bytes, bytes_max)),
-                            false => Ok(()),
+                        if bytes > bytes_max {
+                            Err(reply::too_large(bytes, bytes_max))
+                        } else {
+                            Ok(())
                         }
                     };
                     let marked = field.mark(&batch, &queries, &style, &cancel, count);

@@ -199,7 +199,8 @@ impl Hybrid {
             None => page(ranked, self.offset, self.limit),
             Some(grouping) => {
                 let metrics: Vec<Metric> = self.searches.iter().map(|s| s.plan.metric).collect();
-                let (order, window) = (self.rerank.order(&metrics), (self.offset, self.limit));
+                let order = self.rerank.order(&metrics);
+                let window = (self.offset, self.limit);
                 groups::pages(grouping, proxy, ranked, order, window).await?
             }
         };

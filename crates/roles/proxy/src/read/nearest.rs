@@ -85,9 +85,10 @@ impl Compared {
         if plan.metric == Metric::Bm25 && !spec.queries.is_empty() {
             // A page of an iterator begins at a score of the page before. So rows that expire in between must not
             // change the scores.
-            let counted_after = match plan.is_iterator {
-                true => resolve::expired_at(proxy, view.ts, &view.meta),
-                false => ttl,
+            let counted_after = if plan.is_iterator {
+                resolve::expired_at(proxy, view.ts, &view.meta)
+            } else {
+                ttl
             };
             Box::pin(terms::weigh(proxy, view, &mut spec, counted_after)).await?;
         }
@@ -213,7 +214,8 @@ fn in_groups(
 
 /// `None` if there is a value that no filter can name exactly, such as a JSON list or object.
 fn has_one_of(access: &FieldAccess, groups: BTreeSet<&GroupValue>) -> Option<Predicate> {
-    let (mut values, mut has_null) = (Vec::new(), false);
+    let mut values = Vec::new();
+    let mut has_null = false;
     for group in groups {
         match group {
             GroupValue::Null => has_null = true,
@@ -228,9 +230,10 @@ fn has_one_of(access: &FieldAccess, groups: BTreeSet<&GroupValue>) -> Option<Pre
         values: InList::new(values),
     };
     let access = access.clone();
-    Some(match has_null {
-        true => Predicate::Or(vec![Predicate::IsNull { access }, is_in]),
-        false => is_in,
+    Some(if has_null {
+        Predicate::Or(vec![Predicate::IsNull { access }, is_in])
+    } else {
+        is_in
     })
 }
 

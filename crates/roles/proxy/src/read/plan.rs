@@ -78,9 +78,10 @@ impl SearchPlan {
         let limit = batch.map_or_else(|| window::number(params, "topk"), |n| Ok(Some(n)))?;
         let limit = limit.ok_or_else(|| params.invalid("topk", "topk is required: pass limit"))?;
         // The first version of the iterator asks for a multiple of its batch.
-        let limit = match is_iterator {
-            true => limit.min(meta.top_k_max().cast_signed()),
-            false => limit,
+        let limit = if is_iterator {
+            limit.min(meta.top_k_max().cast_signed())
+        } else {
+            limit
         };
         let offset = window::number(params, "offset")?.unwrap_or(0);
         let (limit, offset) = window::of_search(meta, limit, offset)?;

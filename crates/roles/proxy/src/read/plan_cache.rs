@@ -173,7 +173,8 @@ mod tests {
     #[tokio::test]
     async fn a_plan_holds_until_its_collection_changes() {
         let (proxy, _) = fakes::proxy().await;
-        let (cache, meta) = (PlanCache::default(), fakes::collection(&proxy, "c").await);
+        let cache = PlanCache::default();
+        let meta = fakes::collection(&proxy, "c").await;
         let search = request("price > 1", &[("topk", "3")]);
         assert!(planned(&cache, &meta, search.clone()).1);
         assert!(!planned(&cache, &meta, search.clone()).1);
@@ -189,7 +190,8 @@ mod tests {
     #[tokio::test]
     async fn searches_that_share_a_slot_get_their_own_plans() {
         let (proxy, _) = fakes::proxy().await;
-        let (cache, meta) = (PlanCache::default(), fakes::collection(&proxy, "c").await);
+        let cache = PlanCache::default();
+        let meta = fakes::collection(&proxy, "c").await;
         for n in (1..=3 * SLOTS).chain(1..=3 * SLOTS) {
             let (found, _) = planned(&cache, &meta, request("", &[("topk", &n.to_string())]));
             assert_eq!((found.plan.limit, found.filter), (n, None));
@@ -213,7 +215,8 @@ mod tests {
     #[tokio::test]
     async fn searches_with_state_templates_or_long_filters_are_planned_each_time() {
         let (proxy, _) = fakes::proxy().await;
-        let (cache, meta) = (PlanCache::default(), fakes::collection(&proxy, "c").await);
+        let cache = PlanCache::default();
+        let meta = fakes::collection(&proxy, "c").await;
         let mut with_template = request("id > {n}", &[("topk", "1")]);
         let val = Some(Val::Int64Val(1));
         let templates = &mut with_template.expr_template_values;

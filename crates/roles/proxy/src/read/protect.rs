@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn a_timestamp_is_protected_again_after_a_while() {
         let protected = ProtectedTimestamps::default();
-        let (a, b) = (CollectionId(1), CollectionId(2));
+        let a = CollectionId(1);
+        let b = CollectionId(2);
         let due = |collection, ts, seconds| {
             protected.is_due(collection, Timestamp(ts), Duration::from_secs(seconds))
         };

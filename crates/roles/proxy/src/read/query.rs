@@ -298,7 +298,9 @@ async fn rows(
     let schema = &view.meta.schema;
     let mut columns = AnswerColumns::new(proxy, output, schema, expected, REMEDY)?;
     let bytes_max = output.row_bytes_max(schema).saturating_mul(expected);
-    let (mut left, mut skipped, mut after) = (wanted, plan.offset, None);
+    let mut left = wanted;
+    let mut skipped = plan.offset;
+    let mut after = None;
     let mut fields = output.fields.clone();
     let elements = plan.elements.as_ref();
     let mut page = elements.map(|elements| elements.page(proxy, plan.offset, plan.limit));

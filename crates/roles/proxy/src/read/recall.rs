@@ -140,7 +140,8 @@ impl Watched {
     }
 
     async fn repeat(self, proxy: Proxy, view: View, mut spec: SearchSpec, found: HitLists) {
-        let (started, work) = (proxy.clock.monotonic(), Explanation::default());
+        let started = proxy.clock.monotonic();
+        let work = Explanation::default();
         spec.explain = Some(work.clone());
         let best = tokio::time::timeout(WAIT_MAX, view.search(&proxy, Arc::new(spec), false)).await;
         // Segments may have been searched at the same time.
@@ -163,7 +164,8 @@ impl Watched {
         let Some(field) = view.meta.schema.field_by_id(self.class.field) else {
             return;
         };
-        let (field, measured) = (&field.name, &state.correction);
+        let field = &field.name;
+        let measured = &state.correction;
         let filtered = if self.class.is_filtered {
             "true"
         } else {

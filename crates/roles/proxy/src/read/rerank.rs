@@ -66,7 +66,8 @@ impl Functions {
         memory: &mut ReadMemory,
     ) -> Result<Self, Failure> {
         let schema = &*meta.schema;
-        let (mut rerank, mut boosts) = (None, Vec::new());
+        let mut rerank = None;
+        let mut boosts = Vec::new();
         for function in &functions.functions {
             if function.r#type != RERANK {
                 return Err(Failure::invalid(format!(

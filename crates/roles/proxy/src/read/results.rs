@@ -61,9 +61,10 @@ impl Results {
         output: &Output,
     ) -> Result<(), Failure> {
         let mut columns = grouping.columns(found, &view.meta.schema, &output.times)?;
-        match grouping.is_legacy {
-            true => self.data.group_by_field_value = columns.pop(),
-            false => self.data.group_by_field_values = columns,
+        if grouping.is_legacy {
+            self.data.group_by_field_value = columns.pop();
+        } else {
+            self.data.group_by_field_values = columns;
         }
         Ok(())
     }
@@ -174,9 +175,10 @@ pub(crate) async fn collect(
     let rows: Vec<RowRef> = found.iter().flatten().map(|h| h.row).collect();
     let keys: PkList = found.iter().flatten().map(|h| h.pk.clone()).collect();
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-    let columns = match output.fields.is_empty() {
-        true => None,
-        false => Some(output_columns(proxy, view, &rows, output).await?),
+    let columns = if output.fields.is_empty() {
+        None
+    } else {
+        Some(output_columns(proxy, view, &rows, output).await?)
     };
     let elements = found.iter().flatten().filter_map(|hit| hit.element);
     let elements: Vec<i64> = elements.map(i64::from).collect();

@@ -206,7 +206,8 @@ pub(crate) fn parse(
     }
     let input = match request.search_input {
         Some(SearchInput::PlaceholderGroup(bytes)) => {
-            let (function, field) = (meta.schema.function_of(plan.field.id), &plan.field);
+            let function = meta.schema.function_of(plan.field.id);
+            let field = &plan.field;
             let queries = match function.map(|f| f.kind) {
                 Some(FunctionKind::Bm25 | FunctionKind::MinHash) => {
                     Queries::Texts(placeholder::texts(&bytes, field)?)
@@ -311,7 +312,8 @@ fn functions(
         )),
         (None, chains) => {
             let Chains { l0, l2 } = Chains::parse(chains, &meta.schema)?;
-            let (rerank, boosts) = (l2.map(Rerank::Chain), None);
+            let rerank = l2.map(Rerank::Chain);
+            let boosts = None;
             Ok((Functions { rerank, boosts }, l0))
         }
     }
@@ -356,9 +358,10 @@ async fn run(
     } else {
         hits(proxy, view, search).await?
     };
-    let recalls = match search.plan.shows_recall {
-        true => Box::pin(recall::calculate(proxy, view, search, &found)).await?,
-        false => Vec::new(),
+    let recalls = if search.plan.shows_recall {
+        Box::pin(recall::calculate(proxy, view, search, &found)).await?
+    } else {
+        Vec::new()
     };
     if let Some(aggregation) = &search.aggregation {
         let results = buckets::answer(aggregation, proxy, view, found, (&search.plan, output));
@@ -377,7 +380,8 @@ async fn run(
             // A chain decides the order by itself, also of hits in groups.
             (None, _) | (_, Rerank::Chain(_)) => hybrid::page(ranked, 0, usize::MAX),
             (Some(grouping), _) => {
-                let (order, all) = (rerank.order(&[metric]), (0, usize::MAX));
+                let order = rerank.order(&[metric]);
+                let all = (0, usize::MAX);
                 groups::pages(grouping, proxy, ranked, order, all).await?
             }
         };

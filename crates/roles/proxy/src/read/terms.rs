@@ -39,7 +39,9 @@ pub(crate) async fn analyze(
     let input = input.and_then(|f| meta.schema.field_by_id(f.input));
     let input = input
         .ok_or_else(|| Failure::internal(format!("field {}: no function fills it", field.name)))?;
-    let (input, name, texts) = (input.clone(), analyzer.clone(), Arc::clone(texts));
+    let input = input.clone();
+    let name = analyzer.clone();
+    let texts = Arc::clone(texts);
     // The flag is set only when nobody is waiting for the terms.
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
@@ -111,7 +113,8 @@ fn inverse_document_frequency(rows: u64, rows_with: u64) -> f64 {
     if rows_with == 0 {
         return 0.0;
     }
-    let (rows, rows_with) = (rows as f64, rows_with as f64);
+    let rows = rows as f64;
+    let rows_with = rows_with as f64;
     ((rows - rows_with + 0.5) / (rows_with + 0.5)).ln_1p()
 }
 

@@ -48,12 +48,13 @@ pub(crate) fn format_of_search(
     params: &[KeyValuePair],
 ) -> Result<TimeFormat, Failure> {
     let mut fields = meta.schema.fields.iter();
-    match fields.any(|field| field.data_type == DataType::Timestamptz) {
-        true => format(
+    if fields.any(|field| field.data_type == DataType::Timestamptz) {
+        format(
             meta,
             &Params::first_wins("search_params", params)?.flatten("params")?,
-        ),
-        false => Ok(TimeFormat::default()),
+        )
+    } else {
+        Ok(TimeFormat::default())
     }
 }
 

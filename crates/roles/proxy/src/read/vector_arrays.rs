@@ -132,7 +132,8 @@ fn check_part(
     ranks_elements: bool,
     schema: &CollectionSchema,
 ) -> Result<(), Failure> {
-    let (name, scope) = (&plan.field.name, collapse::KEY);
+    let name = &plan.field.name;
+    let scope = collapse::KEY;
     let is_max_sim = plan.metric.is_max_sim();
     let sum = plan.collapse.and_then(Collapse::name_if_sum);
     let problem = match (plan.collapse, &plan.group_by) {

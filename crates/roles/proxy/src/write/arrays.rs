@@ -104,7 +104,8 @@ pub(crate) fn apply(
         let change = range(given, row).map(|r| r.start + first_given..r.end + first_given);
         let adds = op == ArrayOp::Append && change.is_some();
         valid.push(before.is_some() || adds || !field.nullable);
-        let (before, change) = (before.unwrap_or(0..0), change.unwrap_or(0..0));
+        let before = before.unwrap_or(0..0);
+        let change = change.unwrap_or(0..0);
         let start = taken.len();
         match op {
             ArrayOp::Append => taken.extend(before.chain(change).map(index)),

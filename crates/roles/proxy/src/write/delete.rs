@@ -327,7 +327,8 @@ impl DeleteByFilter<'_> {
     ) -> Result<FoundKeys, Failure> {
         // Taken first, so that a row that changes meanwhile is a conflict.
         let at = current_timestamp(self.proxy, self.meta).await?;
-        let (streams, shards) = (&self.proxy.streams, self.meta.id.into());
+        let streams = &self.proxy.streams;
+        let shards = self.meta.id.into();
         let found = streams.keys_in_partition(shards, partition, keys.clone());
         let found = found.await?;
         let batch = move || {

@@ -124,7 +124,9 @@ pub(crate) async fn signatures(
         e.to_failure()
             .within("texts: search for fewer at a time, or raise memory_budget")
     })?;
-    let (schema, function, texts) = (Arc::clone(schema), function.clone(), Arc::clone(texts));
+    let schema = Arc::clone(schema);
+    let function = function.clone();
+    let texts = Arc::clone(texts);
     // The flag is set only when nobody is waiting for the signatures.
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();

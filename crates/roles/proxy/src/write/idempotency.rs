@@ -148,9 +148,10 @@ impl<'w> Writer<'w> {
 
     /// The keys under which rows are stored. A concurrent attempt may have generated others.
     pub(super) fn stored_keys(&self, sent: PkList) -> PkList {
-        match self.key.is_some() && self.first_key.load(Relaxed) != 0 {
-            true => self.generated(sent.len()),
-            false => sent,
+        if self.key.is_some() && self.first_key.load(Relaxed) != 0 {
+            self.generated(sent.len())
+        } else {
+            sent
         }
     }
 

@@ -74,7 +74,8 @@ fn end_of_string(text: &str) -> Option<usize> {
 /// The position of the comma after the value at the beginning of `text`, or the end of the text.
 fn end_of_value(text: &str) -> usize {
     let bytes = text.as_bytes();
-    let (mut at, mut depth) = (0, 0_usize);
+    let mut at = 0;
+    let mut depth = 0_usize;
     while let Some(byte) = bytes.get(at) {
         match byte {
             b',' if depth == 0 => return at,

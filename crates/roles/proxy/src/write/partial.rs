@@ -245,7 +245,8 @@ async fn prepare(
         proxy, view, partial, fields
     ))?;
 
-    let (meta, partial) = (Arc::clone(meta), Arc::clone(partial));
+    let meta = Arc::clone(meta);
+    let partial = Arc::clone(partial);
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
     proxy
@@ -305,9 +306,10 @@ async fn read(
     let stay = !partial.names_partition
         && matches!(partial.router, RowRouter::One(_))
         && view.meta.partitions.len() > 1;
-    let partitions = match stay {
-        true => Some(partitions_of(proxy, view, &keys_in(&rows, &view.meta.schema)?).await?),
-        false => None,
+    let partitions = if stay {
+        Some(partitions_of(proxy, view, &keys_in(&rows, &view.meta.schema)?).await?)
+    } else {
+        None
     };
     Ok(StoredRows {
         at: view.ts,

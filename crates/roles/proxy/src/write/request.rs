@@ -73,8 +73,9 @@ pub(super) async fn first_new_key(
 
 /// Generated keys of the type of the collection's primary key.
 pub(crate) fn generated_keys(meta: &CollectionMeta, ids: impl Iterator<Item = i64>) -> PkList {
-    match meta.schema.primary().data_type.is_text() {
-        true => PkList::Str(ids.map(|id| id.to_string().into()).collect()),
-        false => PkList::Int(ids.collect()),
+    if meta.schema.primary().data_type.is_text() {
+        PkList::Str(ids.map(|id| id.to_string().into()).collect())
+    } else {
+        PkList::Int(ids.collect())
     }
 }

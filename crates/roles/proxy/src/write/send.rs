@@ -84,7 +84,8 @@ pub(crate) fn is_refusal(failure: &Failure) -> bool {
 pub(crate) fn outcome(
     channels: impl Iterator<Item = Result<Timestamp, Failure>>,
 ) -> Result<Timestamp, Failure> {
-    let (mut stored, mut failed) = (Vec::new(), Vec::new());
+    let mut stored = Vec::new();
+    let mut failed = Vec::new();
     for result in channels {
         match result {
             Ok(ts) => stored.push(ts),

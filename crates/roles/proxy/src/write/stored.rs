@@ -30,7 +30,8 @@ impl Proxy {
             Some(_) => RowRouter::of(meta, "")?,
             None => RowRouter::One(partition),
         };
-        let (meta, waiting) = (Arc::clone(meta), CancelOnDrop::new());
+        let meta = Arc::clone(meta);
+        let waiting = CancelOnDrop::new();
         let cancel = waiting.flag();
         let work = move || {
             let count = columns.values().next().map_or(0, |column| column.len());

@@ -89,9 +89,10 @@ pub(crate) async fn upsert(
         .write_condition
         .map(|it| Condition::of(&it, &meta.schema, &given, !array_ops.is_empty()))
         .transpose()?;
-    let extent = match is_partial {
-        true => Extent::Fields,
-        false => Extent::Rows,
+    let extent = if is_partial {
+        Extent::Fields
+    } else {
+        Extent::Rows
     };
     let (given, _vectors) =
         embedding::add_vectors(proxy, &meta.schema, given, extent, Effort::Whole).await?;

@@ -177,7 +177,8 @@ async fn the_log_is_read_once_for_shards_that_have_no_records_in_it() {
     let (follower, _readers) = follow(vec![7; 5], dir.path(), &shutdown).await;
     // The deletes that a shard gets, and the batches that were read for all so far.
     let wake = async |collection: i64, covers: u64| {
-        let (shard, from) = (shard_of(collection), Lsn(covers));
+        let shard = shard_of(collection);
+        let from = Lsn(covers);
         let upto = follower.attach(&shard);
         let caught_up = follower.catch_up(&shard, from, from, upto, follower.announce());
         assert!(matches!(caught_up.await, Ok(CaughtUp::From(at)) if at == from));
@@ -234,7 +235,8 @@ fn following(shard: &Arc<ServedShard>) -> State {
 
 #[test]
 fn releasing_a_shard_does_not_detach_one_that_was_loaded_again() {
-    let (released, loaded) = (shard(), shard());
+    let released = shard();
+    let loaded = shard();
     let mut state = following(&loaded);
     state.detach(&released);
     assert_eq!(state.shards.len(), 1);

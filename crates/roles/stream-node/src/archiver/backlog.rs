@@ -46,7 +46,8 @@ struct State {
 impl Backlog {
     /// The backlog of a log that ends at `last`. Nothing counts as archived yet.
     pub(crate) fn new(node: &Node, last: Lsn) -> Arc<Self> {
-        let (clock, budget) = (&node.components.clock, &node.components.budget);
+        let clock = &node.components.clock;
+        let budget = &node.components.budget;
         let arrival = (last > Lsn(0)).then(|| (Lsn(1), clock.monotonic()));
         Arc::new(Self {
             file_bytes: (budget.total() / FILE_SHARE).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX),
@@ -110,7 +111,8 @@ impl Backlog {
     /// The next records, as far as they are in memory and fit into a file.
     pub(super) fn next_file(&self) -> Vec<ArchivedRecord> {
         let state = self.state.lock();
-        let (mut next, mut bytes) = (state.archived.next(), 0);
+        let mut next = state.archived.next();
+        let mut bytes = 0;
         let records = state.records.iter().take_while(|record| {
             let fits = record.lsn == next && bytes < self.file_bytes;
             (next, bytes) = (next.next(), bytes + memory_bytes(record));
@@ -127,9 +129,10 @@ impl Backlog {
         let freed: u64 = state.records.drain(..done).map(|r| memory_bytes(&r)).sum();
         state.memory.resize(state.memory.bytes() - freed);
         let reached = |(first, _): &(Lsn, Duration)| *first <= upto.next();
-        let done = match upto >= state.last {
-            true => state.arrivals.len(),
-            false => state.arrivals.partition_point(reached).saturating_sub(1),
+        let done = if upto >= state.last {
+            state.arrivals.len()
+        } else {
+            state.arrivals.partition_point(reached).saturating_sub(1)
         };
         state.arrivals.drain(..done);
     }

@@ -26,7 +26,8 @@ impl Archiver {
     /// Cleans up at regular intervals, and closes gaps. Never returns.
     pub(super) async fn run_cleanup(&self) {
         let period = self.channel.node.options.archive_cleanup_interval;
-        let (mut last, mut due) = (LastPass::default(), Instant::now() + period);
+        let mut last = LastPass::default();
+        let mut due = Instant::now() + period;
         loop {
             tokio::select! {
                 biased;

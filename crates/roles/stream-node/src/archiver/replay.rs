@@ -76,7 +76,8 @@ impl Replay {
         let mut gaps = Vec::new();
         let is_connected = run.before <= unneeded;
         if !is_connected {
-            let (first, last) = (unneeded.next(), run.before);
+            let first = unneeded.next();
+            let last = run.before;
             gaps.push(format!(
                 "the archive of channel {channel} has a gap within records {first} to {last}, which may have writes that were not flushed"
             ));
@@ -144,7 +145,8 @@ impl Replay {
         if self.before == self.end {
             return stream::empty().boxed();
         }
-        let (shared, mut is_done) = (self.shared, false);
+        let shared = self.shared;
+        let mut is_done = false;
         let archived = self.archive.read(self.before.next());
         // What comes after the last record may be an error.
         let archived = archived.scan((), move |(), mut batch| {
@@ -208,7 +210,8 @@ impl Run {
 
     /// Reads from `first` on, up to a gap or a damaged file.
     async fn read(recovered: &Recovered, archive: &Archive, first: Lsn) -> Result<Self, Failure> {
-        let (catalog, mut run) = (recovered.catalog(), Self::after(Lsn(first.0 - 1)));
+        let catalog = recovered.catalog();
+        let mut run = Self::after(Lsn(first.0 - 1));
         let mut batches = archive.read(first);
         loop {
             let records = match batches.try_next().await {

@@ -113,9 +113,10 @@ impl Owner {
         let entries = |folder| std::fs::read_dir(folder).into_iter().flatten().flatten();
         let mut names = Vec::new();
         for top in entries(self.dir.path().join("objects/archive/0")) {
-            match top.path().is_dir() {
-                true => names.extend(entries(top.path()).map(|file| file.file_name())),
-                false => names.push(top.file_name()),
+            if top.path().is_dir() {
+                names.extend(entries(top.path()).map(|file| file.file_name()))
+            } else {
+                names.push(top.file_name())
             }
         }
         let names = names.iter().map(|name| name.to_str().unwrap());

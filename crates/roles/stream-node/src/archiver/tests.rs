@@ -18,7 +18,8 @@ use crate::{
 #[tokio::test]
 async fn records_are_archived_together_and_nothing_is_put_for_an_idle_channel() {
     let owner = Owner::start(true).await;
-    let (archiver, mut last) = (owner.archiver(), LastPass::default());
+    let archiver = owner.archiver();
+    let mut last = LastPass::default();
     let books = collection(&owner.node, "books").await;
     archiver.catch_up().await.unwrap();
     archiver.clean_up(&mut last).await.unwrap();
@@ -40,7 +41,8 @@ async fn records_are_archived_together_and_nothing_is_put_for_an_idle_channel() 
 #[tokio::test]
 async fn while_puts_fail_the_log_keeps_the_records_and_memory_does_not() {
     let owner = Owner::start(true).await;
-    let (archiver, components) = (owner.archiver(), &owner.node.components);
+    let archiver = owner.archiver();
+    let components = &owner.node.components;
     let books = collection(&owner.node, "books").await;
     archiver.catch_up().await.unwrap();
     let before = components.budget.used(MemoryKind::Wal);
@@ -83,7 +85,8 @@ async fn the_files_of_an_owner_and_its_successor_may_overlap() {
 #[tokio::test]
 async fn files_are_deleted_one_pass_after_their_records_were_flushed() {
     let owner = Owner::start(true).await;
-    let (archiver, mut last) = (owner.archiver(), LastPass::default());
+    let archiver = owner.archiver();
+    let mut last = LastPass::default();
     let books = collection(&owner.node, "books").await;
     owner.write(books, MANY).await;
     owner.flush(books).await;
@@ -100,7 +103,8 @@ async fn files_are_deleted_one_pass_after_their_records_were_flushed() {
 #[tokio::test]
 async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_one() {
     let owner = Owner::start(true).await;
-    let (archiver, mut last) = (owner.archiver(), LastPass::default());
+    let archiver = owner.archiver();
+    let mut last = LastPass::default();
     let history = History::new(Arc::clone(&owner.node.components.manifests));
     let books = collection(&owner.node, "books").await;
     for ts in [1, 2, 3] {
@@ -115,7 +119,8 @@ async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_o
         archiver.clean_up(&mut last).await.unwrap();
     }
     for (horizon, kept_from) in [(Some(1), Some(1)), (Some(2), Some(3)), (None, None)] {
-        let (listing, now) = (history.list().await.unwrap(), Timestamp(3));
+        let listing = history.list().await.unwrap();
+        let now = Timestamp(3);
         let pruned = history.prune(listing, horizon.map(Timestamp), now).await;
         pruned.unwrap();
         archiver.clean_up(&mut last).await.unwrap();
@@ -128,10 +133,8 @@ async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_o
 #[tokio::test]
 async fn a_reader_joins_archive_and_log_and_skips_nothing() {
     let owner = Owner::start(true).await;
-    let (books, wal) = (
-        collection(&owner.node, "books").await,
-        &owner.node.components.wal,
-    );
+    let books = collection(&owner.node, "books").await;
+    let wal = &owner.node.components.wal;
     for _ in 0..4 {
         owner.write(books, MANY).await;
         owner.archiver().catch_up().await.unwrap();
@@ -139,7 +142,8 @@ async fn a_reader_joins_archive_and_log_and_skips_nothing() {
     owner.flush(books).await;
     owner.write(books, 1).await;
     let read = async |last| {
-        let (archive, mut found) = (owner.archive(), Vec::new());
+        let archive = owner.archive();
+        let mut found = Vec::new();
         let mut reader = Reader::new(wal, CHANNEL, Lsn(1), async { Ok(archive) }).until(Lsn(last));
         loop {
             match reader.next_batch().await {

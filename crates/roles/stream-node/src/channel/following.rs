@@ -112,7 +112,8 @@ impl Channel {
 
     /// Waits until [`Self::is_outdated`]. Cancel safe.
     pub(crate) async fn outdated(&self) {
-        let (id, role) = (self.id, self.role);
+        let id = self.id;
+        let role = self.role;
         let catalog = &self.node.components.catalog;
         let changed = catalog.wait_for_topology(move |now| SiteRole::of(now, id) != role);
         if changed.await.is_err() {
@@ -209,9 +210,10 @@ impl Channel {
             let group = topology.group_of(self.id);
             topology.follows(group) && group.term == term
         });
-        match follows && self.role.term == term {
-            true => Ok(()),
-            false => Err(self.not_following(term)),
+        if follows && self.role.term == term {
+            Ok(())
+        } else {
+            Err(self.not_following(term))
         }
     }
 
@@ -318,9 +320,10 @@ impl Channel {
 
     /// Waits until no record at or below `ts` is missing.
     pub(super) async fn reach(&self, ts: Timestamp) -> Result<(), Failure> {
-        match self.applied().ts >= ts {
-            true => Ok(()),
-            false => self.wait_for_primary(Some(ts)).await,
+        if self.applied().ts >= ts {
+            Ok(())
+        } else {
+            self.wait_for_primary(Some(ts)).await
         }
     }
 

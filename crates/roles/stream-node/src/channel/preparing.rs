@@ -61,7 +61,8 @@ impl PreparedRecord {
         key: Option<&DataKey>,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, Failure> {
-        let (collection, primary) = (meta.id, meta.schema.primary().id);
+        let collection = meta.id;
+        let primary = meta.schema.primary().id;
         if receipt.is_some() {
             // In the log, an empty part would end the growing segments.
             parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
@@ -148,9 +149,10 @@ impl Channel {
         let prepare = move || {
             PreparedRecord::write(&meta, request, receipt, parts, key.as_ref(), &owned_budget)
         };
-        let prepared = match bytes <= SMALL_WRITE_BYTES {
-            true => prepare(),
-            false => node.components.pool.run(prepare).await?,
+        let prepared = if bytes <= SMALL_WRITE_BYTES {
+            prepare()
+        } else {
+            node.components.pool.run(prepare).await?
         };
         self.append(NewWrite {
             prepared: prepared?,
@@ -196,10 +198,8 @@ impl Channel {
         memory: Reservation,
     ) -> Result<WriteAck, Failure> {
         let budget = Arc::clone(&self.node.components.budget);
-        let (key, next_field) = (
-            self.node.keys().write_key(meta.id).await?,
-            meta.next_field_id,
-        );
+        let key = self.node.keys().write_key(meta.id).await?;
+        let next_field = meta.next_field_id;
         let preparing = self.node.components.pool.run(move || {
             let encoded = EncodedRecord::import(&import).encrypted(key.as_ref(), next_field);
             let keys = import.parts.iter().map(|p| Some(p.keys.clone())).collect();

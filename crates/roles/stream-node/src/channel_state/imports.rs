@@ -42,13 +42,15 @@ impl ChannelState {
             let fetching = async {
                 // The owner flushes at once. Some time after that, the files may be gone.
                 if let Some(current) = components.manifests.current(id).await? {
-                    let (manifests, clock) = (&components.manifests, &*components.clock);
+                    let manifests = &components.manifests;
+                    let clock = &*components.clock;
                     flush::learn(manifests, &shard, current.version, clock).await?;
                 }
                 if shard.covers() >= lsn {
                     return Ok(Vec::new());
                 }
-                let (store, pool) = (&components.store, &components.pool);
+                let store = &components.store;
+                let pool = &components.pool;
                 holdfast_history::imported_rows(store, pool, &part.segments, &meta).await
             };
             let fetched: Result<_, Failure> = fetching.await;

@@ -76,7 +76,8 @@ impl ChannelState {
         record: &EncryptedRecord,
         why: &Failure,
     ) -> Result<(), Failure> {
-        let (ts, now) = (record.ts(), self.node.components.clock.monotonic());
+        let ts = record.ts();
+        let now = self.node.components.clock.monotonic();
         match (record.request(), record.receipt()) {
             (Some(request), Some(receipt)) => {
                 let receipt = KeptReceipt::Encrypted(Box::new(receipt));
@@ -99,7 +100,9 @@ impl ChannelState {
         let Ok(_no_flush_meanwhile) = shard.flushing.try_lock() else {
             return Ok(());
         };
-        let (id, last, components) = (shard.id, shard.last_lsn(), &self.node.components);
+        let id = shard.id;
+        let last = shard.last_lsn();
+        let components = &self.node.components;
         // A manifest is ahead of this node, whose log would bring the same records again.
         if last > applied {
             return Ok(());
@@ -110,7 +113,8 @@ impl ChannelState {
         let copy = Arc::new(Self::empty(self.id, &self.node));
         let mut stored = Lsn(0);
         if let Some(manifest) = &manifest {
-            let (manifests, clock) = (&components.manifests, &*components.clock);
+            let manifests = &components.manifests;
+            let clock = &*components.clock;
             flush::learn(manifests, shard, manifest.version, clock).await?;
             let flushed = Arc::new(Shard::flushed_in(manifest, &copy.changed));
             copy.shards.write().insert(id, flushed);
@@ -150,7 +154,8 @@ impl ShardRecords {
         shard: &Shard,
         last: Lsn,
     ) -> Result<Self, Failure> {
-        let (mut from, mut entries) = (shard.first_in_log(), None);
+        let mut from = shard.first_in_log();
+        let mut entries = None;
         while let Some(next) = from.take().filter(|next| *next <= last) {
             match state.node.components.wal.tail(state.id, next).await {
                 // It is trimmed only as far as manifests have its records.
@@ -171,7 +176,8 @@ impl ShardRecords {
 
     /// The next records. Only the last batch may be empty.
     pub(crate) async fn next_batch(&mut self) -> Result<Vec<WalEntry>, Failure> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some(entries) = &mut self.entries
         {

@@ -93,12 +93,14 @@ impl<A: Clone> RecentRequests<A> {
             return;
         };
         new.insert(answer);
-        let (few_since, many_since) = (before(now, REMEMBER), before(now, self.retry_max));
+        let few_since = before(now, REMEMBER);
+        let many_since = before(now, self.retry_max);
         // Make space before adding an entry, which could double the queue's memory.
         while let Some((_, at, request)) = self.order.front() {
-            let since = match self.order.len() < FEW {
-                true => few_since,
-                false => many_since,
+            let since = if self.order.len() < FEW {
+                few_since
+            } else {
+                many_since
             };
             if self.order.len() < ANSWERS_MAX && *at >= since {
                 break;

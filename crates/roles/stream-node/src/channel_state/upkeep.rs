@@ -156,19 +156,19 @@ impl ChannelState {
     pub(crate) fn run_maintenance(&self, applied: Lsn) -> Lsn {
         self.lock_revoked();
         let node = &self.node;
-        let (now, linger) = (node.components.clock.monotonic(), node.options.linger);
+        let now = node.components.clock.monotonic();
+        let linger = node.options.linger;
         let wall_ms = node.components.clock.unix_ms();
         crate::metrics::timestamp_lead(node.hlc.last().unix_ms().saturating_sub(wall_ms));
         // When memory is short, segments that linger only for older reads go first.
         let budget = &node.components.budget;
-        let (used, room) = (
-            budget.used(MemoryKind::Growing),
-            budget.available(MemoryKind::Growing),
-        );
+        let used = budget.used(MemoryKind::Growing);
+        let room = budget.available(MemoryKind::Growing);
         let is_short = used > room / 2;
-        let linger = match is_short {
-            true => linger.min(Duration::from_secs(1)),
-            false => linger,
+        let linger = if is_short {
+            linger.min(Duration::from_secs(1))
+        } else {
+            linger
         };
         let mut upkeep = self.upkeep();
         let first = upkeep.by_position.first();

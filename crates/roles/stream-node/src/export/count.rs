@@ -103,7 +103,8 @@ impl Flusher {
         let deletes = self
             .deletes_since(&base, unflushed, truncated, Timestamp::MAX)
             .await?;
-        let (pool, mut rows) = (&self.channel.node.components.pool, 0);
+        let pool = &self.channel.node.components.pool;
+        let mut rows = 0;
         for entry in &base.segments {
             if entry.retired_at.is_some()
                 || !(entry.is_mixed() || partitions.contains(&entry.partition))

@@ -72,7 +72,8 @@ impl Flusher {
             + cut.segments.iter().map(|s| s.rows.len()).sum::<usize>();
         let bytes = most * (size_of::<(Pk, Timestamp)>() + size_of::<(u64, u64)>());
         let _memory = components.budget.charge(MemoryKind::Build, bytes as u64);
-        let (deletes, segments) = (cut.deletes.clone(), cut.segments.clone());
+        let deletes = cut.deletes.clone();
+        let segments = cut.segments.clone();
         let sorting = components.pool.run(move || written(&deletes, &segments));
         let written = sorting.await??;
         let mut lookups = Vec::new();

@@ -54,9 +54,10 @@ impl FreshRows {
     #[must_use]
     pub fn are_due(&self, options: &Options) -> bool {
         let unnoticed = self.flushed_segments.saturating_mul(BYTES_PER_SEGMENT);
-        let waited = match self.is_searched {
-            true => self.since_flush.max(self.since_insert),
-            false => self.since_insert,
+        let waited = if self.is_searched {
+            self.since_flush.max(self.since_insert)
+        } else {
+            self.since_insert
         };
         let are_many = |times: u64| {
             self.bytes / times >= options.early_flush_bytes.max(unnoticed)
@@ -74,7 +75,8 @@ impl Flusher {
     /// The shards that should be flushed early, the largest first. Looks only at those whose new
     /// rows take [`Options::early_flush_bytes`].
     pub(super) fn shards_to_index(&self, inserts: &mut LastInserts) -> Vec<ShardId> {
-        let (state, node) = (&self.channel.state, &self.channel.node);
+        let state = &self.channel.state;
+        let node = &self.channel.node;
         let catalog = node.components.catalog.snapshot();
         let now = self.clock().monotonic();
         let before = std::mem::take(inserts);

@@ -39,13 +39,15 @@ impl Flusher {
         request: WriteRequest,
         abandoned: &Cancel,
     ) -> Result<WriteAck, Failure> {
-        let (channel, started) = (&self.channel, self.clock().monotonic());
+        let channel = &self.channel;
+        let started = self.clock().monotonic();
         let catalog = channel.node.components.catalog.snapshot();
         let meta = catalog.require_collection(request.collection)?;
         channel.check_writable()?;
         channel.check_partitions(&request)?;
         let mut partitions: BTreeMap<PartitionId, Vec<RecordBatch>> = BTreeMap::new();
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for part in request.parts {
             let is_plain = part.shard == shard.id.index && part.deletes.is_none();
             let rows = part.rows.filter(|rows| is_plain && rows.num_rows() > 0);
@@ -157,7 +159,8 @@ impl Flusher {
             Ok::<_, Failure>((rows, keys.into_iter().collect::<PkList>()))
         });
         let (rows, keys) = filling.await??;
-        let (writer, segments) = ((shard, imported::epoch(after)), [segment]);
+        let writer = (shard, imported::epoch(after));
+        let segments = [segment];
         let all = SealedRows::VisibleAt(NO_TIMESTAMP);
         let stored = self
             .store_segments_as(attempt, writer, &segments, all, after)
@@ -179,7 +182,8 @@ impl Flusher {
         shard: ShardId,
         cut: &Cut,
     ) -> Result<(Vec<SegmentEntry>, Vec<Arc<MemorySegment>>), Failure> {
-        let (mut entries, mut unwritten) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut unwritten = Vec::new();
         for segment in &cut.segments {
             let is_stored = !segment.imported.is_empty() && segment.rows.deleted() == 0;
             let Some((ts, _)) = segment.rows.ts_range().filter(|_| is_stored) else {

@@ -19,9 +19,12 @@ impl Flusher {
         if shard.first_in_log().is_none() {
             return Ok(());
         }
-        let (channel, before, last) = (&self.channel, shard.stored_upto(), shard.last_lsn());
+        let channel = &self.channel;
+        let before = shard.stored_upto();
+        let last = shard.last_lsn();
         let mut logged = ShardRecords::open(&channel.state, shard, last).await?;
-        let (attempt, mut entries) = (Uncommitted::new(self.store()), Vec::new());
+        let attempt = Uncommitted::new(self.store());
+        let mut entries = Vec::new();
         while entries.is_empty() || !logged.is_done() {
             let mut records = Vec::new();
             for entry in logged.next_batch().await? {
@@ -66,7 +69,8 @@ impl Flusher {
 
     /// Unlocks the shards whose keys are available, until shutdown.
     pub(crate) async fn run_unlocking(self: Arc<Self>, shutdown: Shutdown) {
-        let (channel, mut unlocker) = (&self.channel, Unlocker::default());
+        let channel = &self.channel;
+        let mut unlocker = Unlocker::default();
         // A followed channel does that between its records.
         while !channel.is_followed() {
             tokio::select! {

@@ -24,9 +24,10 @@ struct Flushed {
 
 impl Flushed {
     fn add(&mut self, is_inside: bool, (min_ts, max_ts): (Timestamp, Timestamp)) {
-        let newest = match is_inside {
-            true => &mut self.inside,
-            false => &mut self.outside,
+        let newest = if is_inside {
+            &mut self.inside
+        } else {
+            &mut self.outside
         };
         let (from, to) = newest.unwrap_or((min_ts, max_ts));
         *newest = Some((from.max(min_ts), to.max(max_ts)));
@@ -56,9 +57,11 @@ impl Flusher {
         }
         let unflushed = shard.unflushed_at(Timestamp::MAX)?;
         let pool = &self.channel.node.components.pool;
-        let (keys, segments) = (Arc::clone(keys), unflushed.segments);
+        let keys = Arc::clone(keys);
+        let segments = unflushed.segments;
         let in_memory = pool.run(move || {
-            let (mut found, mut others) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut others = Vec::new();
             for key in keys.iter() {
                 match segments.iter().find(|segment| segment.rows.contains(&key)) {
                     Some(segment) if segment.partition == partition => found.push(key),

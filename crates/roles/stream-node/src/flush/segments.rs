@@ -73,7 +73,8 @@ impl Flusher {
         deletes_lsn: Lsn,
     ) -> Result<StoredSegments, Failure> {
         let node = &self.channel.node;
-        let (pool, budget) = (&node.components.pool, node.components.budget.total());
+        let pool = &node.components.pool;
+        let budget = node.components.budget.total();
         let catalog = node.components.catalog.snapshot();
         let meta = catalog.require_collection(shard.collection)?;
         let mut size = segment_size_max(meta, budget, GraphBuilder::Holdfast);

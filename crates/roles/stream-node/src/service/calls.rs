@@ -96,7 +96,8 @@ impl StreamNode for StreamNodeService {
         let collection = shards.collection;
         let meta = self.meta(collection, |_| true).await?;
         self.check_complete(&meta)?;
-        let (mut ts, mut points) = (None, Vec::new());
+        let mut ts = None;
+        let mut points = Vec::new();
         for (index, _) in Self::requested(&meta, &shards) {
             let applied = self.supervisor_of(&meta, index)?.applied(collection)?;
             ts = Some(applied.ts.min(ts.unwrap_or(Timestamp::MAX)));
@@ -115,7 +116,8 @@ impl StreamNode for StreamNodeService {
     }
 
     async fn report_read(&self, report: &ReadReport) -> Result<(), Failure> {
-        let (collection, index) = (CollectionId(report.collection), report.shard);
+        let collection = CollectionId(report.collection);
+        let index = report.shard;
         let meta = self.meta(collection, |_| true).await?;
         let owned = self.channel_of(&meta, index)?;
         let Some(shard) = owned.channel.state.shard(ShardId { collection, index }) else {
@@ -248,7 +250,8 @@ impl StreamNode for StreamNodeService {
     ) -> Result<PkList, Failure> {
         let meta = self.meta(shards.collection, |_| true).await?;
         self.check_complete(&meta)?;
-        let (keys, mut found) = (Arc::new(keys), Vec::new());
+        let keys = Arc::new(keys);
+        let mut found = Vec::new();
         for (index, id) in Self::requested(&meta, &shards) {
             let owned = self.owned_channel(id)?;
             let shard = owned.channel.state.shard_of(&meta, index)?;
@@ -296,9 +299,10 @@ impl StreamNode for StreamNodeService {
     ) -> Result<ChannelPoint, Failure> {
         self.site_roles_settled().await;
         let owned = self.owned_channel(id)?;
-        let mut point = match owned.channel.is_followed() {
-            true => owned.channel.applied(),
-            false => owned.channel.read_point(Guarantee::Strong).await?,
+        let mut point = if owned.channel.is_followed() {
+            owned.channel.applied()
+        } else {
+            owned.channel.read_point(Guarantee::Strong).await?
         };
         if point.ts < ts {
             point = owned.channel.issued_point(ts).await?;
@@ -326,10 +330,8 @@ impl StreamNode for StreamNodeService {
         request: &PositionsRequest,
     ) -> Result<PositionsReply, Failure> {
         let channel = &self.owned_channel(ChannelId(request.channel))?.channel;
-        let (id, catalog) = (
-            CollectionId(request.collection),
-            self.node.components.catalog.snapshot(),
-        );
+        let id = CollectionId(request.collection);
+        let catalog = self.node.components.catalog.snapshot();
         let changed = match catalog.collection(id) {
             Some(meta) if channel.state.damage.of(id).is_none() => {
                 let shards = meta.shard_ids().filter_map(|id| channel.state.shard(id));
@@ -472,16 +474,16 @@ impl Reader for StreamNodeService {
         let mut segments: HashMap<SegmentId, Arc<MemorySegment>> = HashMap::new();
         // Some of these shards may have other owners: a shard moved, or the proxy's version names
         // all shards. If a segment is missing then, the caller starts the read over.
-        let (mut owned_here, mut elsewhere) = (0, None);
+        let mut owned_here = 0;
+        let mut elsewhere = None;
         for at in view.shards.iter() {
-            let state = match view.allows_standby {
-                true => self
-                    .supervisor_of(&meta, at.shard)
+            let state = if view.allows_standby {
+                self.supervisor_of(&meta, at.shard)
                     .and_then(|supervisor| supervisor.applied(meta.id))
-                    .map(|applied| applied.state),
-                false => self
-                    .channel_of(&meta, at.shard)
-                    .map(|owned| Arc::clone(&owned.channel.state)),
+                    .map(|applied| applied.state)
+            } else {
+                self.channel_of(&meta, at.shard)
+                    .map(|owned| Arc::clone(&owned.channel.state))
             };
             let state = match state {
                 Err(failure) if failure.code == Code::NotOwner => {

@@ -24,7 +24,8 @@ impl OwnedChannel {
         F: Future<Output = Result<WriteAck, Failure>>,
     {
         let components = &self.channel.node.components;
-        let (space, clock) = (components.store.space(), &components.clock);
+        let space = components.store.space();
+        let clock = &components.clock;
         let deadline = clock.monotonic() + ROOM_WAIT_MAX;
         let mut may_wait = space.is_trimmed();
         while may_wait {
@@ -46,7 +47,8 @@ impl OwnedChannel {
     }
 
     fn is_flush_overdue(&self) -> bool {
-        let (state, components) = (&self.channel.state, &self.channel.node.components);
+        let state = &self.channel.state;
+        let components = &self.channel.node.components;
         let unflushed = state
             .first_unflushed()
             .map_or(0, |lsn| state.log_since(lsn));
@@ -75,7 +77,8 @@ impl OwnedChannel {
         &self,
         request: &FlushChannelRequest,
     ) -> Result<FlushedChannel, Failure> {
-        let (channel, upto) = (&self.channel, Lsn(request.upto));
+        let channel = &self.channel;
+        let upto = Lsn(request.upto);
         let is_maintained = channel
             .node
             .components

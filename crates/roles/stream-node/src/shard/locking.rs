@@ -31,7 +31,8 @@ impl State {
 impl Shard {
     /// A shard with the flushed rows of a manifest, and none of its parked records.
     pub(crate) fn flushed_in(manifest: &Manifest, changed: &ChangedShards) -> Self {
-        let (lsn, ts) = (manifest.covers_lsn, manifest.covers_ts);
+        let lsn = manifest.covers_lsn;
+        let ts = manifest.covers_ts;
         Self::new(manifest.shard, manifest.version, lsn, ts, changed)
     }
 
@@ -109,7 +110,8 @@ impl Shard {
     /// Takes the rows of a copy to which the records up to `last` were applied. False if a record or a
     /// flush came in between.
     pub(crate) fn unlock(&self, replayed: &Self, last: Lsn) -> bool {
-        let (state, replayed) = (&mut *self.change(), &mut *replayed.state.write());
+        let state = &mut *self.change();
+        let replayed = &mut *replayed.state.write();
         if (state.covers, state.last_lsn) != (replayed.covers, last) {
             return false;
         }

@@ -63,7 +63,8 @@ impl WorkerService {
             return merging.check_intact().map(|()| Vec::new());
         }
         let lacks_output = |entry| memory::of_missing_outputs(&meta.schema, entry) > 0;
-        let (kept, all): (u64, u64) = (rows.iter().sum(), entries.iter().map(|e| e.rows).sum());
+        let kept: u64 = rows.iter().sum();
+        let all: u64 = entries.iter().map(|e| e.rows).sum();
         let must_finish = kept < all || entries.iter().any(lacks_output);
         let objects = entries.iter().flat_map(SegmentEntry::objects);
         let bytes: u64 = objects.map(|object| object.size).sum();
@@ -90,8 +91,10 @@ impl WorkerService {
             };
             let stats = part.files.stats.as_ref();
             if stats.is_some_and(|stats| stats.rows > stats.deleted_rows) && !wanted.is_empty() {
-                let (schema, files) = (Arc::clone(&meta.schema), part.files.files.clone());
-                let (id, partition) = (part.id, entries[0].partition);
+                let schema = Arc::clone(&meta.schema);
+                let files = part.files.files.clone();
+                let id = part.id;
+                let partition = entries[0].partition;
                 let open = move || SealedSegment::open(id, partition, schema, files, Vec::new());
                 let segment = Arc::new(self.parts.pool.run(open).await??);
                 for index in &wanted {
@@ -116,10 +119,8 @@ impl WorkerService {
         if bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
         }
-        let (needed, free) = (
-            2 * bytes,
-            self.parts.store.scratch_space(collection).await?.free,
-        );
+        let needed = 2 * bytes;
+        let free = self.parts.store.scratch_space(collection).await?.free;
         if needed <= free {
             return Ok(());
         }
@@ -177,7 +178,8 @@ impl WorkerService {
         merging: &Arc<Merging>,
         number: usize,
     ) -> Result<SegmentFiles, Failure> {
-        let (merging, store) = (Arc::clone(merging), Arc::clone(&self.parts.store));
+        let merging = Arc::clone(merging);
+        let store = Arc::clone(&self.parts.store);
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         let writing = self.parts.pool.run(move || {
@@ -200,9 +202,13 @@ impl WorkerService {
         wanted: &Wanted,
         memory: &Arc<Reservation>,
     ) -> Result<Bytes, Failure> {
-        let (id, rows, index) = (segment.id(), segment.len() as u64, wanted.index);
-        let (merging, segment) = (Arc::clone(merging), Arc::clone(segment));
-        let (store, memory) = (Arc::clone(&self.parts.store), Arc::clone(memory));
+        let id = segment.id();
+        let rows = segment.len() as u64;
+        let index = wanted.index;
+        let merging = Arc::clone(merging);
+        let segment = Arc::clone(segment);
+        let store = Arc::clone(&self.parts.store);
+        let memory = Arc::clone(memory);
         let Wanted { field, build, .. } = wanted.clone();
         let options = self.graph_options();
         let is_graph = matches!(build, IndexBuild::Hnsw { .. });

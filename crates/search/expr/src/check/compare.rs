@@ -188,9 +188,10 @@ impl Checker<'_> {
 
 /// Milvus's words for a comparison of two types. Empty if the types are not what is wrong.
 fn mismatch(left: &str, right: &str) -> String {
-    match left == right || left == "JSON" {
-        true => String::new(),
-        false => format!("comparisons between {left} and {right} are not supported: "),
+    if left == right || left == "JSON" {
+        String::new()
+    } else {
+        format!("comparisons between {left} and {right} are not supported: ")
     }
 }
 

@@ -40,7 +40,8 @@ pub(super) fn arith(
             .map(Value::Int)
             .ok_or_else(|| overflow(at)),
         _ => {
-            let (l, r) = (float(at, op, left)?, float(at, op, right)?);
+            let l = float(at, op, left)?;
+            let r = float(at, op, right)?;
             if op.needs_integers() {
                 return Err(ExprError::new(at, integers_only(op)));
             }

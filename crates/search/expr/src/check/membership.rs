@@ -23,7 +23,8 @@ impl Checker<'_> {
         negated: bool,
     ) -> Result<Typed, ExprError> {
         let [left, right] = *sides;
-        let (left_at, right_at) = (left.at, right.at);
+        let left_at = left.at;
+        let right_at = right.at;
         let Typed::Operand(operand) = self.typed(left)? else {
             return Err(ExprError::new(
                 left_at,
@@ -46,7 +47,8 @@ impl Checker<'_> {
         operand: Operand,
         values: Vec<Value>,
     ) -> Result<Predicate, ExprError> {
-        let (mut scalars, mut lists) = (Vec::with_capacity(values.len()), Vec::new());
+        let mut scalars = Vec::with_capacity(values.len());
+        let mut lists = Vec::new();
         for value in values {
             match self.member(at, &operand, value)? {
                 list @ Value::List(_) => lists.push(list),
@@ -80,10 +82,11 @@ impl Checker<'_> {
             None => literal::number(value),
         };
         fitted.map_err(|value| {
-            let remedy = match wanted.is_some_and(DataType::is_array) {
-                true => "; use array_contains_any, or one element as in `field[0]`",
-                false => "",
-            };
+            let remedy = if wanted.is_some_and(DataType::is_array) {
+"; use array_contains_any, or one element as in `field[0]`"
+} else {
+""
+};
             let problem = format!(
                 "a value in list cannot be casted to {}: the list has {}, which {} is never equal to{remedy}",
                 wanted.unwrap_or(&DataType::Double),

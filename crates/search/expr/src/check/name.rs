@@ -122,12 +122,14 @@ fn check_path(at: usize, field: &FieldSchema, access: &FieldAccess) -> Result<()
             ),
         ))
     };
-    match access.has_valid_path() {
-        true => Ok(()),
-        false if field.data_type.is_array() => wrong(
+    if access.has_valid_path() {
+        Ok(())
+    } else if field.data_type.is_array() {
+        wrong(
             "which takes one integer index, as in `field[0]` (can only access array field with integer index)",
-        ),
-        false => wrong("which has no parts; only JSON and array fields take [...]"),
+        )
+    } else {
+        wrong("which has no parts; only JSON and array fields take [...]")
     }
 }
 
@@ -210,9 +212,10 @@ impl Checker<'_> {
             PathStep::Index(index) => format!("[{index}]"),
         };
         let more = if access.path.len() > 1 { "[...]" } else { "" };
-        let kind = match access.data_type == DataType::Json {
-            true => "JSON path",
-            false => "element",
+        let kind = if access.data_type == DataType::Json {
+            "JSON path"
+        } else {
+            "element"
         };
         format!("{kind} {name}{step}{more}")
     }

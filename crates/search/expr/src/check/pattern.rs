@@ -27,7 +27,8 @@ impl Checker<'_> {
         negated: bool,
     ) -> Result<Typed, ExprError> {
         let [left, right] = *sides;
-        let (at, operator) = (right.at, if negated { "!~" } else { "=~" });
+        let at = right.at;
+        let operator = if negated { "!~" } else { "=~" };
         let operand = self.matched_text(left, operator, "regex match on non-string or non-json")?;
         let Typed::Const(Value::Str(pattern)) = self.typed(right)? else {
             return Err(ExprError::new(

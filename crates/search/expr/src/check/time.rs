@@ -97,7 +97,8 @@ fn moved(column: &Operand, interval: Interval, op: CompareOp, limit: i64) -> Pre
         return compare(column, op, only);
     }
     let is = |op, time| compare(column, op, time);
-    let (start, end) = (thresholds.month.start, thresholds.month.end);
+    let start = thresholds.month.start;
+    let end = thresholds.month.end;
     logic::or(vec![
         logic::and(vec![is(CompareOp::Lt, start), is(op, thresholds.before)]),
         logic::and(vec![

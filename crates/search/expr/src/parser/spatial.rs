@@ -17,7 +17,8 @@ impl<'a> Parser<'a> {
         self.advance()?;
         self.nested(at, |parser| {
             let column = parser.expression(Precedence::Or)?;
-            let (geometry, distance) = (parser.further_argument()?, parser.further_argument()?);
+            let geometry = parser.further_argument()?;
+            let distance = parser.further_argument()?;
             parser.take(Symbol::ParenClose)?;
             let depths = geometry.iter().chain(&distance).map(|expr| expr.depth);
             let depth = depths.fold(column.depth, usize::max);

@@ -51,9 +51,10 @@ impl Predicate {
             | Self::Spatial { access, .. }
             | Self::TextMatch { access, .. } => missing(access, &mut cases),
         }
-        cases.push(match truth {
-            true => not(self.clone()),
-            false => self.clone(),
+        cases.push(if truth {
+            not(self.clone())
+        } else {
+            self.clone()
         });
         or(cases)
     }

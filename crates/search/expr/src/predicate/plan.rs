@@ -227,11 +227,12 @@ impl FieldAccess {
 }
 
 fn keys(data_type: &DataType, values: &InList) -> Option<PkList> {
-    match *data_type == DataType::Int64 {
-        true => Some(PkList::Int(values.ints().to_vec())),
-        false => data_type
+    if *data_type == DataType::Int64 {
+        Some(PkList::Int(values.ints().to_vec()))
+    } else {
+        data_type
             .is_text()
-            .then(|| PkList::Str(values.strs().to_vec())),
+            .then(|| PkList::Str(values.strs().to_vec()))
     }
 }
 

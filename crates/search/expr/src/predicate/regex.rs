@@ -83,9 +83,10 @@ impl Regex {
 
     /// About the most memory that an expression takes, found without compiling it.
     pub(crate) fn bytes_max(pattern: &str) -> usize {
-        let length = match ["{", "\\p", "\\P"].iter().any(|it| pattern.contains(it)) {
-            true => Self::cost(pattern),
-            false => pattern.len(),
+        let length = if ["{", "\\p", "\\P"].iter().any(|it| pattern.contains(it)) {
+            Self::cost(pattern)
+        } else {
+            pattern.len()
         };
         (BASE_BYTES + BYTE_BYTES.saturating_mul(length)).min(3 * AUTOMATON_BYTES_MAX)
     }

@@ -160,9 +160,10 @@ impl Printer<'_> {
                 mode,
                 values,
             } => {
-                f.write_str(match access.data_type.is_array() {
-                    true => "array_contains",
-                    false => "json_contains",
+                f.write_str(if access.data_type.is_array() {
+                    "array_contains"
+                } else {
+                    "json_contains"
                 })?;
                 f.write_str(match mode {
                     ContainsMode::One => "(",

@@ -289,7 +289,8 @@ fn long_chains_of_comparisons_become_lists() {
         terms.join(word)
     };
     let list = "[2, 3, 4, 5, 6, 7, 8]";
-    let (any, none) = (chain("i64 ==", 8, " or "), chain("i64 !=", 8, " and "));
+    let any = chain("i64 ==", 8, " or ");
+    let none = chain("i64 !=", 8, " and ");
     let of_json = chain("json['a'] ==", 8, " or ");
     check(&[
         (&any, &format!("i64 == 1 or i64 in {list}")),

@@ -30,7 +30,8 @@ fn a_regular_expression_keeps_its_escapes() {
 fn costly_regular_expressions_are_refused_before_any_is_compiled() {
     // The first condition is wrong, which shows only if the filter is within the limit.
     let filter = |more: usize| r"i64 =~ '\pL{40}'".to_owned() + &r" or s =~ '\pL{40}'".repeat(more);
-    let (most, too_many) = (filter(24), filter(25));
+    let most = filter(24);
+    let too_many = filter(25);
     let with_template = format!("{most} or s =~ {{name}}");
     let folded = format!("s =~ '(?i){}'", r"\p{Any}".repeat(100));
     refused::check(&[
@@ -87,7 +88,8 @@ fn functions_of_texts() {
 #[test]
 fn a_sample_is_the_last_conjunct() {
     let filter = parsed("b and (b2 and RANDOM_SAMPLE(0.25))");
-    let (share, seed) = (0.25, 0);
+    let share = 0.25;
+    let seed = 0;
     assert_eq!(filter.sample(), Some(Sample { share, seed }));
     let other = Sample { share, seed: 7 };
     assert_eq!(filter.with_sample(other).sample(), Some(other));

@@ -159,7 +159,9 @@ impl Replay<'_> {
 
     /// The mean share of hits that a family misses, plus this number of its standard errors.
     fn missed(&self, rule: &Rule, family: Family, errors: f32) -> f32 {
-        let (mut count, mut sum, mut squares) = (0.0_f32, 0.0, 0.0);
+        let mut count = 0.0_f32;
+        let mut sum = 0.0;
+        let mut squares = 0.0;
         for trace in self.of(family) {
             let found = self.run(rule, trace).1.unwrap_or(trace.limit);
             let missed = 1.0 - found as f32 / trace.limit as f32;
@@ -182,7 +184,8 @@ impl Replay<'_> {
 
     /// The last step of a search, and the hits that it has found; `None` if it ends with a scan.
     fn run(&self, rule: &Rule, trace: &Trace) -> (usize, Option<usize>) {
-        let (mut step, last) = (rule.first_step(), *self.steps.end());
+        let mut step = rule.first_step();
+        let last = *self.steps.end();
         while step <= last {
             let observed = trace.after(step - self.steps.start());
             match self.calibration.next(rule, observed.evidence, step, last) {

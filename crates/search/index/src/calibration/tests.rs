@@ -82,14 +82,17 @@ fn an_older_file_serves_and_gets_the_rules_that_a_new_one_has() {
     let mut rng = StdRng::seed_from_u64(1);
     let values: Vec<f32> = (0..4_100 * DIM).map(|_| rng.random()).collect();
     let (queries, data) = values.split_at(100 * DIM);
-    let (data, cancel) = (&VectorData::F32 { dim: DIM, data }, &Cancel::new());
-    let (allow, all) = (AllowedRows::All, &DistanceRange::ALL);
+    let data = &VectorData::F32 { dim: DIM, data };
+    let cancel = &Cancel::new();
+    let allow = AllowedRows::All;
+    let all = &DistanceRange::ALL;
     let effort = HnswEffort::Recall(RecallTarget {
         recall: 0.95,
         limit: 10,
     });
     let distances_in = |index: &HnswIndex| {
-        let (mut right, mut distances) = (0, 0);
+        let mut right = 0;
+        let mut distances = 0;
         for query in queries.chunks(DIM).map(|it| QueryVector::F32(it.to_vec())) {
             let exact = flat_search(data, &query, Metric::L2, allow, 10, all, cancel).unwrap();
             let found =

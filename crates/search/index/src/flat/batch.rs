@@ -229,9 +229,10 @@ impl Panel {
 
     #[inline(never)]
     fn offer(&mut self, lane: usize, row: &Row<'_>, sums: &Lanes) {
-        let interval = match row.size.is_nan() {
-            true => (f32::NEG_INFINITY, f32::INFINITY),
-            false => self.interval(lane, row, sums),
+        let interval = if row.size.is_nan() {
+            (f32::NEG_INFINITY, f32::INFINITY)
+        } else {
+            self.interval(lane, row, sums)
         };
         let Some(list) = &mut self.lists[lane] else {
             return;
@@ -265,7 +266,8 @@ mod tests {
     /// `queries` holds one vector after the other.
     #[track_caller]
     fn check(data: &VectorData<'_>, queries: &QueryVector) {
-        let (queries, cancel) = (queries.split(data.dim()), &Cancel::new());
+        let queries = queries.split(data.dim());
+        let cancel = &Cancel::new();
         let rows: Vec<usize> = (0..data.len() + 70).collect();
         let some = BitSet::from_values(&rows, |row| row % 3 != 1);
         for metric in [Metric::L2, Metric::Ip, Metric::Cosine] {
@@ -290,7 +292,8 @@ mod tests {
             values.iter().copied().map(one).collect()
         }
         for (dim, queries) in [(1, 4), (7, 261), (129, 17)] {
-            let (x, q) = (&random(dim * 203, 1), &random(dim * queries, 2));
+            let x = &random(dim * 203, 1);
+            let q = &random(dim * queries, 2);
             check(
                 &VectorData::F32 { dim, data: x },
                 &QueryVector::F32(q.clone()),

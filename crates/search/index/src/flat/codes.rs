@@ -95,7 +95,8 @@ impl FlatCodes {
     /// or so large that sums could overflow.
     #[must_use]
     pub fn build(data: &VectorData<'_>, metric: Metric) -> Option<Self> {
-        let (dim, data_type) = (data.dim(), data.data_type());
+        let dim = data.dim();
+        let data_type = data.data_type();
         let helps = dim >= DIM_MIN && data_type != VectorType::Int8 && !data.is_empty();
         let source =
             FloatRows::new(*data, metric).filter(|_| helps && metric.applies_to(data_type))?;
@@ -107,7 +108,8 @@ impl FlatCodes {
             codes: Vec::with_capacity(data.len() * dim.next_multiple_of(PAD)),
             rows: Vec::with_capacity(data.len()),
         };
-        let (mut row, mut codes) = (vec![0.0; dim], vec![0; dim]);
+        let mut row = vec![0.0; dim];
+        let mut codes = vec![0; dim];
         for i in 0..data.len() {
             if !source.read_finite(i, &mut row) {
                 return None;
@@ -188,7 +190,8 @@ impl FlatCodes {
 fn sample_mean(rows: &FloatRows<'_>) -> Vec<f32> {
     let sample = (0..rows.len()).step_by(rows.len().div_ceil(MEAN_SAMPLE));
     let weight = 1.0 / sample.len() as f32;
-    let (mut mean, mut row) = (vec![0.0; rows.dim()], vec![0.0; rows.dim()]);
+    let mut mean = vec![0.0; rows.dim()];
+    let mut row = vec![0.0; rows.dim()];
     for i in sample {
         rows.read(i, &mut row);
         for (mean, x) in mean.iter_mut().zip(&row) {
@@ -248,7 +251,8 @@ impl<'a> Intervals<'a> {
 
     #[inline(always)]
     fn of(&self, row: usize) -> (f32, f32) {
-        let (x, stride) = (self.codes.rows[row], self.query.stride());
+        let x = self.codes.rows[row];
+        let stride = self.query.stride();
         let dot = self.query.dot(&self.codes.codes[row * stride..][..stride]);
         let middle = self.base + self.per_square * x.square + self.per_dot * (x.step * dot as f32);
         let radius = (self.slack + self.slack_per_square * x.square)
@@ -298,7 +302,8 @@ impl Scan for Rescore<'_> {
             if let Some(next) = self.candidates.get(i + 1) {
                 prefetch(self.data.row_bytes(next.row as usize));
             }
-            let (row, distance) = (candidate.row, exact(candidate.row as usize));
+            let row = candidate.row;
+            let distance = exact(candidate.row as usize);
             if self.within.contains(distance) {
                 top.offer(Neighbor { row, distance });
             }

@@ -31,7 +31,8 @@ fn brute(
 #[test]
 fn small_integers_give_the_exact_answer_in_every_type() {
     let mut rng = StdRng::seed_from_u64(1);
-    let (n, dim) = (200, 24);
+    let n = 200;
+    let dim = 24;
     let ints: Vec<i8> = (0..n * dim).map(|_| rng.random_range(-8..=8)).collect();
     let q: Vec<i8> = (0..dim).map(|_| rng.random_range(-8..=8)).collect();
     let f: Vec<f32> = ints.iter().map(|&x| f32::from(x)).collect();

@@ -44,7 +44,8 @@ impl BlindSpots {
             let row = |node: u32| data.row_bytes(index.order()[node as usize] as usize);
             return Self::new(index, |a, b| row(a) == row(b), Vec::new());
         };
-        let (all, stride) = (codes.codes.get(), codes.stride);
+        let all = codes.codes.get();
+        let stride = codes.stride;
         let row = |node: u32| &all[node as usize * stride..][..stride];
         let limit = MEAN_SQUARE_MAX * index.dim();
         let are_near = |a, b| differ_by_at_most(row(a), row(b), limit);
@@ -91,7 +92,8 @@ impl BlindSpots {
         if self.offsets.is_empty() {
             return &[];
         }
-        let (offsets, links) = (&self.offsets[..], &self.links[..]);
+        let offsets = &self.offsets[..];
+        let links = &self.links[..];
         Links { offsets, links }.of(node as usize)
     }
 
@@ -133,7 +135,8 @@ fn outliers(
         return Vec::new();
     };
     let mut row = vec![0.0; index.dim()];
-    let (mut far, mut others) = (Vec::new(), Vec::new());
+    let mut far = Vec::new();
+    let mut others = Vec::new();
     for (node, stored) in (0_u32..).zip(codes.codes.get().chunks_exact(codes.stride)) {
         let clipped = with_wide_vectors(
             #[inline(always)]

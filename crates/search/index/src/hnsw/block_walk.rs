@@ -62,7 +62,8 @@ pub(super) fn walk_blocks<D: NodeDistance>(
     visited.insert(start);
     // While one node is expanded, the memory of the next one is fetched. So the next one is chosen
     // before the neighbours of the first are known, which costs few additional expansions.
-    let (mut chosen, mut expanded) = (Some(start), 0);
+    let mut chosen = Some(start);
+    let mut expanded = 0;
     while let Some(node) = chosen.or_else(|| frontier.choose(&mut visited)) {
         cancel.check()?;
         expanded += 1;
@@ -94,7 +95,8 @@ pub(super) fn walk_blocks<D: NodeDistance>(
                 nearer ^= u32::from(visited.contains(nodes[i])) << i;
             }
             for i in ones(nearer) {
-                let (distance, node) = (estimates[i], nodes[i]);
+                let distance = estimates[i];
+                let node = nodes[i];
                 prefetch_line(&blocks.offsets[node as usize]);
                 frontier.insert(Candidate { distance, node }, &mut visited);
             }

@@ -46,7 +46,8 @@ impl<'a> Blocks<'a> {
     #[inline(always)]
     pub(super) fn of(&self, node: u32) -> &'a [u32] {
         let node = node as usize;
-        let (from, to) = (self.offsets[node] as usize, self.offsets[node + 1] as usize);
+        let from = self.offsets[node] as usize;
+        let to = self.offsets[node + 1] as usize;
         &self.words[from * self.stride..to * self.stride]
     }
 }
@@ -218,7 +219,8 @@ impl RotatedRows {
     #[inline(always)]
     fn offset_by_any(&self, node: usize, neighbour: usize, scratch: &mut [f32]) -> Offset {
         let values = |row: usize| &self.values[row * self.bits..][..self.bits];
-        let (unit, other_unit) = (self.scales[node].unit, self.scales[neighbour].unit);
+        let unit = self.scales[node].unit;
+        let other_unit = self.scales[neighbour].unit;
         let (offset, signed) = scratch.split_at_mut(self.bits);
         let rows = values(node).iter().zip(values(neighbour));
         for ((o, signed), (&own, &other)) in offset.iter_mut().zip(&mut *signed).zip(rows) {
@@ -227,7 +229,9 @@ impl RotatedRows {
             *signed = if *o > 0.0 { c } else { -c };
         }
         // Eight sums each, so that the compiler can use vector instructions.
-        let (mut squares, mut sizes, mut centres) = ([0.0_f32; 8], [0.0_f32; 8], [0.0_f32; 8]);
+        let mut squares = [0.0_f32; 8];
+        let mut sizes = [0.0_f32; 8];
+        let mut centres = [0.0_f32; 8];
         for (o, signed) in offset
             .as_chunks::<8>()
             .0
@@ -257,7 +261,9 @@ impl RotatedRows {
         let mut offset = Vec::new();
         for i in 0..ROWS {
             // Without a neighbour: infinitely far, so that no walk goes there.
-            let (mut addend, mut factor, mut to) = (f32::INFINITY, 0.0, node);
+            let mut addend = f32::INFINITY;
+            let mut factor = 0.0;
+            let mut to = node;
             if let Some(&neighbour) = neighbours.get(i) {
                 if let Some(&next) = neighbours.get(i + 1) {
                     prefetch(&self.values[next as usize * self.bits..][..self.bits]);

@@ -188,7 +188,8 @@ impl HnswBuild<'_> {
         rows: Option<&[u32]>,
         cancel: &Cancel,
     ) -> Result<Vec<u8>, BuildError> {
-        let (metric, params) = (self.metric, self.params);
+        let metric = self.metric;
+        let params = self.params;
         params.check()?;
         cancel.check()?;
         let unsupported = || BuildError::Unsupported {
@@ -237,7 +238,8 @@ impl HnswBuild<'_> {
         old: &OldGraphs<'_>,
         cancel: &Cancel,
     ) -> Result<BuiltGraph, BuildError> {
-        let (params, progress) = (self.params, &self.progress);
+        let params = self.params;
+        let progress = &self.progress;
         match self.builder {
             GraphBuilder::Holdfast => {
                 let copies = Copies::find(distances, rows, quantizer, old, cancel)?;

@@ -109,7 +109,8 @@ fn measure(
         let mut scans = 0.0;
         for alike in batch.chunk_by(|a, b| a.limit == b.limit) {
             let queries: Vec<_> = alike.iter().map(|sample| sample.query.clone()).collect();
-            let (k, all) = (alike[0].limit + SPARE_HITS, &DistanceRange::ALL);
+            let k = alike[0].limit + SPARE_HITS;
+            let all = &DistanceRange::ALL;
             let exact = flat_search_batch(
                 data,
                 &queries,
@@ -150,7 +151,8 @@ impl Walks<'_> {
         exact: &[Neighbor],
         all: &mut Vec<Trace>,
     ) -> Result<usize, Cancelled> {
-        let (index, count) = (self.index, Cell::new(0));
+        let index = self.index;
+        let count = Cell::new(0);
         let node_of = |row: u32| index.nodes()[row as usize];
         let query = &float_query(&sample.query, index.metric());
         let by_codes = CodeDistances::new(index, query, &count);
@@ -187,7 +189,8 @@ impl Walks<'_> {
         };
 
         let mut walk = Widening::new(index, query, distance, self.by_blocks);
-        let (mut judge, mut traces) = (Judge::new(index, query), Trace::all_of(sample));
+        let mut judge = Judge::new(index, query);
+        let mut traces = Trace::all_of(sample);
         let mut width = 0;
         for step in self.steps.clone() {
             width = width_at(step);
@@ -195,10 +198,8 @@ impl Walks<'_> {
             judge.look_at(beam);
             let mut is_complete = true;
             for trace in &mut traces {
-                let (evidence, found) = (
-                    judge.evidence(beam, trace.limit),
-                    found_in(beam, trace.limit),
-                );
+                let evidence = judge.evidence(beam, trace.limit);
+                let found = found_in(beam, trace.limit);
                 trace.steps.push(Observed { evidence, found });
                 is_complete &= found == trace.limit;
             }

@@ -45,7 +45,8 @@ pub(super) fn check_levels(
                 return Err(nodes.damaged(start + at, "not on the level below"));
             }
         }
-        let (from, to) = (offsets.get()[start] as usize, offsets.get()[end] as usize);
+        let from = offsets.get()[start] as usize;
+        let to = offsets.get()[end] as usize;
         if let Some(at) = links.get()[from..to]
             .iter()
             .position(|&p| p as usize >= here.len())

@@ -55,7 +55,8 @@ impl<'a> Judge<'a> {
             let (word, bit) = self.place(candidate.node);
             self.in_beam[word] |= bit;
         }
-        let (mut from_query, mut from_links) = (0.0, 0.0);
+        let mut from_query = 0.0;
+        let mut from_links = 0.0;
         for &hit in nearest {
             let known = self
                 .measured
@@ -105,7 +106,8 @@ impl<'a> Judge<'a> {
     /// between their directions. Without codes all queries count as equally remote.
     #[inline(always)]
     fn measure(&self, Candidate { distance, node }: Candidate) -> [f32; 2] {
-        let (metric, links) = (self.index.metric(), self.index.base().of(node as usize));
+        let metric = self.index.metric();
+        let links = self.index.base().of(node as usize);
         let Some(codes) = self.index.codes().filter(|_| !links.is_empty()) else {
             return [0.0; 2];
         };
@@ -113,9 +115,11 @@ impl<'a> Judge<'a> {
         let others: [&[u8]; LINKS_MEASURED] =
             std::array::from_fn(|i| row(links[(2 * i + 1) * links.len() / (2 * LINKS_MEASURED)]));
         others.into_iter().for_each(prefetch);
-        let (own, mut sum) = (dot(row(node), row(node)), 0.0);
+        let own = dot(row(node), row(node));
+        let mut sum = 0.0;
         for other in others {
-            let (product, square) = (dot(row(node), other), dot(other, other));
+            let product = dot(row(node), other);
+            let square = dot(other, other);
             sum += match metric {
                 Metric::Ip => 2.0 - 2.0 * product / (own * square).sqrt().max(1.0),
                 _ => (own + square - 2.0 * product) * codes.scale * codes.scale,
@@ -135,10 +139,8 @@ impl<'a> Judge<'a> {
 fn dot(a: &[u8], b: &[u8]) -> f32 {
     let mut sum = 0_i32;
     for (&a, &b) in a.iter().zip(b) {
-        let (a, b) = (
-            i32::from((a ^ 0x80).cast_signed()),
-            i32::from((b ^ 0x80).cast_signed()),
-        );
+        let a = i32::from((a ^ 0x80).cast_signed());
+        let b = i32::from((b ^ 0x80).cast_signed());
         sum = sum.wrapping_add(a.wrapping_mul(b));
     }
     sum as f32

@@ -526,7 +526,8 @@ impl HnswIndex {
             };
             return Ok((Estimates::default(), stats));
         }
-        let (blind_spots, tuning) = (self.blind_spots(data, &drop), self.tuning(data, &drop));
+        let blind_spots = self.blind_spots(data, &drop);
+        let tuning = self.tuning(data, &drop);
         let (within, read_ahead) = match wanted {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),

@@ -34,10 +34,7 @@ impl HnswLayout {
     /// The layout of an index that is fast, or of one that is not.
     #[must_use]
     pub fn of(fast: bool) -> Self {
-        match fast {
-            true => Self::Fast,
-            false => Self::Compact,
-        }
+        if fast { Self::Fast } else { Self::Compact }
     }
 }
 

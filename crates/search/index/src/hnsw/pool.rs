@@ -190,7 +190,8 @@ mod x86 {
     pub(super) fn shift_in(group: &mut [f64; GROUP], before: f64, entry: f64) {
         // SAFETY: every x86-64 processor has SSE2, and a pair has two elements.
         unsafe {
-            let (mut before, entry) = (_mm_set1_pd(before), _mm_set1_pd(entry));
+            let mut before = _mm_set1_pd(before);
+            let entry = _mm_set1_pd(entry);
             for pair in group.as_chunks_mut::<2>().0 {
                 let old = _mm_loadu_pd(pair.as_ptr());
                 let new = _mm_max_pd(_mm_shuffle_pd::<1>(before, old), _mm_min_pd(old, entry));

@@ -34,7 +34,8 @@ pub(super) struct Quantizer {
 
 impl Quantizer {
     pub(super) fn train(rows: &FloatRows<'_>) -> Self {
-        let (n, dim) = (rows.len(), rows.dim());
+        let n = rows.len();
+        let dim = rows.dim();
         let step = (n * dim).div_ceil(SAMPLE).max(1);
         let mut row = vec![0.0; dim];
         let mut mean = vec![0.0_f32; dim];

@@ -27,13 +27,16 @@ fn points(rows: usize, dim: usize, size: f32) -> (Vec<f32>, Vec<f32>) {
 /// Checks that walks find 95 % of the `k` nearest rows. Rows at the same distance are equally good.
 fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: usize) {
     let queries = Vec::from_iter(queries);
-    let (allow, within, cancel) = (AllowedRows::All, &DistanceRange::ALL, &Cancel::new());
+    let allow = AllowedRows::All;
+    let within = &DistanceRange::ALL;
+    let cancel = &Cancel::new();
     for metric in METRICS {
         let compact = build_hnsw(&data, None, metric, HnswParams::nearest(12, 64), cancel).unwrap();
         let fast = lay_out_fast(compact.clone(), &data, cancel).unwrap();
         let indexes = [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap());
         let what = format!("{} x {} by {metric}", data.data_type(), data.dim());
-        let (mut found, mut walks) = ([0; 2], 0);
+        let mut found = [0; 2];
+        let mut walks = 0;
         // With a wider beam, a scan would be as cheap.
         let ef = 40.min(data.len() / 24);
         for query in &queries {

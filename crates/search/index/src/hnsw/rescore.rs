@@ -190,9 +190,10 @@ impl<'a> Rescore<'a> {
             self.search.cancel.check()?;
             let near_duplicates = self.blind_spots.near_duplicates(from);
             // In a larger group, not all links to other members have been kept.
-            let links = match near_duplicates.len() < LINKS_KEPT {
-                true => &[],
-                false => self.search.index.base().of(from as usize),
+            let links = if near_duplicates.len() < LINKS_KEPT {
+                &[]
+            } else {
+                self.search.index.base().of(from as usize)
             };
             for &node in near_duplicates.iter().chain(links) {
                 self.look_at(node);

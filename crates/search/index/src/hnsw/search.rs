@@ -219,7 +219,8 @@ impl Search<'_> {
         let blocks = neighbours.blocks();
         let AllowedRows::Bits(bits) = self.allow else {
             let query = neighbours.query(query, mean, self.index.metric());
-            let (start, pool) = (self.index.start(distance), NearestPool::new(self.ef));
+            let start = self.index.start(distance);
+            let pool = NearestPool::new(self.ef);
             let found = walk_blocks(
                 blocks,
                 start,
@@ -303,7 +304,8 @@ impl Search<'_> {
         let index = self.index;
         let bits = match self.allow {
             AllowedRows::All => {
-                let (start, width) = (index.start(distance), self.ef + extra);
+                let start = index.start(distance);
+                let width = self.ef + extra;
                 let found = nearest(index.base(), start, width, distance, self.cancel)?;
                 return Ok(self.if_enough(Some(found), index.len()));
             }

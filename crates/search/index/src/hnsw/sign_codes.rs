@@ -115,7 +115,8 @@ impl Reserved {
 impl SignCodes {
     pub(super) fn new(index: &HnswIndex, codes: &Codes) -> Self {
         let bits = index.dim().next_multiple_of(CHUNK_BITS);
-        let (mut centre, mut row) = (vec![0.0; bits], vec![0.0; index.dim()]);
+        let mut centre = vec![0.0; bits];
+        let mut row = vec![0.0; index.dim()];
         let sample = codes.codes.get().chunks_exact(codes.stride);
         let sample = sample.step_by(index.len().div_ceil(CENTRE_SAMPLE));
         let weight = 1.0 / sample.len() as f32;
@@ -210,7 +211,8 @@ impl SignCodes {
             row[dim..].fill(0.0);
             codes::widen(stored(node), &mut row[..dim]);
             floats::centre(&mut row, &self.centre);
-            let (square, along_axis) = (floats::dot(&row, &row), floats::dot(&row, &self.axis));
+            let square = floats::dot(&row, &row);
+            let along_axis = floats::dot(&row, &self.axis);
             rotate(&mut row, &self.rotation);
             let scale = square / floats::sum_of(&row, &row, |x, _| x.abs()).max(f32::MIN_POSITIVE);
             let factors = Factors {
@@ -292,10 +294,8 @@ impl Table {
     #[inline(always)]
     pub(super) fn prefetch(&self, rows: &[u32]) {
         // A row that does not fill its cache lines may reach into one more.
-        let (words, lines) = (
-            4 * self.stride,
-            self.stride.div_ceil(4) + self.stride % 4 / 3,
-        );
+        let words = 4 * self.stride;
+        let lines = self.stride.div_ceil(4) + self.stride % 4 / 3;
         for line in 0..lines {
             let first = self
                 .rows

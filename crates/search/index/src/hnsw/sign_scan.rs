@@ -59,9 +59,10 @@ impl HnswIndex {
 
     /// The time of a scan once its 1-bit codes are there. Searches choose by it, because only scans derive them.
     pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
-        match self.signs.get().is_some_and(SignCodes::lacks_memory) {
-            true => passing,
-            false => self.sign_scan_cost(passing, k),
+        if self.signs.get().is_some_and(SignCodes::lacks_memory) {
+            passing
+        } else {
+            self.sign_scan_cost(passing, k)
         }
     }
 
@@ -70,19 +71,18 @@ impl HnswIndex {
         if !self.is_quantized() || !(DIM_MIN..=BITS_MAX).contains(&self.dim()) {
             return passing;
         }
-        let (gathered, kept) = (
-            passing.min(self.gathered_max()),
-            k.min(passing) * KEPT_PER_HIT,
-        );
+        let gathered = passing.min(self.gathered_max());
+        let kept = k.min(passing) * KEPT_PER_HIT;
         passing.min(PREPARATION_ROWS + gathered / GATHERED_PER_CODE + kept)
     }
 
     /// If more rows pass a filter, it is faster to estimate all.
     fn gathered_max(&self) -> usize {
-        match self.has_all_rows() {
-            true => self.len() / STORED_PER_GATHERED,
+        if self.has_all_rows() {
+            self.len() / STORED_PER_GATHERED
+        } else {
             // The bits of a filter are not those of the blocks.
-            false => self.len(),
+            self.len()
         }
     }
 }
@@ -102,7 +102,8 @@ pub(super) fn possible_hits(
     search: &Search<'_>,
     distance: &CodeDistances<'_>,
 ) -> Result<Option<Vec<u32>>, Cancelled> {
-    let (index, count) = (search.index, search.allowed());
+    let index = search.index;
+    let count = search.allowed();
     let saves_time = 3 * index.sign_scan_cost(count, search.k) < 2 * count;
     let Some(codes) = index.codes().filter(|_| saves_time) else {
         return Ok(None);
@@ -189,12 +190,15 @@ impl Scan<'_> {
     #[inline(always)]
     fn add(&mut self, block: &[u32], allowed: u32) -> Result<(), Cancelled> {
         self.search.cancel.check()?;
-        let (first, farthest) = (self.blocks.len() * ROWS, self.best.farthest());
+        let first = self.blocks.len() * ROWS;
+        let farthest = self.best.farthest();
         self.blocks.push((allowed, [0.0; ROWS]));
-        let (mut estimates, least) = ([0.0; ROWS], &mut self.blocks[first / ROWS].1);
+        let mut estimates = [0.0; ROWS];
+        let least = &mut self.blocks[first / ROWS].1;
         self.query.estimate(block, &mut estimates, least);
         for i in ones(allowed & greater(&[farthest; ROWS], &estimates)) {
-            let (distance, node) = (estimates[i], (first + i) as u32);
+            let distance = estimates[i];
+            let node = (first + i) as u32;
             self.best.insert(Candidate { distance, node });
         }
         Ok(())
@@ -202,7 +206,8 @@ impl Scan<'_> {
 
     #[inline(always)]
     fn finish(mut self, row_at: impl Fn(usize) -> u32) -> Result<Vec<u32>, Cancelled> {
-        let (search, nodes) = (self.search, self.search.index.nodes());
+        let search = self.search;
+        let nodes = self.search.index.nodes();
         let mut first = Vec::with_capacity(2 * search.k + FIRST_EXTRA);
         for position in self.best.nodes_from(0).map(|it| it.node as usize) {
             self.blocks[position / ROWS].1[position % ROWS] = f32::NEG_INFINITY;

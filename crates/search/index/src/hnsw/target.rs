@@ -55,9 +55,10 @@ impl HnswIndex {
             .rules()
             .rule(target.recall, target.limit)
             .typical_width();
-        match step_of(typical) >= last_step(self.len()) {
-            true => self.len(),
-            false => (2 * typical).max(RANGE_WIDTH_MIN),
+        if step_of(typical) >= last_step(self.len()) {
+            self.len()
+        } else {
+            (2 * typical).max(RANGE_WIDTH_MIN)
         }
     }
 
@@ -80,8 +81,11 @@ impl Search<'_> {
         query: &[f32],
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-        let (index, allowed, rules) = (self.index, self.allowed(), self.index.rules());
-        let (wanted, limit) = (self.k + extra, target.limit.clamp(1, self.k));
+        let index = self.index;
+        let allowed = self.allowed();
+        let rules = self.index.rules();
+        let wanted = self.k + extra;
+        let limit = target.limit.clamp(1, self.k);
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
         let has_blocks = index.neighbours().is_some() && self.tuning.blocks_serve;
         let by_blocks = has_blocks && extra == 0 && limit <= BLOCKS_LIMIT_MAX;
@@ -94,7 +98,8 @@ impl Search<'_> {
             return Ok(None);
         }
         let mut walk = Widening::new(index, query, distance, by_blocks);
-        let (mut judge, mut hits) = (Judge::new(index, query), Vec::new());
+        let mut judge = Judge::new(index, query);
+        let mut hits = Vec::new();
         let found = loop {
             let beam = walk.widen(width_at(step).max(wanted), self.cancel)?;
             hits.clear();

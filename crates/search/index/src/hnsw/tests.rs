@@ -69,7 +69,8 @@ fn recall(
     allow: AllowedRows<'_>,
     within: &DistanceRange,
 ) -> f64 {
-    let (mut found, mut wanted) = (0, 0);
+    let mut found = 0;
+    let mut wanted = 0;
     for q in queries {
         let exact =
             flat_search(data, q, index.metric(), allow, 10, within, &Cancel::new()).unwrap();
@@ -95,7 +96,8 @@ fn recall(
 #[test]
 fn recall_is_high_for_every_metric_filter_and_range() {
     let mut rng = StdRng::seed_from_u64(5);
-    let (n, dim) = (3000, 32);
+    let n = 3000;
+    let dim = 32;
     let data = clustered(&mut rng, n, dim, 0.5);
     let rows = VectorData::F32 { dim, data: &data };
     let queries: Vec<QueryVector> = clustered(&mut rng, 200, dim, 0.5)
@@ -134,7 +136,8 @@ fn recall_is_high_for_every_metric_filter_and_range() {
             assert!(got >= 0.97, "{metric} corner: {got}");
         }
         // The next page of an iterator after 100 hits, and a range with both bounds.
-        let (mut next_recall, mut ring_found) = (0.0, 0);
+        let mut next_recall = 0.0;
+        let mut ring_found = 0;
         for q in &queries {
             let exact = flat_search(
                 &rows,
@@ -182,7 +185,8 @@ fn recall_is_high_for_every_metric_filter_and_range() {
 #[test]
 fn rows_with_very_different_norms_are_linked_by_inner_product() {
     let mut rng = StdRng::seed_from_u64(15);
-    let (n, dim) = (3000, 32);
+    let n = 3000;
+    let dim = 32;
     let mut data = clustered(&mut rng, n, dim, 0.5);
     for row in data.chunks_mut(dim) {
         let length = rng.random_range(0.3..1.5_f32);
@@ -208,7 +212,8 @@ fn rows_with_very_different_norms_are_linked_by_inner_product() {
 #[test]
 fn a_graph_built_by_several_threads_is_as_good() {
     let mut rng = StdRng::seed_from_u64(12);
-    let (n, dim) = (3000, 32);
+    let n = 3000;
+    let dim = 32;
     let data = clustered(&mut rng, n, dim, 0.5);
     let rows = VectorData::F32 { dim, data: &data };
     let queries: Vec<QueryVector> = clustered(&mut rng, 200, dim, 0.5)
@@ -229,7 +234,8 @@ fn a_graph_built_by_several_threads_is_as_good() {
 #[test]
 fn searches_return_exact_distances_for_every_dense_type() {
     let mut rng = StdRng::seed_from_u64(6);
-    let (n, dim) = (1000, 24);
+    let n = 1000;
+    let dim = 24;
     let data = uniform(&mut rng, n * dim);
     let query = uniform(&mut rng, dim);
     let halves: Vec<f16> = data.iter().map(|&x| f16::from_f32(x)).collect();
@@ -286,7 +292,8 @@ fn searches_return_exact_distances_for_every_dense_type() {
 #[test]
 fn tight_clusters_are_searched_by_the_full_vectors() {
     let mut rng = StdRng::seed_from_u64(7);
-    let (n, dim) = (2000, 16);
+    let n = 2000;
+    let dim = 16;
     let data = clustered(&mut rng, n, dim, 1e-4);
     let rows = VectorData::F32 { dim, data: &data };
     let index = build(&rows, None, Metric::L2);
@@ -382,7 +389,8 @@ fn values_at_the_ends_of_f32_neither_panic_nor_yield_nan() {
 #[test]
 fn hits_have_segment_rows_if_there_are_null_rows() {
     let mut rng = StdRng::seed_from_u64(8);
-    let (n, dim) = (500, 8);
+    let n = 500;
+    let dim = 8;
     let data = uniform(&mut rng, n * dim);
     let vectors = VectorData::F32 { dim, data: &data };
     let numbers: Vec<u32> = (0..n as u32).map(|i| i * 3 + 1).collect();

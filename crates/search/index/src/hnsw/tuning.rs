@@ -83,8 +83,10 @@ impl Tuning {
             read_ahead(data_row);
             rows.to_vec(data_row as usize)
         };
-        let (mut by_links, mut by_blocks) = (0, 0);
-        let (mut links, mut length) = (Vec::new(), 0.0);
+        let mut by_links = 0;
+        let mut by_blocks = 0;
+        let mut links = Vec::new();
+        let mut length = 0.0;
         let mut mean = vec![0.0; rows.dim()];
         let mut mean_square = 0.0;
         for i in 0..QUERIES {
@@ -128,9 +130,10 @@ impl Tuning {
         let ef = ef.max(k);
         // Each further hit takes a slot in the beam.
         let enough = self.enough.saturating_add(k.saturating_sub(HITS));
-        let extra = match enough / FAR_TOO_NARROW >= ef {
-            true => ef / 2,
-            false => ef / 3,
+        let extra = if enough / FAR_TOO_NARROW >= ef {
+            ef / 2
+        } else {
+            ef / 3
         };
         ef.max(ef.saturating_add(extra).min(enough))
     }
@@ -167,7 +170,8 @@ fn missed_by_walks(
     node: u32,
     query: &[f32],
 ) -> Result<(usize, usize), Cancelled> {
-    let (count, cancel) = (Cell::new(0), &Cancel::new());
+    let count = Cell::new(0);
+    let cancel = &Cancel::new();
     let by_codes = CodeDistances::new(index, query, &count);
     let by_rows = RowDistances::new(index, rows, query);
     let distance = &Without {
@@ -189,7 +193,8 @@ fn missed_by_walks(
         return Ok((by_links, 0));
     };
     let query = neighbours.query(query, codes.mean.get(), index.metric());
-    let (blocks, pool) = (neighbours.blocks(), NearestPool::new(NARROW));
+    let blocks = neighbours.blocks();
+    let pool = NearestPool::new(NARROW);
     let found = walk_blocks(blocks, start, pool, usize::MAX, &query, distance, cancel)?;
     Ok((by_links, missed(&found.unwrap_or_default())))
 }
@@ -202,9 +207,10 @@ pub(super) struct Without<'a> {
 
 impl NodeDistance for Without<'_> {
     fn distance(&self, node: u32) -> f32 {
-        match node == self.node {
-            true => f32::INFINITY,
-            false => self.distance.distance(node),
+        if node == self.node {
+            f32::INFINITY
+        } else {
+            self.distance.distance(node)
         }
     }
 

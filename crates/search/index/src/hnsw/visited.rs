@@ -51,7 +51,8 @@ impl Visited {
     /// Adds `node`. Returns whether it was not in the set yet.
     #[inline(always)]
     pub(super) fn insert(&mut self, node: u32) -> bool {
-        let ((word, seen), new) = (place(node), !self.contains(node));
+        let (word, seen) = place(node);
+        let new = !self.contains(node);
         self.nodes.push(node);
         self.words[word] |= 3 * seen;
         new

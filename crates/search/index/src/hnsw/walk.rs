@@ -58,7 +58,8 @@ impl Candidate {
 
 impl Ord for Candidate {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let ((a, i), (b, j)) = (self.key(), other.key());
+        let (a, i) = self.key();
+        let (b, j) = other.key();
         a.total_cmp(&b).then(i.cmp(&j))
     }
 }
@@ -145,7 +146,8 @@ impl<'a, D: NodeDistance> Queue<'a, D> {
         weak: impl Fn(u32) -> bool,
         mut report: impl FnMut(Candidate),
     ) {
-        let (graph, waiting) = (self.graph, &mut self.waiting);
+        let graph = self.graph;
+        let waiting = &mut self.waiting;
         let prefetched = waiting.len();
         if let Some(node) = chosen {
             self.visited.follow(graph.of(node as usize), weak, waiting);
@@ -366,7 +368,9 @@ pub(super) fn nearest_beyond<D: NodeDistance>(
     let mut best: BinaryHeap<Candidate> = BinaryHeap::with_capacity(params.settled * 2);
     let mut others: BinaryHeap<Reverse<Candidate>> = BinaryHeap::new();
     let mut fresh: Vec<u32> = Vec::with_capacity(64);
-    let (mut nearer, mut settled, mut compared) = (0, params.settled(0), 0);
+    let mut nearer = 0;
+    let mut settled = params.settled(0);
+    let mut compared = 0;
     visited.insert(start);
     fresh.push(start);
     loop {

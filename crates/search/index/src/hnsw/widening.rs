@@ -70,7 +70,8 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
         width: usize,
         cancel: &Cancel,
     ) -> Result<&[Candidate], Cancelled> {
-        let (pool, found) = (&mut self.pool, &mut self.found);
+        let pool = &mut self.pool;
+        let found = &mut self.found;
         match &mut self.way {
             Way::Links(walk) => {
                 walk.run(pool, width, cancel)?;
@@ -153,7 +154,8 @@ impl<D: NodeDistance> OverBlocks<'_, D> {
             let nearer = greater(&[pool.farthest(); ROWS], estimates);
             self.offer(pool, nodes, estimates, nearer);
         }
-        let (blocks, mut estimates) = (self.blocks, [0.0; ROWS]);
+        let blocks = self.blocks;
+        let mut estimates = [0.0; ROWS];
         let mut chosen = self.start.take().filter(|&node| self.visited.insert(node));
         while let Some(node) = chosen.or_else(|| self.choose(pool)) {
             cancel.check()?;
@@ -185,7 +187,8 @@ impl<D: NodeDistance> OverBlocks<'_, D> {
             nearer ^= u32::from(self.visited.contains(nodes[i])) << i;
         }
         for i in ones(nearer) {
-            let (distance, node) = (estimates[i], nodes[i]);
+            let distance = estimates[i];
+            let node = nodes[i];
             prefetch_line(&self.blocks.offsets[node as usize]);
             pool.insert(Candidate { distance, node });
         }

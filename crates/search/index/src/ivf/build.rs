@@ -78,7 +78,8 @@ pub fn build_ivf(
     cancel: &Cancel,
 ) -> Result<Vec<u8>, BuildError> {
     cancel.check()?;
-    let (data_type, dim) = (data.data_type(), data.dim());
+    let data_type = data.data_type();
+    let dim = data.dim();
     let rows = FloatRows::new(*data, metric).filter(|_| metric.applies_to(data_type));
     let (Some(rows), Some(bits)) = (rows, bits_for(dim)) else {
         return Err(BuildError::Unsupported {

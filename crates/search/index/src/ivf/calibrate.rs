@@ -135,7 +135,8 @@ impl IvfIndex {
         data: &VectorData<'_>,
         cancel: &Cancel,
     ) -> Result<Vec<Trace>, Cancelled> {
-        let (k, within) = (sample.limit + 1, &DistanceRange::ALL);
+        let k = sample.limit + 1;
+        let within = &DistanceRange::ALL;
         let search = IvfSearch {
             k,
             nprobe: None,

@@ -84,9 +84,10 @@ impl IvfIndex {
         };
         let table = first(TABLE_BYTES.min(file.size()))?;
         let (head_bytes, _) = table.place(tag::REFINED, "8-bit codes").map_err(damaged)?;
-        let head = match head_bytes <= TABLE_BYTES {
-            true => table,
-            false => first(head_bytes)?,
+        let head = if head_bytes <= TABLE_BYTES {
+            table
+        } else {
+            first(head_bytes)?
         };
         Self::read(&head, Some(file)).map_err(damaged)
     }
@@ -118,7 +119,8 @@ impl IvfIndex {
                 return Err(head.damaged(meta::REFINED, format!("the flag is {other}, not 0 or 1")));
             }
         };
-        let (refined_bytes, words) = (blocks * refined_stride, blocks * (bits + TAIL));
+        let refined_bytes = blocks * refined_stride;
+        let words = blocks * (bits + TAIL);
         let mut index = Self {
             metric,
             data_type,

@@ -55,7 +55,8 @@ impl Size {
             #[inline(always)]
             || {
                 let step = (floats::largest(point) / 127.0).max(f32::MIN_POSITIVE);
-                let (inverse, mut square) = (1.0 / step, 0);
+                let inverse = 1.0 / step;
+                let mut square = 0;
                 for (stored, x) in stored.iter_mut().zip(point) {
                     let code = floats::round_within(x * inverse, 127);
                     square += i32::from(code) * i32::from(code);
@@ -147,7 +148,8 @@ impl Points {
 
     /// The squared distance from point `i` to any of `others`.
     fn distances_to<'a>(&self, i: u32, others: &'a Self) -> impl Fn(u32) -> Neighbor + use<'a> {
-        let (query, own) = (code_query(self.codes(i)), self.size(i));
+        let query = code_query(self.codes(i));
+        let own = self.size(i);
         move |row| {
             let other = others.size(row);
             let dot = query.dot(others.codes(row)) as f32 * own.step * other.step;
@@ -230,8 +232,10 @@ fn divide(
 fn two_means(points: &Points, rows: &[u32]) -> (Vec<f32>, f32) {
     let sample = rows.iter().step_by(rows.len().div_ceil(CUT_SAMPLE));
     let sample: Vec<u32> = sample.copied().collect();
-    let (mut first, mut second) = (sample.clone(), vec![sample[sample.len() / 2]]);
-    let (mut direction, mut middle) = (Vec::new(), 0.0);
+    let mut first = sample.clone();
+    let mut second = vec![sample[sample.len() / 2]];
+    let mut direction = Vec::new();
+    let mut middle = 0.0;
     for round in 0..CUT_ROUNDS {
         direction = points.mean(&second);
         floats::centre(&mut direction, &points.mean(&first));
@@ -253,7 +257,8 @@ fn two_means(points: &Points, rows: &[u32]) -> (Vec<f32>, f32) {
 fn best_cut(values: &[Neighbor]) -> usize {
     let len = values.len();
     let mean = values.iter().map(|x| f64::from(x.distance)).sum::<f64>() / len as f64;
-    let (mut sum, mut best) = (0.0, (0.0, len / 2));
+    let mut sum = 0.0;
+    let mut best = (0.0, len / 2);
     for cut in 1..len {
         sum += f64::from(values[cut - 1].distance) - mean;
         let between = sum * sum / (cut * (len - cut)) as f64;
@@ -280,7 +285,8 @@ fn reassign(
     looks_far: bool,
     cancel: &Cancel,
 ) -> Result<Vec<Vec<u32>>, Cancelled> {
-    let (centroids, count) = (points.means(lists), lists.len() as u32);
+    let centroids = points.means(lists);
+    let count = lists.len() as u32;
     let nearest = |row: u32, among: &mut dyn Iterator<Item = u32>| {
         let nearest = among.map(points.distances_to(row, &centroids)).min();
         nearest.expect("there is a list")

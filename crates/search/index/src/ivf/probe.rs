@@ -112,10 +112,12 @@ struct Query {
 impl Query {
     /// `None` if it has no point, or no direction where that counts.
     fn new(index: &IvfIndex, query: &QueryVector) -> Option<Self> {
-        let (space, metric) = (&index.space, index.metric());
+        let space = &index.space;
+        let metric = index.metric();
         let mut point = float_query(query, metric);
         let scale = f64::from(space.scale);
-        let (mut unit, mut shift) = (1.0 / (scale * scale), 0.0);
+        let mut unit = 1.0 / (scale * scale);
+        let mut shift = 0.0;
         if metric != Metric::L2 {
             // Errors grow with the distance between query and centroid, so it gets the length of a row.
             (unit, shift) = (square(&point).sqrt() / scale / 2.0, -1.0);
@@ -262,12 +264,13 @@ pub(super) fn candidates(
     let bound = probe.bound;
     let mut found = std::mem::take(&mut probe.candidates);
     found.retain(|c| start(&c.estimate) <= bound);
-    let mut rows = match index.is_refined {
-        false => found.iter().map(|c| c.estimate).collect(),
-        true => with_wide_vectors(
+    let mut rows = if index.is_refined {
+        with_wide_vectors(
             #[inline(always)]
             || probe.refine(found, &mut estimates),
-        )?,
+        )?
+    } else {
+        found.iter().map(|c| c.estimate).collect()
     };
     let unscaled = |x: f32| (f64::from(x) * probe.query.unit) as f32;
     for row in &mut rows {
@@ -335,7 +338,8 @@ impl<'a> Probe<'a> {
     /// Scans the `nprobe` nearest lists, and more while those may not have the hits: by `rule`, if there is one.
     #[inline(always)]
     fn scan_lists(&mut self, nprobe: usize, rule: Option<Rule>) -> Result<(), ReadError> {
-        let (index, ranked) = (self.index, self.ranked_lists());
+        let index = self.index;
+        let ranked = self.ranked_lists();
         let list_of = |ranked: &Neighbor| &index.lists.get()[ranked.row as usize];
         let mut read = Vec::new();
         let mut lists = nprobe.clamp(1, ranked.len().max(1));
@@ -343,10 +347,8 @@ impl<'a> Probe<'a> {
         if rule.is_none() && matches!(self.search.allow, AllowedRows::Bits(_)) {
             // The fewer rows pass, the farther the hits are. It is rows that count here, not lists, because
             // those that pass may all be far from the query.
-            let (passing, share) = (
-                self.search.passing as f64,
-                lists as f64 / ranked.len() as f64,
-            );
+            let passing = self.search.passing as f64;
+            let share = lists as f64 / ranked.len() as f64;
             let widening = (self.index.len() as f64 / passing).cbrt();
             rows = rows.max((passing * share * widening) as usize);
         }
@@ -363,7 +365,8 @@ impl<'a> Probe<'a> {
             if rank >= lists && self.seen >= rows && (!self.has_start || self.ends.len() >= self.k)
             {
                 if let Some(rule) = &rule {
-                    let (seen, last) = (evidence(rank, self.ends.as_slice()), *index.steps().end());
+                    let seen = evidence(rank, self.ends.as_slice());
+                    let last = *index.steps().end();
                     lists = match index.rules().next(rule, seen, step_of(rank), last) {
                         Next::Stop => break,
                         Next::Widen(step) => width_at(step),
@@ -411,7 +414,8 @@ impl<'a> Probe<'a> {
     /// The numbers of the lists, those first that most likely have hits.
     #[inline(always)]
     fn ranked_lists(&self) -> Vec<Neighbor> {
-        let (index, query) = (self.index, &self.query);
+        let index = self.index;
+        let query = &self.query;
         let centroids = index.centroids.get().chunks_exact(query.point.len());
         let mut ranked = Vec::with_capacity(index.lists());
         for ((list, codes), row) in index.lists.get().iter().zip(centroids).zip(0..) {
@@ -434,7 +438,8 @@ impl<'a> Probe<'a> {
 
     #[inline(always)]
     fn scan_list(&mut self, number: usize, blocks: &[u32], rank: u32) -> Result<(), Cancelled> {
-        let (index, bits) = (self.index, self.query.point.len());
+        let index = self.index;
+        let bits = self.query.point.len();
         let list = &index.lists.get()[number];
         let mut known = None;
         let mut estimates = [0.0; ROWS];
@@ -479,7 +484,8 @@ impl<'a> Probe<'a> {
 
     #[inline(always)]
     fn near_list(&self, list: &List, number: usize) -> NearList {
-        let (query, bits) = (&self.query, self.query.point.len());
+        let query = &self.query;
+        let bits = self.query.point.len();
         let codes = &self.index.centroids.get()[number * bits..][..bits];
         let square = query.sum_with(codes, |q, c| (q - c * list.step) * (q - c * list.step));
         let lengths = query.shift.abs() * (1.0 + list.length * list.length);
@@ -537,7 +543,8 @@ impl<'a> Probe<'a> {
         let bits = self.query.point.len();
         let stride = bits + REFINED_TAIL;
         let index = self.index;
-        let (refined, lists) = (index.refined.get(), index.lists.get());
+        let refined = index.refined.get();
+        let lists = index.lists.get();
         let in_place = |c: &Candidate| &refined[c.slot * stride..][..stride];
         let list_of = |c: &Candidate| {
             &lists[lists.partition_point(|list| list.first_block as usize * ROWS <= c.slot) - 1]
@@ -570,7 +577,8 @@ impl<'a> Probe<'a> {
                 }
             };
             *estimates += 1;
-            let (row, near) = (candidate.estimate.row, candidate.list);
+            let row = candidate.estimate.row;
+            let near = candidate.list;
             let (codes, tail) = record.split_at(bits);
             let [addend, factor] = [0, 1].map(|i| f32::from_le_bytes(tail.as_chunks().0[i]));
             // Not by the codes of the query: near a centroid, its rounding would be like that of the rows.

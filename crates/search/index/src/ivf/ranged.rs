@@ -26,7 +26,8 @@ pub(super) struct RangedLists {
 impl RangedLists {
     /// Reads the blocks of a list into `words`. False if they are not at hand.
     pub(super) fn read_codes(&self, list: &List, words: &mut Vec<u32>) -> Result<bool, ReadError> {
-        let (block, stride) = (self.codes(list), self.bits + TAIL);
+        let block = self.codes(list);
+        let stride = self.bits + TAIL;
         words.resize(block.len / size_of::<u32>(), 0);
         if !self.file.read(block, 0, as_bytes_mut(words)) {
             return Ok(false);

@@ -200,7 +200,8 @@ impl IvfIndex {
         cancel: &Cancel,
     ) -> Result<(Estimates, SearchStats), ReadError> {
         let (found, method) = self.candidates(query, search, Effort::Asked, cancel)?;
-        let (mut estimated, distances) = (found.rows, found.estimates);
+        let mut estimated = found.rows;
+        let distances = found.estimates;
         for estimate in &mut estimated {
             estimate.row = search.segment_row(estimate.row);
         }

@@ -30,9 +30,12 @@ impl Space {
         let mut row = vec![0.0; rows.dim()];
         let sample = (0..rows.len()).step_by(rows.len().div_ceil(SAMPLE).max(1));
         let mut lengths: Vec<(f64, usize)> = sample
-            .map(|i| match rows.read_finite(i, &mut row) {
-                true => (square(&row).sqrt(), i),
-                false => (0.0, i),
+            .map(|i| {
+                if rows.read_finite(i, &mut row) {
+                    (square(&row).sqrt(), i)
+                } else {
+                    (0.0, i)
+                }
             })
             .filter(|&(length, _)| length > 0.0)
             .collect();

@@ -102,7 +102,8 @@ impl<'a> Indexed<'a> {
     }
 
     fn exact(&self, query: &QueryVector, search: &IvfSearch<'_>) -> Vec<Neighbor> {
-        let (metric, cancel) = (self.index.metric(), Cancel::new());
+        let metric = self.index.metric();
+        let cancel = Cancel::new();
         let IvfSearch {
             k, allow, within, ..
         } = *search;
@@ -112,9 +113,11 @@ impl<'a> Indexed<'a> {
     /// The share of the exact hits that are found, with the same distance. No answer may be short.
     #[track_caller]
     fn recall(&self, queries: &[QueryVector], search: &IvfSearch<'_>) -> f64 {
-        let (mut same, mut all) = (0, 0);
+        let mut same = 0;
+        let mut all = 0;
         for query in queries {
-            let (found, exact) = (self.found(query, search), self.exact(query, search));
+            let found = self.found(query, search);
+            let exact = self.exact(query, search);
             assert!(found.is_sorted());
             assert_eq!(found.len(), exact.len());
             same += found.iter().filter(|hit| exact.contains(hit)).count();
@@ -132,7 +135,8 @@ fn bits_where(len: usize, passes: impl Fn(usize) -> bool) -> BitSet {
 
 #[test]
 fn the_default_finds_nearly_all_hits_and_all_lists_find_all() {
-    let (values, queries) = (vectors(LEN, DIM, 1), queries());
+    let values = vectors(LEN, DIM, 1);
+    let queries = queries();
     for metric in METRICS {
         for params in [PLAIN, REFINED] {
             let indexed = Indexed::new(floats(&values), metric, params);
@@ -140,7 +144,8 @@ fn the_default_finds_nearly_all_hits_and_all_lists_find_all() {
                 let plain = indexed.plain();
                 indexed.recall(&queries, &IvfSearch { nprobe, ..plain })
             };
-            let (one, default) = (recall(Some(1)), recall(None));
+            let one = recall(Some(1));
+            let default = recall(None);
             assert!(default >= 0.98, "{metric} {params:?}: {default}");
             assert!((0.4..default).contains(&one), "{metric} {params:?}: {one}");
             assert_eq!(recall(Some(60)), 1.0, "{metric} {params:?}");
@@ -150,7 +155,8 @@ fn the_default_finds_nearly_all_hits_and_all_lists_find_all() {
 
 #[test]
 fn a_search_estimates_few_rows_and_compares_fewer_with_refinement() {
-    let (values, queries) = (vectors(LEN, DIM, 1), queries());
+    let values = vectors(LEN, DIM, 1);
+    let queries = queries();
     let compared = [PLAIN, REFINED].map(|params| {
         let indexed = Indexed::new(floats(&values), Metric::L2, params);
         let search = IvfSearch {
@@ -174,7 +180,8 @@ fn a_search_estimates_few_rows_and_compares_fewer_with_refinement() {
 
 #[test]
 fn a_filter_makes_no_answer_short_even_if_its_rows_are_far_away() {
-    let (values, queries) = (vectors(LEN, DIM, 1), queries());
+    let values = vectors(LEN, DIM, 1);
+    let queries = queries();
     let filters = [
         bits_where(LEN, |row| row % 2 == 0),
         bits_where(LEN, |row| row % 100 == 0),
@@ -187,7 +194,8 @@ fn a_filter_makes_no_answer_short_even_if_its_rows_are_far_away() {
             let search = indexed.among(bits);
             let recall = indexed.recall(&queries, &search);
             assert!(recall >= 0.97, "{metric}, {} pass: {recall}", bits.count());
-            let (k, nprobe) = (300, Some(1));
+            let k = 300;
+            let nprobe = Some(1);
             indexed.recall(
                 &queries[..3],
                 &IvfSearch {
@@ -202,10 +210,12 @@ fn a_filter_makes_no_answer_short_even_if_its_rows_are_far_away() {
 
 #[test]
 fn pages_that_begin_after_the_last_hit_reach_every_row() {
-    let (values, queries) = (vectors(LEN, DIM, 1), queries());
+    let values = vectors(LEN, DIM, 1);
+    let queries = queries();
     for (metric, params) in [(Metric::L2, PLAIN), (Metric::Cosine, REFINED)] {
         let indexed = Indexed::new(floats(&values), metric, params);
-        let (mut within, mut rows) = (DistanceRange::ALL, 0);
+        let mut within = DistanceRange::ALL;
+        let mut rows = 0;
         loop {
             let search = IvfSearch {
                 k: 50,
@@ -224,10 +234,12 @@ fn pages_that_begin_after_the_last_hit_reach_every_row() {
 
 #[test]
 fn a_range_keeps_both_its_bounds() {
-    let (values, queries) = (vectors(LEN, DIM, 1), queries());
+    let values = vectors(LEN, DIM, 1);
+    let queries = queries();
     for metric in METRICS {
         let indexed = Indexed::new(floats(&values), metric, PLAIN);
-        let (k, nprobe) = (40, Some(60));
+        let k = 40;
+        let nprobe = Some(60);
         let wide = IvfSearch {
             k,
             nprobe,
@@ -289,7 +301,8 @@ fn every_dense_type_is_searched_by_its_own_distances() {
 
 #[test]
 fn filters_and_hits_name_segment_rows() {
-    let (values, query) = (vectors(500, DIM, 1), &queries()[0]);
+    let values = vectors(500, DIM, 1);
+    let query = &queries()[0];
     let indexed = Indexed::new(floats(&values), Metric::L2, PLAIN);
     let rows: Vec<u32> = (0..500).map(|row| 3 * row + 1).collect();
     let odd = bits_where(500, |row| row % 2 == 1);
@@ -329,7 +342,8 @@ fn rows_and_queries_that_have_no_point_are_compared_exactly() {
 
 #[test]
 fn rows_that_are_nearer_to_each_other_than_a_step_of_the_centroids_are_told_apart() {
-    let (centres, noise) = (vectors(10, DIM, 4), vectors(1_020, DIM, 5));
+    let centres = vectors(10, DIM, 4);
+    let noise = vectors(1_020, DIM, 5);
     let values = noise.iter().zip(centres.iter().cycle());
     let values: Vec<f32> = values.map(|(x, centre)| centre + 0.001 * x).collect();
     let (rows, queries) = values.split_at(1_000 * DIM);
@@ -347,7 +361,8 @@ fn any_small_number_of_rows_gets_an_index() {
     for len in [0, 1, 2, 31, 32, 33, 129] {
         for values in [vectors(len, DIM, 1), vec![0.0; len * DIM]] {
             let indexed = Indexed::new(floats(&values), Metric::L2, IvfParams::default());
-            let (query, search) = (&queries()[0], indexed.plain());
+            let query = &queries()[0];
+            let search = indexed.plain();
             assert_eq!(indexed.found(query, &search), indexed.exact(query, &search));
         }
     }
@@ -383,7 +398,9 @@ fn the_file_does_not_depend_on_the_threads_and_is_a_seventh_of_a_graph() {
 
 #[test]
 fn builds_and_searches_can_be_cancelled_and_bits_are_refused() {
-    let (values, cancel, progress) = (vectors(300, DIM, 1), Cancel::new(), BuildProgress::new());
+    let values = vectors(300, DIM, 1);
+    let cancel = Cancel::new();
+    let progress = BuildProgress::new();
     let build = |data, metric| build_ivf(&data, metric, PLAIN, &progress, &cancel);
     build(floats(&values), Metric::L2).unwrap();
     assert_eq!(progress.rows(), 300);
@@ -409,14 +426,16 @@ fn golden_values() -> Vec<f32> {
 
 #[test]
 fn the_writer_still_writes_version_one() {
-    let (values, cancel) = (golden_values(), Cancel::new());
+    let values = golden_values();
+    let cancel = Cancel::new();
     let data = VectorData::F32 {
         dim: GOLDEN_DIM,
         data: &values,
     };
     let rows = FloatRows::new(data, Metric::Ip).unwrap();
     // The lists are given, because better ones would not be a new format.
-    let (space, lists) = (Space::fit(&rows, 64), vec![vec![0, 2, 5], vec![1, 3, 4]]);
+    let space = Space::fit(&rows, 64);
+    let lists = vec![vec![0, 2, 5], vec![1, 3, 4]];
     let (points, outliers) = Points::of_rows(&rows, &space, &cancel).unwrap();
     let clusters = Clusters {
         space,

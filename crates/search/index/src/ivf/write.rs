@@ -122,7 +122,8 @@ pub(super) fn write_index(
 ) -> Result<Vec<u8>, BuildError> {
     let space = &clusters.space;
     let bits = space.bits();
-    let (mut lists, mut parts) = (Vec::new(), Vec::new());
+    let mut lists = Vec::new();
+    let mut parts = Vec::new();
     let mut mean: Vec<f32> = space.mean.iter().map(|x| x * space.scale).collect();
     mean.resize(bits, 0.0);
     rotate(&mut mean, &space.signs);
@@ -194,7 +195,8 @@ impl Clusters {
     /// the centroid adds no error.
     #[inline(always)]
     fn centroid(&self, list: u32) -> Vec<f32> {
-        let (codes, step) = (self.centroids.codes(list), self.centroids.size(list).step);
+        let codes = self.centroids.codes(list);
+        let step = self.centroids.size(list).step;
         codes.iter().map(|&code| decode(code) * step).collect()
     }
 }
@@ -219,7 +221,8 @@ fn encode(
     refined: &mut [u8],
 ) -> Extent {
     let bits = centroid.len();
-    let (mut extent, mut offset) = (Extent::default(), vec![0.0; bits]);
+    let mut extent = Extent::default();
+    let mut offset = vec![0.0; bits];
     let mut records = refined.chunks_exact_mut(bits + REFINED_TAIL);
     for (i, &row) in part.iter().enumerate() {
         // Rows of lists have a point. If not, their file was lost during the build, which callers check.
@@ -230,9 +233,10 @@ fn encode(
         let size = floats::sum_of(&offset, &offset, |o, _| o.abs());
         let centre = floats::sum_of(&offset, centroid, |o, c| if o > 0.0 { c } else { -c });
         let factor = if size > 0.0 { 2.0 * square / size } else { 0.0 };
-        let fixed = match rows.metric() == Metric::L2 {
-            true => square,
-            false => square - own,
+        let fixed = if rows.metric() == Metric::L2 {
+            square
+        } else {
+            square - own
         };
         block[bits + i] = (fixed + factor * centre).to_bits();
         block[bits + ROWS + i] = (-factor).to_bits();

@@ -176,7 +176,8 @@ mod x86 {
     /// AVX-512F and BW are present. Both slices have the same length, a multiple of 64.
     #[target_feature(enable = "avx512f,avx512bw")]
     pub(super) unsafe fn avx512(codes: &[u8], query: &[i16]) -> i32 {
-        let (mut a, mut b) = (_mm512_setzero_si512(), _mm512_setzero_si512());
+        let mut a = _mm512_setzero_si512();
+        let mut b = _mm512_setzero_si512();
         for at in (0..codes.len()).step_by(64) {
             // SAFETY: `at + 64` is at most the length of both.
             unsafe {
@@ -200,7 +201,8 @@ mod x86 {
     /// AVX2 is present. All slices have the same length, a multiple of 64.
     #[target_feature(enable = "avx2")]
     pub(super) unsafe fn avx2(codes: &[u8], query: &[i8], sizes: &[u8]) -> i32 {
-        let (ones, bias) = (_mm256_set1_epi16(1), _mm256_set1_epi8(i8::MIN));
+        let ones = _mm256_set1_epi16(1);
+        let bias = _mm256_set1_epi8(i8::MIN);
         let products = |at: usize| {
             // SAFETY: `at + 32` is at most the length of all.
             let (c, q, size) = unsafe {
@@ -213,7 +215,8 @@ mod x86 {
             let signed = _mm256_sign_epi8(_mm256_xor_si256(c, bias), q);
             _mm256_madd_epi16(_mm256_maddubs_epi16(size, signed), ones)
         };
-        let (mut a, mut b) = (_mm256_setzero_si256(), _mm256_setzero_si256());
+        let mut a = _mm256_setzero_si256();
+        let mut b = _mm256_setzero_si256();
         for at in (0..codes.len()).step_by(64) {
             a = _mm256_add_epi32(a, products(at));
             b = _mm256_add_epi32(b, products(at + 32));

@@ -44,9 +44,10 @@ fn portable(
     let stride = block.len();
     for (at, part) in block.iter_mut().enumerate() {
         let chunks = rows.map(|row| table[row as usize * stride + at]);
-        *part = match at + 1 < stride {
-            true => codes(&chunks),
-            false => std::array::from_fn(|i| chunks[i % ROWS][i / ROWS]),
+        *part = if at + 1 < stride {
+            codes(&chunks)
+        } else {
+            std::array::from_fn(|i| chunks[i % ROWS][i / ROWS])
         };
     }
 }
@@ -85,7 +86,8 @@ fn transpose<T: Copy>(
         let [[a, b], [c, d], [e, f], [g, h]] = [zip(a, e), zip(b, f), zip(c, g), zip(d, h)];
         [zip(a, e), zip(b, f), zip(c, g), zip(d, h)]
     }
-    let (even, odd) = (half(0, &row, &zip), half(1, &row, &zip));
+    let even = half(0, &row, &zip);
+    let odd = half(1, &row, &zip);
     for i in 0..8 {
         let [first, second] = zip(even[i / 2][i % 2], odd[i / 2][i % 2]);
         column(2 * i, first);
@@ -135,7 +137,8 @@ unsafe fn avx2(table: &[Chunk], rows: &[u32; ROWS], block: &mut [Part]) {
             )
         };
         let zip = |a, b| [_mm256_unpacklo_epi32(a, b), _mm256_unpackhi_epi32(a, b)];
-        let ([a, b], [c, d]) = (zip(pair(0), pair(2)), zip(pair(1), pair(3)));
+        let [a, b] = zip(pair(0), pair(2));
+        let [c, d] = zip(pair(1), pair(3));
         for (i, &column) in [zip(a, c), zip(b, d)].as_flattened().iter().enumerate() {
             store(numbers, i * ROWS + first, column);
         }

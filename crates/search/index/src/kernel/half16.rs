@@ -175,7 +175,8 @@ mod x86 {
                 }
             }
         };
-        let (mut a, mut b) = (_mm512_setzero_ps(), _mm512_setzero_ps());
+        let mut a = _mm512_setzero_ps();
+        let mut b = _mm512_setzero_ps();
         let mut at = 0;
         while at + 32 <= row.len() {
             a = step(at, a);
@@ -213,7 +214,8 @@ mod x86 {
                 }
             }
         };
-        let (mut a, mut b) = (_mm256_setzero_ps(), _mm256_setzero_ps());
+        let mut a = _mm256_setzero_ps();
+        let mut b = _mm256_setzero_ps();
         let mut at = 0;
         while at + 16 <= row.len() {
             a = step(at, a);

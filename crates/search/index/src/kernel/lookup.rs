@@ -217,7 +217,8 @@ impl LookupQuery {
     ) -> u32 {
         let mut nearer = 0;
         for i in 0..ROWS {
-            let (addend, factor) = (f32::from_bits(tail[i]), f32::from_bits(tail[ROWS + i]));
+            let addend = f32::from_bits(tail[i]);
+            let factor = f32::from_bits(tail[ROWS + i]);
             let inner = f32::from(sums[i]) * self.unit + self.shift;
             out[i] = (bounds.base + addend) + factor * inner;
             nearer |= u32::from(out[i] < bounds.below) << i;
@@ -232,7 +233,9 @@ static PARTS: [[u128; 32]; 4] = {
     let mut parts = [[0; 32]; 4];
     let mut i = 0;
     while i < 4 * 32 * 16 {
-        let (bit, at, byte) = (i / 512, i / 16 % 32, i % 16);
+        let bit = i / 512;
+        let at = i / 16 % 32;
+        let byte = i % 16;
         let level = at as i8 - LEVEL_MAX;
         if (byte >> bit & 1 == 1) == (level > 0) {
             parts[bit][at] |= (level.unsigned_abs() as u128) << (8 * byte);
@@ -270,9 +273,11 @@ mod x86 {
     ) -> u32 {
         let low = _mm256_set1_epi8(15);
         let mut sums = [_mm256_setzero_si256(); 4];
-        let (codes, tables) = (block.as_ptr().cast::<u8>(), query.tables.as_ptr());
+        let codes = block.as_ptr().cast::<u8>();
+        let tables = query.tables.as_ptr();
         for at in (0..query.tables.len()).step_by(128) {
-            let (mut a, mut b) = (_mm256_setzero_si256(), _mm256_setzero_si256());
+            let mut a = _mm256_setzero_si256();
+            let mut b = _mm256_setzero_si256();
             for at in [at, at + 32, at + 64, at + 96] {
                 // SAFETY: `at + 32` is at most the length of the tables and of the codes.
                 let (c, table) = unsafe {
@@ -323,8 +328,10 @@ mod x86 {
     ) -> u32 {
         // SAFETY: the tail starts here.
         let tail = unsafe { block.as_ptr().add(query.tables.len() / 4).cast::<f32>() };
-        let (unit, shift) = (_mm256_set1_ps(query.unit), _mm256_set1_ps(query.shift));
-        let (base, below) = (_mm256_set1_ps(bounds.base), _mm256_set1_ps(bounds.below));
+        let unit = _mm256_set1_ps(query.unit);
+        let shift = _mm256_set1_ps(query.shift);
+        let base = _mm256_set1_ps(bounds.base);
+        let below = _mm256_set1_ps(bounds.below);
         let mut nearer = 0;
         for (i, sums) in sums.into_iter().enumerate() {
             // SAFETY: there are 32 addends and then 32 factors.
@@ -357,9 +364,11 @@ mod x86 {
     ) -> u32 {
         let low = _mm512_set1_epi8(15);
         let mut sums = [_mm512_setzero_si512(); 4];
-        let (codes, tables) = (block.as_ptr().cast::<u8>(), query.tables.as_ptr());
+        let codes = block.as_ptr().cast::<u8>();
+        let tables = query.tables.as_ptr();
         for at in (0..query.tables.len()).step_by(256) {
-            let (mut a, mut b) = (_mm512_setzero_si512(), _mm512_setzero_si512());
+            let mut a = _mm512_setzero_si512();
+            let mut b = _mm512_setzero_si512();
             for at in [at, at + 64, at + 128, at + 192] {
                 // SAFETY: `at + 64` is at most the length of the tables and of the codes.
                 let (c, table) = unsafe {
@@ -379,10 +388,8 @@ mod x86 {
         }
         let even = |both, odd| _mm512_sub_epi16(both, _mm512_slli_epi16::<8>(odd));
         let fold = |sums| {
-            let (low, high) = (
-                _mm512_castsi512_si256(sums),
-                _mm512_extracti64x4_epi64::<1>(sums),
-            );
+            let low = _mm512_castsi512_si256(sums);
+            let high = _mm512_extracti64x4_epi64::<1>(sums);
             fold(_mm256_add_epi16(low, high))
         };
         let sums = [
@@ -418,16 +425,19 @@ mod neon {
     ) -> u32 {
         let low = vdupq_n_u8(15);
         let mut sums: [uint16x8_t; 4] = [vdupq_n_u16(0); 4];
-        let (codes, tables) = (block.as_ptr().cast::<u8>(), query.tables.as_ptr());
+        let codes = block.as_ptr().cast::<u8>();
+        let tables = query.tables.as_ptr();
         for at in (0..query.tables.len()).step_by(64) {
-            let (mut a, mut b): (uint8x16_t, uint8x16_t) = (vdupq_n_u8(0), vdupq_n_u8(0));
+            let mut a: uint8x16_t = vdupq_n_u8(0);
+            let mut b: uint8x16_t = vdupq_n_u8(0);
             for at in [at, at + 16, at + 32, at + 48] {
                 // SAFETY: `at + 16` is at most the length of the tables and of the codes.
                 let (c, table) = unsafe { (vld1q_u8(codes.add(at)), vld1q_u8(tables.add(at))) };
                 a = vaddq_u8(a, vqtbl1q_u8(table, vandq_u8(c, low)));
                 b = vaddq_u8(b, vqtbl1q_u8(table, vshrq_n_u8::<4>(c)));
             }
-            let (a, b) = (vreinterpretq_u16_u8(a), vreinterpretq_u16_u8(b));
+            let a = vreinterpretq_u16_u8(a);
+            let b = vreinterpretq_u16_u8(b);
             // Each sum of 16 bits also counts the byte after its own. `even` removes that.
             sums[0] = vaddq_u16(sums[0], a);
             sums[1] = vaddq_u16(sums[1], vshrq_n_u16::<8>(a));
@@ -559,10 +569,8 @@ mod tests {
                 .zip(code)
                 .map(|(x, &bit)| if bit { *x } else { -x })
                 .sum();
-            let (addend, factor) = (
-                f32::from_bits(block[bits + row]),
-                f32::from_bits(block[bits + ROWS + row]),
-            );
+            let addend = f32::from_bits(block[bits + row]);
+            let factor = f32::from_bits(block[bits + ROWS + row]);
             // Each element is off by at most half a step of 1/7.5.
             let error = (out[row] - (3.0 + addend + factor * inner)).abs();
             assert!(

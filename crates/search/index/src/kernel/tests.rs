@@ -213,7 +213,8 @@ fn half_precision_paths_agree<T: HalfFloat>(row: &[T]) {
         paths.push(half16::HalfKernel::F16c);
     }
     for len in 0..=77 {
-        let (q, r) = (&query[..len], &row[..len]);
+        let q = &query[..len];
+        let r = &row[..len];
         let wide = || r.iter().map(|x| x.wide());
         for path in &paths {
             close(path.dot(q, r), scalar::dot(q, wide()), 1e3, 77, 0.0);

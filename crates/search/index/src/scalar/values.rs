@@ -117,7 +117,8 @@ impl DistinctValues {
         let between = |less: usize, not_greater: usize| Some(less..not_greater);
         match (self, value) {
             (Self::Bool(values), Value::Bool(b)) => {
-                let (values, b) = (values.get(), i64::from(*b));
+                let values = values.get();
+                let b = i64::from(*b);
                 between(
                     values.partition_point(|&k| k < b),
                     values.partition_point(|&k| k <= b),
@@ -186,7 +187,8 @@ impl DistinctValues {
 
     /// The position of the first text for which `before` returns false, by binary search.
     fn texts_before(&self, before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low + (high - low) / 2;
             if before(self.text(middle)) {

@@ -21,7 +21,8 @@ pub(super) type Record = [u32; WORDS];
 
 /// The record of a block of values for inner products: largest, smallest, and two zeros.
 pub(super) fn of_values(values: impl Iterator<Item = f32>) -> Record {
-    let (mut largest, mut smallest) = (f32::NEG_INFINITY, f32::INFINITY);
+    let mut largest = f32::NEG_INFINITY;
+    let mut smallest = f32::INFINITY;
     for value in values {
         largest = largest.max(value);
         smallest = smallest.min(value);
@@ -74,7 +75,8 @@ impl Frontier {
         };
         while pairs.len() > PAIRS {
             let loss = |at: usize| {
-                let ((low, short), (high, long)) = (pairs[at], pairs[at + 1]);
+                let (low, short) = pairs[at];
+                let (high, long) = pairs[at + 1];
                 part(high, short) - part(low, short).max(part(high, long))
             };
             let at = (0..pairs.len() - 1)
@@ -97,7 +99,8 @@ impl Frontier {
 /// The inverse frequency and the length of a stored pair.
 #[inline(always)]
 pub(super) fn pair(word: u32) -> (f32, f32) {
-    let (frequency, length) = (word >> 16, word & 0xffff);
+    let frequency = word >> 16;
+    let length = word & 0xffff;
     let inverse = if frequency == 0xffff {
         0.0
     } else {

@@ -155,7 +155,8 @@ impl Survey {
     /// Ranges of groups that are sorted at a time.
     fn passes(&self) -> Vec<std::ops::Range<usize>> {
         let mut passes = Vec::new();
-        let (mut from, mut entries) = (0, 0);
+        let mut from = 0;
+        let mut entries = 0;
         for (group, &count) in self.groups.iter().enumerate() {
             if entries > 0 && entries + count > ENTRIES {
                 passes.push(from..group);

@@ -320,6 +320,7 @@ fn first_from(rows: &[u32], row: u32) -> usize {
         step *= 2;
     }
     // All before `step / 2` are below `row`, and the one at `step - 1` is not, or does not exist.
-    let (from, to) = (step / 2, step.min(rows.len()));
+    let from = step / 2;
+    let to = step.min(rows.len());
     from + rows[from..to].partition_point(|&at| at < row)
 }

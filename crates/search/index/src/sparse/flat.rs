@@ -142,7 +142,8 @@ mod tests {
 
     /// Rows of term frequencies as their two buffers.
     fn column(rows: &[&[(u32, f32)]]) -> (Vec<i32>, Vec<u8>) {
-        let (mut offsets, mut bytes) = (vec![0], Vec::new());
+        let mut offsets = vec![0];
+        let mut bytes = Vec::new();
         for row in rows {
             for (dim, value) in *row {
                 bytes.extend(dim.to_le_bytes());
@@ -164,7 +165,9 @@ mod tests {
     fn bm25_scores_follow_the_formula() {
         let (offsets, bytes) = column(&ROWS);
         let rows = SparseRows::new(&offsets, &bytes).unwrap();
-        let (k1, b, average) = (1.2, 0.75, 2.75);
+        let k1 = 1.2;
+        let b = 0.75;
+        let average = 2.75;
         let scoring = SparseScoring::Bm25 {
             k1: k1 as f32,
             b: b as f32,

@@ -316,10 +316,8 @@ impl Packed<'_> {
     /// The codes of the values of a full block.
     #[inline]
     pub(super) fn codes(&self, block: usize, out: &mut [u32]) {
-        let (rows, width) = (
-            self.widths[2 * block].min(32),
-            self.widths[2 * block + 1].min(32),
-        );
+        let rows = self.widths[2 * block].min(32);
+        let width = self.widths[2 * block + 1].min(32);
         if width == 0 {
             return out.fill(0);
         }
@@ -367,7 +365,8 @@ impl Packed<'_> {
 
     fn is_sound(&self, len: usize, rows: &mut [u32]) -> bool {
         for block in 0..self.lasts.len() {
-            let (a, b) = (self.widths[2 * block], self.widths[2 * block + 1]);
+            let a = self.widths[2 * block];
+            let b = self.widths[2 * block + 1];
             let bytes = (usize::from(a) + usize::from(b)) * UNIT;
             let end = self.starts[block] as usize * UNIT + bytes;
             if a > 32 || b > 32 || end > self.bytes.len() {
@@ -393,7 +392,8 @@ impl Dense<'_> {
     #[inline]
     pub(super) fn code_of(&self, row: u32) -> Option<u32> {
         let word = row as usize / 64;
-        let (bits, bit) = (*self.words.get(word)?, row % 64);
+        let bits = *self.words.get(word)?;
+        let bit = row % 64;
         if bits >> bit & 1 == 0 {
             return None;
         }

@@ -87,11 +87,9 @@ impl PlainLists {
     /// The inner product of each data row with the query.
     fn sums(&self, query: &[(u32, f32)], request: &Request<'_>) -> Result<Vec<f32>, Cancelled> {
         let mut sums = vec![0.0_f32; self.len];
-        let (offsets, rows, values) = (
-            self.offsets.get(),
-            self.posting_rows.get(),
-            self.values.get(),
-        );
+        let offsets = self.offsets.get();
+        let rows = self.posting_rows.get();
+        let values = self.values.get();
         for at in order_of_terms(query) {
             let (dim, weight) = query[at as usize];
             let Ok(list) = self.dims.get().binary_search(&dim) else {

@@ -37,7 +37,9 @@ pub(crate) struct Bm25 {
 
 impl Bm25 {
     pub(crate) fn new(k1: f32, b: f32, average_length: f32) -> Self {
-        let (k1, b, average) = (f64::from(k1), f64::from(b), f64::from(average_length));
+        let k1 = f64::from(k1);
+        let b = f64::from(b);
+        let average = f64::from(average_length);
         let (base, per_token) = if average > 0.0 {
             (k1 * (1.0 - b), k1 * b / average)
         } else {
@@ -149,7 +151,8 @@ impl RowScorer {
             while *found != 0 {
                 let rank = word * 64 + found.trailing_zeros() as usize;
                 *found &= *found - 1;
-                let (weight, value) = (self.weights[rank], self.values[rank]);
+                let weight = self.weights[rank];
+                let value = self.values[rank];
                 sum += match norm {
                     None => weight * value,
                     Some(norm) if value > 0.0 => Bm25::part(weight, 1.0 / value, norm),

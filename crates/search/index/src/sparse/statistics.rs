@@ -85,7 +85,8 @@ fn dead_in(list: List<'_>, dead: &[u32]) -> usize {
     if dead.len() < count / LOOK_UP {
         return dead.iter().filter(|&&row| cursor.has(row)).count();
     }
-    let (mut found, mut at) = (0, 0);
+    let mut found = 0;
+    let mut at = 0;
     let mut from = Some(0);
     while let Some((rows, next)) = from.and_then(|row| cursor.rows_of_block(row)) {
         for &row in rows {

@@ -260,8 +260,10 @@ fn dropped_entries_reduce_recall_but_distances_stay_exact() {
     let column = random_rows(&mut rng, 4_000, |rng| rng.random_range(0.1..1.0));
     let index = open(&column, SparseValues::Products, None);
     let data = VectorData::Sparse(column.rows());
-    let (scoring, all) = (SparseScoring::InnerProduct, AllowedRows::All);
-    let (within, cancel) = (&DistanceRange::ALL, &Cancel::new());
+    let scoring = SparseScoring::InnerProduct;
+    let all = AllowedRows::All;
+    let within = &DistanceRange::ALL;
+    let cancel = &Cancel::new();
     let mut kept = 0;
     for _ in 0..50 {
         let query = random_query(&mut rng, 30, |rng| rng.random_range(0.01..1.0_f32).powi(2));

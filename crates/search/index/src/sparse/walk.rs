@@ -272,7 +272,8 @@ impl<'a, S: Scores> Walk<'a, S> {
                 }
             });
         }
-        let (request, candidates) = (&self.request, &mut self.candidates);
+        let request = &self.request;
+        let candidates = &mut self.candidates;
         let rest = self.near.rest[essential];
         candidates.clear();
         let each = |at: u32, score: f32| {
@@ -304,7 +305,8 @@ impl<'a, S: Scores> Walk<'a, S> {
     fn complete(&mut self, first: usize) {
         let floor = self.floor;
         for (list, cursor) in self.cursors.iter_mut().enumerate().skip(first) {
-            let (rest, later) = (self.near.rest[list], self.near.rest[list + 1]);
+            let rest = self.near.rest[list];
+            let later = self.near.rest[list + 1];
             self.candidates.retain_mut(|candidate| {
                 let Candidate { row, score } = *candidate;
                 let needed = |part: f32| may_exceed(score + part + later, floor);

@@ -89,7 +89,8 @@ pub(crate) const ALL: &[(&str, Distribution)] = &[
     ("a plane", |s, n| {
         let axes = [s.normal(), s.normal()];
         s.draw(n, |s| {
-            let (a, b) = (s.number(), s.number());
+            let a = s.number();
+            let b = s.number();
             let axes = axes[0].iter().zip(&axes[1]);
             axes.map(|(x, y)| a * x + b * y).collect()
         })

@@ -49,16 +49,18 @@ const LARGE: Size = Size {
 /// For each query, the exact `k` hits and the rows that tie with the last one.
 fn exact_hits(set: &Set, data: &VectorData<'_>, metric: Metric, k: usize) -> Vec<Vec<Neighbor>> {
     let hits = |query: &Vec<f32>| {
-        let (query, all) = (QueryVector::F32(query.clone()), AllowedRows::All);
+        let query = QueryVector::F32(query.clone());
+        let all = AllowedRows::All;
         let search = |k, to| {
             let from = Bound::Unbounded;
             let within = DistanceRange { from, to };
             flat_search(data, &query, metric, all, k, &within, &Cancel::new()).expect("no cancel")
         };
         let hits = search(k + 1, Bound::Unbounded);
-        match hits[k].distance == hits[k - 1].distance {
-            true => search(data.len(), Bound::Included(hits[k].distance)),
-            false => hits,
+        if hits[k].distance == hits[k - 1].distance {
+            search(data.len(), Bound::Included(hits[k].distance))
+        } else {
+            hits
         }
     };
     set.queries.iter().map(hits).collect()
@@ -84,7 +86,9 @@ fn recall(
 
 /// Describes each search of this set whose recall is too low.
 fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
-    let (dim, values, cancel) = (size.dim, set.rows.concat(), &Cancel::new());
+    let dim = size.dim;
+    let values = set.rows.concat();
+    let cancel = &Cancel::new();
     let data = &VectorData::F32 { dim, data: &values };
     let params = HnswParams {
         m: 16,
@@ -107,7 +111,8 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
     for (k, ef, least) in beside_reference.chain(scans) {
         for index in &indexes {
             let ours = recall(set, &exact, k, |query| {
-                let (query, all) = (QueryVector::F32(query.to_vec()), AllowedRows::All);
+                let query = QueryVector::F32(query.to_vec());
+                let all = AllowedRows::All;
                 let hits = index.search(data, &query, k, ef, all, &DistanceRange::ALL, cancel);
                 hits.expect("no cancel").iter().map(|hit| hit.row).collect()
             });

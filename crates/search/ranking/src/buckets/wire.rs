@@ -43,7 +43,8 @@ impl<S: Fn(f32) -> f32> Writer<S> {
 
     /// `levels` begins with that of the bucket.
     fn bucket(&self, bucket: Bucket, levels: &[Level]) -> AggBucket {
-        let (level, below) = (&levels[0], &levels[1..]);
+        let level = &levels[0];
+        let below = &levels[1..];
         let keys = self.aggregation.keys[level.keys.clone()].iter();
         let metrics = level.metrics.iter().zip(bucket.metrics);
         // A metric of no values is left out.

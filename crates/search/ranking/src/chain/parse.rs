@@ -43,9 +43,10 @@ impl Chains {
             } else if stage == FunctionChainStage::L2Rerank {
                 &mut parsed.l2
             } else {
-                let why = match stage == FunctionChainStage::L1Rerank {
-                    true => "yet",
-                    false => "in search request",
+                let why = if stage == FunctionChainStage::L1Rerank {
+                    "yet"
+                } else {
+                    "in search request"
                 };
                 return Err(Failure::new(
                     Code::Unsupported,
@@ -158,9 +159,10 @@ impl<'s> Parser<'s> {
         let params = Reader(&op.params);
         let asks_model = op.expr.as_ref().is_some_and(|e| e.name == "rerank_model");
         if self.is_l0 && (op.op != "map" || asks_model) {
-            let (what, name) = match asks_model {
-                true => ("function", "rerank_model"),
-                false => ("type", op.op.as_str()),
+            let (what, name) = if asks_model {
+                ("function", "rerank_model")
+            } else {
+                ("type", op.op.as_str())
             };
             return Err(Failure::new(
                 Code::Unsupported,

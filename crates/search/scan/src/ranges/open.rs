@@ -49,9 +49,10 @@ impl<'a> Division<'a> {
                     // Graphs and inverted lists read vectors one by one, as they find them.
                     let is_walked = division.whole_indexes.iter().any(|i| i.field == id);
                     let is_dense = field.data_type.element_or_self().is_dense_vector();
-                    match is_walked || (is_wanted(id) && !is_dense) {
-                        true => division.whole_files.push(file),
-                        false => division.vectors.push((id, &file.object)),
+                    if is_walked || (is_wanted(id) && !is_dense) {
+                        division.whole_files.push(file)
+                    } else {
+                        division.vectors.push((id, &file.object))
                     }
                 }
             }
@@ -153,7 +154,8 @@ pub async fn open_by_ranges(
         deleted_rows: entry.deleted_rows,
         times: Vec::new(),
     };
-    let (id, partition) = (entry.id, entry.partition);
+    let id = entry.id;
+    let partition = entry.partition;
     let open = move || {
         SealedSegment::open_by_ranges(id, partition, schema, files, indexes, (heads, stats))
     };
@@ -170,7 +172,8 @@ async fn read_heads(
 ) -> Result<Heads, Failure> {
     let mut is_first = true;
     loop {
-        let (files, schema) = (files.clone(), Arc::clone(schema));
+        let files = files.clone();
+        let schema = Arc::clone(schema);
         let heads = in_rounds(pool, Vec::new(), move |_| files.heads(&schema, rows)).await;
         if !heads.as_ref().is_err_and(|e| e.code == Code::Corrupt) {
             return heads;

@@ -52,9 +52,10 @@ pub(crate) async fn search(
     let mut hits = Vec::with_capacity(spec.queries.len());
     for start in (0..spec.queries.len()).step_by(queries) {
         let spec = with_queries(spec, start..spec.queries.len().min(start + queries));
-        let found = match spec.group_by.is_some() {
-            true => grouped(pool, segments.clone(), spec).await?,
-            false => nearest(pool, &parts, spec, rows_searched).await?,
+        let found = if spec.group_by.is_some() {
+            grouped(pool, segments.clone(), spec).await?
+        } else {
+            nearest(pool, &parts, spec, rows_searched).await?
         };
         hits.extend(found);
     }
@@ -85,7 +86,9 @@ async fn nearest(
 ) -> Result<Vec<Vec<Hit>>, Failure> {
     let mut reads = Vec::with_capacity(parts.len());
     for part in parts {
-        let (own, part, spec) = (Arc::clone(&part.segment), part.clone(), Arc::clone(&spec));
+        let own = Arc::clone(&part.segment);
+        let part = part.clone();
+        let spec = Arc::clone(&spec);
         reads.push(in_rounds(pool, vec![own], move |cancel| {
             let found = part.candidates(&spec, rows_searched, cancel)?;
             Ok((Arc::clone(&part.segment), found))
@@ -95,7 +98,8 @@ async fn nearest(
     let mut comparisons = Vec::with_capacity(spec.queries.len());
     for query in 0..spec.queries.len() {
         let segments = parts.iter().map(|part| Arc::clone(&part.segment)).collect();
-        let (found, spec) = (Arc::clone(&found), with_queries(&spec, query..query + 1));
+        let found = Arc::clone(&found);
+        let spec = with_queries(&spec, query..query + 1);
         comparisons.push(in_rounds(pool, segments, move |cancel| {
             compare(&found, query, &spec, cancel)
         }));
@@ -110,7 +114,8 @@ impl Part {
         rows_searched: usize,
         cancel: &Cancel,
     ) -> Result<Candidates, SegmentError> {
-        let (started, prefetcher) = (Instant::now(), Prefetcher::default());
+        let started = Instant::now();
+        let prefetcher = Prefetcher::default();
         let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
         let found = match self.rows.clone() {
             Some(rows) => self.segment.search_part(spec, rows, cancel)?,
@@ -128,7 +133,8 @@ fn compare(
     spec: &SearchSpec,
     cancel: &Cancel,
 ) -> Result<Vec<Hit>, SegmentError> {
-    let (started, prefetcher) = (Instant::now(), Prefetcher::default());
+    let started = Instant::now();
+    let prefetcher = Prefetcher::default();
     let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
     let mut own: Vec<Candidates> = found.iter().map(|(_, all)| all.of_query(query)).collect();
     let segments = found.iter().map(|(segment, _)| &**segment);

@@ -181,7 +181,8 @@ fn decode(file: &str, bytes: &Bytes, footer: &Footer) -> Result<ArrowFile, Damag
     let decoder = FileDecoder::new(schema.clone(), contents.version).with_require_alignment(false);
     let mut batches = Vec::new();
     for (block, range) in contents.batches {
-        let (at, len) = (range.start, range.len());
+        let at = range.start;
+        let len = range.len();
         let batch = decoder
             .read_record_batch(&block, &buffer.slice_with_length(at, len))
             .map_err(|e| damaged(file, at, e.to_string()))?

@@ -77,7 +77,8 @@ impl Frame {
         }
         let word = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("4 bytes"));
         let long = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("8 bytes"));
-        let (found, expected) = (crc32c::crc32c(&header[..60]), word(60));
+        let found = crc32c::crc32c(&header[..60]);
+        let expected = word(60);
         if found != expected {
             return bad(
                 0,

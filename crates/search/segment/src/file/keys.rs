@@ -107,7 +107,8 @@ impl Keys {
                     .and_then(|n| n.checked_mul(4))
                     .filter(|n| *n <= rest.len())
                     .ok_or_else(|| bad("the offsets do not fit"))?;
-                let (offsets, text) = (rest.slice(..offsets_bytes), rest.slice(offsets_bytes..));
+                let offsets = rest.slice(..offsets_bytes);
+                let text = rest.slice(offsets_bytes..);
                 let mut last = 0;
                 for (i, word) in offsets.as_chunks::<4>().0.iter().enumerate() {
                     let end = u32::from_le_bytes(*word) as usize;
@@ -211,7 +212,8 @@ impl Keys {
     /// The first row at or after `from` for which `before` is false, by binary search. `before`
     /// gets the order of the row's key relative to `key`.
     fn partition(&self, from: usize, before: impl Fn(Ordering) -> bool, key: &Pk) -> usize {
-        let (mut low, mut high) = (from, self.len());
+        let mut low = from;
+        let mut high = self.len();
         while low < high {
             let middle = low + (high - low) / 2;
             if before(self.compare(middle, key)) {

@@ -84,7 +84,8 @@ enum Values {
 
 impl RangedArrow {
     pub(crate) fn open(file: &Arc<dyn RangedFile>) -> Result<Self, SegmentError> {
-        let (name, size) = (file.name(), file.size());
+        let name = file.name();
+        let size = file.size();
         let last = |len: usize| read_unverified(file, size.saturating_sub(len)..size);
         let mut tail = last(size.div_ceil(BLOCK_BYTES) * arrow::HEX + SCHEMA_BYTES)?;
         if let Some(len) = arrow::tail_bytes(&tail).filter(|len| *len > tail.len() && *len <= size)
@@ -278,16 +279,20 @@ impl RangedArrow {
         let width = if is_large { 8 } else { 4 };
         let parts = runs.iter().map(|r| r.start * width..(r.end + 1) * width);
         let stored = self.copy(buffer, parts)?;
-        let stored: Vec<i64> = match is_large {
-            true => stored.typed_data::<i64>().to_vec(),
-            false => (stored.typed_data::<i32>().iter().copied().map(i64::from)).collect(),
+        let stored: Vec<i64> = if is_large {
+            stored.typed_data::<i64>().to_vec()
+        } else {
+            (stored.typed_data::<i32>().iter().copied().map(i64::from)).collect()
         };
-        let (mut offsets, mut elements) = (vec![0_i64], Vec::with_capacity(runs.len()));
-        let (mut rest, mut end) = (&stored[..], 0_i64);
+        let mut offsets = vec![0_i64];
+        let mut elements = Vec::with_capacity(runs.len());
+        let mut rest = &stored[..];
+        let mut end = 0_i64;
         for run in runs {
             let own;
             (own, rest) = rest.split_at(run.len() + 1);
-            let (first, last) = (own[0], own[run.len()]);
+            let first = own[0];
+            let last = own[run.len()];
             if first < 0 || !own.is_sorted() || last as usize > self.body.saturating_mul(8) {
                 return Err(self
                     .invalid("offsets descend, or lead out of the file")
@@ -325,7 +330,8 @@ impl RangedArrow {
             let mut at = part.start;
             while at < part.end {
                 let block = self.block(at / BLOCK_BYTES);
-                let (filled, len) = (out.len(), part.end.min(block.offset + block.len) - at);
+                let filled = out.len();
+                let len = part.end.min(block.offset + block.len) - at;
                 out.extend_zeros(len);
                 let place = &mut out.as_slice_mut()[filled..];
                 if !self.file.read(block, at - block.offset, place) {

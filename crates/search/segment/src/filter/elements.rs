@@ -132,7 +132,8 @@ fn flattened(
     schema: &CollectionSchema,
     count: usize,
 ) -> Result<RecordBatch, SegmentError> {
-    let (mut definitions, mut arrays) = (Vec::new(), Vec::new());
+    let mut definitions = Vec::new();
+    let mut arrays = Vec::new();
     for id in predicate.fields() {
         let field = schema.field_by_id(id);
         let field = field.ok_or(SegmentError::UnknownField(id))?;

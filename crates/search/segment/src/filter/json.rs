@@ -141,7 +141,8 @@ impl Paths {
     }
 
     fn slot<'p>(&self, path: &'p [PathStep]) -> Option<Slot<'p>> {
-        let (mut node, mut inside) = (&self.root, path);
+        let mut node = &self.root;
+        let mut inside = path;
         loop {
             if let Some(index) = node.slot {
                 return Some(Slot { index, inside });

@@ -63,9 +63,10 @@ impl Evaluation<'_> {
         mut condition: impl FnMut(usize) -> Option<bool>,
     ) -> Truth {
         Truth::of_selected(self.rows, selected, |row| {
-            match self.cancel.is_cancelled() {
-                true => None,
-                false => condition(row),
+            if self.cancel.is_cancelled() {
+                None
+            } else {
+                condition(row)
             }
         })
     }
@@ -93,7 +94,8 @@ impl Evaluation<'_> {
             }
             return Ok(self.each(selected, |row| Some(holds(op, reader.get(row)?, literal))));
         }
-        let (left, right) = (self.reader(left)?, self.reader(right)?);
+        let left = self.reader(left)?;
+        let right = self.reader(right)?;
         Ok(self.each(selected, |row| {
             Some(holds(op, left.get(row)?, right.get(row)?))
         }))

@@ -54,9 +54,10 @@ impl<'a> Key<'a> {
             Value::Bool(b) => Self::Bool(*b),
             Value::Int(i) => Self::Int(*i),
             Value::Float(x) => {
-                let x = match element == Some(&DataType::Float) {
-                    true => rounded(*x),
-                    false => *x,
+                let x = if element == Some(&DataType::Float) {
+                    rounded(*x)
+                } else {
+                    *x
                 };
                 exact_int(x).map_or(Self::Float(x.to_bits()), Self::Int)
             }

@@ -21,7 +21,8 @@ impl Evaluation<'_> {
     ) -> Result<Truth, SegmentError> {
         let column: &BinaryArray = downcast(self.column(access)?)?;
         let function = condition.call().0;
-        let (mut reserved, mut memory) = (UNRESERVED_BYTES, None);
+        let mut reserved = UNRESERVED_BYTES;
+        let mut memory = None;
         let mut matcher = Matcher::new(condition);
         let mut holds = |row| {
             let geometry = stored_geometry(column.value(row))?;

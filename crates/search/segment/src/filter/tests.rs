@@ -144,7 +144,8 @@ fn check(text: &str, expect: &str) {
 
 #[track_caller]
 fn check_tree(predicate: &Predicate, text: &str, expect: &str) {
-    let (schema, batch) = (schema(), batch());
+    let schema = schema();
+    let batch = batch();
     let truth = eval(predicate, &batch, &schema).unwrap();
     let letters = |truth: &Truth, rows: std::ops::Range<usize>| -> String {
         rows.map(|i| match truth.get(i) {
@@ -336,10 +337,12 @@ fn long_batches_are_evaluated_in_slices() {
 
 #[test]
 fn a_cancelled_evaluation_ends() {
-    let (schema, cancel) = (schema(), Cancel::new());
+    let schema = schema();
+    let cancel = Cancel::new();
     cancel.cancel();
     let selected = truth::full(6);
-    let (batch, texts) = (batch(), TextMatches::default());
+    let batch = batch();
+    let texts = TextMatches::default();
     let rows = slice(&batch, &schema, &texts);
     let result = eval_selected(&predicate(&schema, "n > 0"), rows, &selected, &cancel);
     assert_eq!(result, Err(SegmentError::Cancelled));
@@ -347,9 +350,11 @@ fn a_cancelled_evaluation_ends() {
 
 #[test]
 fn a_cancelled_evaluation_ends_before_the_next_condition() {
-    let (schema, cancel) = (schema(), Cancel::new());
+    let schema = schema();
+    let cancel = Cancel::new();
     let predicate = predicate(&schema, "n > 0 or x > 0.0");
-    let (batch, texts) = (batch(), TextMatches::default());
+    let batch = batch();
+    let texts = TextMatches::default();
     let rows = slice(&batch, &schema, &texts);
     let mut rows = Evaluation::new(&predicate, rows, &cancel).unwrap();
     let selected = truth::full(6);

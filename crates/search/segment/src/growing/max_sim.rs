@@ -30,7 +30,8 @@ impl GrowingSegment {
             }
         }
         let vectors: usize = searched.iter().map(|(_, of, rows)| of.count(rows)).sum();
-        let (mut answers, mut distances) = (Vec::with_capacity(spec.queries.len()), 0);
+        let mut answers = Vec::with_capacity(spec.queries.len());
+        let mut distances = 0;
         for list in spec.queries.iter() {
             let query = ListQuery::new(list, field.dim.unwrap_or(0) as usize, spec.metric);
             let mut found = Vec::new();

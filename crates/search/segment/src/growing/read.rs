@@ -85,7 +85,8 @@ impl GrowingSegment {
         }
         let chunks = self.snapshot();
         let allowed = self.allowed_by_search(&chunks, spec, cancel)?;
-        let (mut total, mut numbering) = (0, Numbering::default());
+        let mut total = 0;
+        let mut numbering = Numbering::default();
         // A matrix product is faster than codes.
         let is_batch = spec.queries.len() >= BATCH_QUERIES && spec.group_by.is_none();
         let mut searched = Vec::with_capacity(allowed.len());
@@ -126,14 +127,16 @@ impl GrowingSegment {
         }
         for (query, of_batch) in spec.queries.iter().zip(batch) {
             let nearest = |k: usize| -> Result<Vec<Neighbor>, SegmentError> {
-                let (mut found, mut within) = (Vec::new(), spec.within);
+                let mut found = Vec::new();
+                let mut within = spec.within;
                 scans.update(|scans| scans + 1);
                 for (base, column, positions, codes) in &searched {
                     let allow = AllowedRows::Bits(positions);
                     let near = match codes {
                         None => column.nearest(query, spec, allow, k, cancel)?,
                         Some(codes) => {
-                            let (data, metric) = (column.data()?, spec.metric);
+                            let data = column.data()?;
+                            let metric = spec.metric;
                             let near =
                                 codes.search(&data, query, metric, allow, k, &within, cancel);
                             column.to_rows(near?)
@@ -170,10 +173,12 @@ impl GrowingSegment {
         let work = SearchWork {
             segment: self.id,
             is_growing: true,
-            method: match searched.iter().any(|(.., codes)| codes.is_some()) {
-                true => Method::CodeScan,
-                false if searched.is_empty() => Method::Skipped,
-                false => Method::ExactScan,
+            method: if searched.iter().any(|(.., codes)| codes.is_some()) {
+                Method::CodeScan
+            } else if searched.is_empty() {
+                Method::Skipped
+            } else {
+                Method::ExactScan
             },
             rows: chunks.iter().map(|chunk| chunk.len() as u64).sum(),
             passed: total as u64,
@@ -193,7 +198,8 @@ impl GrowingSegment {
             0 => chunk.len(),
             _ => chunk.len() / codes::SPEEDUP,
         });
-        let (compared, rows) = (compared.sum(), state.rows);
+        let compared = compared.sum();
+        let rows = state.rows;
         drop(state);
         let filtering = match &spec.filter {
             Some(filter) => filter::cost_for(filter, rows)?,

@@ -73,9 +73,10 @@ impl SealPlan {
         let mut plan = Self::select(segments, rows, cancel)?;
         let all = plan.segments.remove(0);
         let dead = all.iter().filter(|row| row.deleted.is_some()).count();
-        let (live, dead) = match dead >= DEAD_ROWS_MIN.max(all.len() / DEAD_SHARE_DIVISOR) {
-            true => all.into_iter().partition(|row| row.deleted.is_none()),
-            false => (all, Vec::new()),
+        let (live, dead) = if dead >= DEAD_ROWS_MIN.max(all.len() / DEAD_SHARE_DIVISOR) {
+            all.into_iter().partition(|row| row.deleted.is_none())
+        } else {
+            (all, Vec::new())
         };
         let rows_max = size.rows.min(size.bytes / plan.row_bytes).max(1) as usize;
         for rows in [live, dead].into_iter().filter(|rows| !rows.is_empty()) {

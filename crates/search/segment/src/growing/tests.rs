@@ -162,7 +162,9 @@ fn reads_are_consistent_during_writes() {
     // At timestamp t (a multiple of 10), there are the ten keys after t - 100 up to t.
     let readers: Vec<_> = (0..2)
         .map(|_| {
-            let (segment, applied, done) = (segment.clone(), applied.clone(), done.clone());
+            let segment = segment.clone();
+            let applied = applied.clone();
+            let done = done.clone();
             std::thread::spawn(move || {
                 let mut reads = 0;
                 while !done.load(SeqCst) || reads == 0 {
@@ -238,7 +240,8 @@ fn fields_added_later_are_read_from_older_rows() {
 
 #[test]
 fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
-    let (segment, cancel) = (growing(&plain(), 1), Cancel::new());
+    let segment = growing(&plain(), 1);
+    let cancel = Cancel::new();
     let keys: Vec<i64> = (0..600).collect();
     for ts in [10, 20, 30, 40] {
         remove(&segment, &keys, ts);
@@ -283,7 +286,8 @@ fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
 
 #[test]
 fn a_flush_stores_no_delete_from_after_its_end() {
-    let (segment, cancel) = (growing(&plain(), 1), Cancel::new());
+    let segment = growing(&plain(), 1);
+    let cancel = Cancel::new();
     put(&segment, &[1, 2, 3], 10);
     remove(&segment, &[1], 20);
     // An upsert during the flush, whose new row is in the next segment.
@@ -311,7 +315,8 @@ fn rows_that_are_searched_often_get_codes_and_the_same_hits() {
     let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), vectors.clone()]);
     let segment = growing(&schema, 1);
     put(&segment, &(0..1_000).collect::<Vec<_>>(), 10);
-    let (spec, bytes) = (search_spec(&vectors, Metric::L2, 10), segment.bytes());
+    let spec = search_spec(&vectors, Metric::L2, 10);
+    let bytes = segment.bytes();
     let search = || segment.search_explained(&spec, &Cancel::new()).unwrap();
     let (exact, work) = search();
     assert_eq!(

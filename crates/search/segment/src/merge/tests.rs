@@ -47,7 +47,8 @@ fn of_two(schema: &Arc<CollectionSchema>, count: i64) -> Merge {
     let cancel = &Cancel::new();
     let segments = [0, 1].map(|first| {
         let keys: Vec<i64> = (first..count).step_by(2).collect();
-        let (segment, batch) = (growing(schema, first), rows(schema, &keys, 5));
+        let segment = growing(schema, first);
+        let batch = rows(schema, &keys, 5);
         segment.append(&batch, Timestamp(10), Lsn(1)).unwrap();
         open(schema, first, segment.seal(cancel).unwrap())
     });
@@ -57,7 +58,8 @@ fn of_two(schema: &Arc<CollectionSchema>, count: i64) -> Merge {
 
 #[test]
 fn temporary_files_have_the_bytes_that_are_written_in_memory() {
-    let (schema, cancel) = (every_type(DataType::Int64), &Cancel::new());
+    let schema = every_type(DataType::Int64);
+    let cancel = &Cancel::new();
     let merge = of_two(&schema, 300);
     let streamed = merge.write(0, &in_memory, cancel).unwrap();
     let whole = write::write(&schema, &merge.sources, &merge.parts[0], cancel).unwrap();
@@ -92,7 +94,9 @@ fn rows_are_divided_into_ranges_of_the_clustering_key() {
     ]);
     let merge = of_two(&schema, 500).divided(3).unwrap();
     assert_eq!(merge.rows(), [167, 167, 166]);
-    let (mut ids, mut values, mut deleted) = (Vec::new(), Vec::new(), 0);
+    let mut ids = Vec::new();
+    let mut values = Vec::new();
+    let mut deleted = 0;
     for part in 0..3 {
         let files = merge.write(part, &in_memory, &Cancel::new()).unwrap();
         let segment = open(&schema, 9, files);
@@ -134,7 +138,8 @@ fn rows_expire_by_their_field_in_memory_in_files_and_in_merges() {
         holdfast_types::columns::row_schema(&schema),
         vec![Arc::new(keys), Arc::new(times)],
     );
-    let (segment, cancel) = (growing(&schema, 1), &Cancel::new());
+    let segment = growing(&schema, 1);
+    let cancel = &Cancel::new();
     segment
         .append(&batch.unwrap(), Timestamp(10), Lsn(1))
         .unwrap();

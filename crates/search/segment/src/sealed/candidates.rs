@@ -158,7 +158,9 @@ impl Comparison<'_> {
     pub(super) fn run(&self, lists: Vec<Estimates>) -> Result<Vec<Outcome>, SegmentError> {
         let k = self.spec.top_k;
         let mut outcomes: Vec<Outcome> = lists.iter().map(|_| Outcome::default()).collect();
-        let (mut known, mut open, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut open = Vec::new();
+        let mut left_out = Vec::new();
         for (segment, list) in lists.into_iter().enumerate() {
             let candidate = |estimate| Open {
                 segment,
@@ -174,7 +176,8 @@ impl Comparison<'_> {
         }
         open.sort_unstable_by(|a, b| a.estimate.distance.total_cmp(&b.estimate.distance));
 
-        let (mut size, mut stretch) = (k.max(FIRST_ROUND_MIN), 1.0_f32);
+        let mut size = k.max(FIRST_ROUND_MIN);
+        let mut stretch = 1.0_f32;
         let mut round: Vec<Open> = Vec::with_capacity(open.len());
         known.reserve(open.len());
         let is_ranged = self.columns.iter().flatten().any(|it| it.is_ranged());
@@ -252,7 +255,8 @@ impl Comparison<'_> {
         (self.prefetch)(&mut mapped.iter().flat_map(|(data, positions)| {
             positions.iter().map(move |at| data.row_bytes(*at as usize))
         }));
-        let (query, metric) = (self.query, self.spec.metric);
+        let query = self.query;
+        let metric = self.spec.metric;
         let distances = parts.iter();
         let distances = distances.map(|(column, at)| column.distances(query, metric, at));
         Ok(all(distances)?.concat())

@@ -30,7 +30,8 @@ impl SealedSegment {
         let Some((_, condition)) = filter.element_filter() else {
             return Ok(None);
         };
-        let (core, schema) = (&*self.core, self.schema());
+        let core = &*self.core;
+        let schema = self.schema();
         let mut parts = Vec::with_capacity(core.scalars.chunks());
         for chunk in 0..core.scalars.chunks() {
             let of_chunk = core.scalars.rows_of(chunk);
@@ -104,9 +105,10 @@ impl SealedSegment {
                 let mut all: Option<RoaringBitmap> = None;
                 let mut rest = &children[..];
                 while let Some(first) = rest.first() {
-                    let found = match is_lookup(first) {
-                        true => self.eval_first_by_index(rest, cancel),
-                        false => self.with_element(first, cancel).map(|c| (c.rows, 1)),
+                    let found = if is_lookup(first) {
+                        self.eval_first_by_index(rest, cancel)
+                    } else {
+                        self.with_element(first, cancel).map(|c| (c.rows, 1))
                     };
                     let Some((mut rows, answered)) = found else {
                         rest = &rest[1..];

@@ -53,9 +53,10 @@ impl Core {
                 }
             }
         }
-        let rows = match bits.count() == self.keys.len() {
-            true => RowSet::All,
-            false => RowSet::Some(Arc::new(bits)),
+        let rows = if bits.count() == self.keys.len() {
+            RowSet::All
+        } else {
+            RowSet::Some(Arc::new(bits))
         };
         *self.unexpired.0.lock() = Some((field, holds, rows.clone()));
         Ok(rows)

@@ -34,7 +34,8 @@ impl SealedSegment {
     /// for it, and `None` if the time is not known, or the answer would not be kept.
     #[must_use]
     pub fn filter_cost(&self, filter: &Predicate) -> Option<u64> {
-        let (schema, rows) = (self.schema(), self.len());
+        let schema = self.schema();
+        let rows = self.len();
         if rows < filter_cache::ROWS_MIN {
             return filter::cost_for(filter, rows);
         }
@@ -47,7 +48,8 @@ impl SealedSegment {
     /// What is known about a filter without evaluating it. `None` if its time can't be foreseen, or if it
     /// is so long that even this would take time.
     pub(super) fn estimate(&self, filter: &Predicate) -> Option<FilterEstimate> {
-        let (schema, rows) = (self.schema(), self.len());
+        let schema = self.schema();
+        let rows = self.len();
         let dictionaries = &self.core.dictionaries;
         if !FilterCache::admits(filter, &schema, rows) || dictionaries.is_build_due(filter, &schema)
         {
@@ -85,7 +87,8 @@ impl SealedSegment {
     /// Evaluates a filter that has a [`Self::filter_cost`] and keeps the answer, so that the cost of a
     /// search with it is known. If it can't be evaluated, that search says why.
     pub fn prepare_filter(&self, filter: &Predicate) {
-        let (cache, version) = (&self.core.filters, self.schema().version);
+        let cache = &self.core.filters;
+        let version = self.schema().version;
         if self.len() >= filter_cache::ROWS_MIN
             && cache.get(filter, version).is_none()
             && let Ok(passing) =
@@ -121,7 +124,8 @@ impl SealedSegment {
         let Some(filter) = filter.filter(|f| !f.is_always_true()) else {
             return Ok(visible);
         };
-        let (cache, schema) = (&self.core.filters, self.schema());
+        let cache = &self.core.filters;
+        let schema = self.schema();
         let cached = cache.get(filter, schema.version);
         if cached.is_none() {
             self.core.build_dictionaries(filter, cancel);

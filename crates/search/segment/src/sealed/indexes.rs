@@ -58,7 +58,8 @@ impl OpenIndex {
         file: IndexFile,
         prefetch: Prefetch<'_>,
     ) -> Result<Self, DamagedSegment> {
-        let (name, bytes) = (file.name, file.bytes.clone());
+        let name = file.name;
+        let bytes = file.bytes.clone();
         let broken = |error: holdfast_index::DamagedIndex| DamagedSegment {
             file: name.clone(),
             offset: error.offset,
@@ -414,9 +415,10 @@ impl SealedSegment {
             .filter_map(|index| index.scalar_index(access))
             .find_map(|(index, cast)| {
                 // Inside a condition on elements, a field has the type of one element.
-                match index.is_over_arrays() && access.data_type.is_primitive() {
-                    true => ask(&index.by_any_element(), cast),
-                    false => ask(index, cast),
+                if index.is_over_arrays() && access.data_type.is_primitive() {
+                    ask(&index.by_any_element(), cast)
+                } else {
+                    ask(index, cast)
                 }
             })
     }

@@ -95,7 +95,8 @@ impl SealedSegment {
             Some(bits) => column.filled(bits.ones()),
         };
         let passed = rows.len() as u64;
-        let (metric, mut indexes) = (spec.metric.of_vectors(), self.indexes.iter());
+        let metric = spec.metric.of_vectors();
+        let mut indexes = self.indexes.iter();
         let index = indexes.find_map(|index| index.vectors(spec.field, metric));
         let (index, share) = match scope {
             // The passing rows of the other segments are not known.
@@ -130,9 +131,10 @@ impl SealedSegment {
         let is_divided = share < 1.0 && search.has_used_index.get();
         Ok(Candidates {
             lists: lists.into_iter().map(Estimates::from).collect(),
-            hits_max: match is_divided {
-                true => beam::part(spec.top_k, share) + 1,
-                false => usize::MAX,
+            hits_max: if is_divided {
+                beam::part(spec.top_k, share) + 1
+            } else {
+                usize::MAX
             },
             work: SearchWork {
                 segment: self.core.id,
@@ -184,7 +186,8 @@ impl ListSearch<'_> {
         if self.rows.is_empty() {
             return Ok(Vec::new());
         }
-        let (k, params) = (self.spec.top_k, &self.spec.params);
+        let k = self.spec.top_k;
+        let params = &self.spec.params;
         let by_ratio = params.max_sim.ann_ratio.unwrap_or(ANN_RATIO_DEFAULT) * k as f32;
         let whole = (by_ratio as usize).max(params.ef.unwrap_or(NEIGHBOURS_DEFAULT));
         let mut neighbours = beam::part(whole, self.share).max(NEIGHBOURS_MIN).min(whole);
@@ -214,7 +217,8 @@ impl ListSearch<'_> {
 
     /// Whether finding so many neighbours, and scoring so many rows, is much faster than a scan.
     fn index_pays(&self, query: &ListQuery, neighbours: usize, candidates: usize) -> bool {
-        let (passing, cost) = (self.passing as f64, query.cost() as f64);
+        let passing = self.passing as f64;
+        let cost = query.cost() as f64;
         // A filter makes an index look farther.
         let each = NEIGHBOUR_COST * self.column.vectors.len() as f64 / passing;
         let finding = query.vectors().len() as f64 * neighbours as f64 * each;
@@ -301,7 +305,9 @@ impl ListSearch<'_> {
         ranked: &[u32],
         first: usize,
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
-        let (mut hits, mut done, mut wanted) = (Vec::new(), 0, first.min(ranked.len()));
+        let mut hits = Vec::new();
+        let mut done = 0;
+        let mut wanted = first.min(ranked.len());
         // A segment that turns out to have more of the hits than these is searched again.
         let counted = beam::part(self.spec.top_k, self.share) + 1;
         let mut late = 0;

@@ -125,7 +125,8 @@ impl SealedSegment {
                 .remove(&role)
                 .ok_or_else(|| damaged(&role.to_string(), 0, "the file is missing"))
         };
-        let (mut ranged_vectors, mut ranged_indexes) = (HashMap::new(), Vec::new());
+        let mut ranged_vectors = HashMap::new();
+        let mut ranged_indexes = Vec::new();
         let (scalars, keys, mut stats) = if let Some((heads, stats)) = ranged {
             let file = take(FileRole::Keys)?;
             let keys = open_keys(&schema, &file, heads.rows)?;
@@ -136,7 +137,8 @@ impl SealedSegment {
             ranged_indexes = heads.indexes;
             (Scalars::Ranged(heads.columns), keys, stats)
         } else {
-            let (columns, file) = (take(FileRole::Columns)?, take(FileRole::Keys)?);
+            let columns = take(FileRole::Columns)?;
+            let file = take(FileRole::Keys)?;
             let chunks = open_columns(&schema, &columns, checksums)?;
             let rows = chunks.last().map_or(0, |p| p.base + p.batch.num_rows());
             let keys = open_keys(&schema, &file, rows)?;
@@ -144,7 +146,8 @@ impl SealedSegment {
             let stats = stats_of(&chunks, &keys, bytes);
             (Scalars::Whole(chunks), keys, stats)
         };
-        let (deletes, rows) = (take(FileRole::Deletes)?, keys.len());
+        let deletes = take(FileRole::Deletes)?;
+        let rows = keys.len();
         let vectors = schema
             .vectors()
             .map(|field| {
@@ -260,7 +263,8 @@ pub(super) fn check_column(
     field: &FieldSchema,
     column: Option<(&Arrow, bool)>,
 ) -> Result<(), String> {
-    let (name, expected) = (&field.name, columns::arrow_type(field));
+    let name = &field.name;
+    let expected = columns::arrow_type(field);
     match column {
         None if !field.nullable && field.default.is_none() => {
             Err(format!("field {name} has no column"))

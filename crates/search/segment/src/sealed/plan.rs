@@ -43,7 +43,9 @@ impl SealedSegment {
     /// Like [`Self::search_cost`], for [`Self::candidates`] with `rows_searched`.
     #[must_use]
     pub fn search_cost_among(&self, spec: &SearchSpec, rows_searched: usize) -> Option<u64> {
-        let (core, schema, rows) = (&*self.core, self.schema(), self.len());
+        let core = &*self.core;
+        let schema = self.schema();
+        let rows = self.len();
         let live = rows - self.deleted();
         let passing = match &spec.filter {
             None => live,
@@ -93,7 +95,8 @@ impl SealedSegment {
         column: &VectorColumn,
         allowed: &RowSet,
     ) -> Plan<'a> {
-        let (vectors, passing) = (column.positions(), passing_vectors(column, allowed));
+        let vectors = column.positions();
+        let passing = passing_vectors(column, allowed);
         self.plan_among(spec, vectors, passing, 0)
     }
 
@@ -122,9 +125,10 @@ impl SealedSegment {
             }
         };
         // For half of the rows, an index would visit most of them anyway.
-        match few || spec.params.exact || spec.top_k >= passing / 2 {
-            true => Plan::Flat,
-            false => Plan::Index(index),
+        if few || spec.params.exact || spec.top_k >= passing / 2 {
+            Plan::Flat
+        } else {
+            Plan::Index(index)
         }
     }
 }
@@ -143,9 +147,10 @@ pub(super) fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
     let wider = spec.params.ef.filter(|&ef| ef > SearchParams::EF_DEFAULT);
     let widen = |ef| index.nprobe_default().saturating_mul(ef) / SearchParams::EF_DEFAULT;
     let asked = spec.params.nprobe.or(wider.map(widen))?;
-    Some(match asked > index.lists() / 2 {
-        true => asked.max(index.lists()),
-        false => asked,
+    Some(if asked > index.lists() / 2 {
+        asked.max(index.lists())
+    } else {
+        asked
     })
 }
 

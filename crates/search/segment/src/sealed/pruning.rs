@@ -44,7 +44,8 @@ impl Core {
 
     /// Whether no row can match the query.
     pub(super) fn rules_out_query(&self, spec: &QuerySpec) -> bool {
-        let (min, max) = (&self.stats.pk_min, &self.stats.pk_max);
+        let min = &self.stats.pk_min;
+        let max = &self.stats.pk_max;
         let is_outside = |key: Pk| key < *min || key > *max;
         spec.after.as_ref().is_some_and(|after| after >= max)
             || (spec.keys.as_ref()).is_some_and(|keys| keys.iter().all(is_outside))
@@ -57,7 +58,8 @@ impl Core {
                 Pk::Int(i) => Value::Int(*i),
                 Pk::Str(s) => Value::Str(s.to_string()),
             };
-            let (min, max) = (value(&self.stats.pk_min), value(&self.stats.pk_max));
+            let min = value(&self.stats.pk_min);
+            let max = value(&self.stats.pk_max);
             return Some(Arc::new(ValueRange::between(min, max)));
         }
         let ranges = self.ranges.0.lock();

@@ -103,7 +103,8 @@ impl SealedSegment {
     /// Blocks that [`Self::fetch`] reads first for these rows, which exist.
     #[must_use]
     pub fn blocks_of_rows(&self, rows: &[RowIdx], fields: &[FieldId]) -> MissingBlocks {
-        let (core, primary) = (&*self.core, self.schema().primary().id);
+        let core = &*self.core;
+        let primary = self.schema().primary().id;
         let mut blocks = MissingBlocks::default();
         for &field in fields.iter().filter(|field| **field != primary) {
             let vectors = core.vectors(field).ok();

@@ -277,7 +277,8 @@ fn gather(file: &RangedArrow, column: usize, rows: &[u32]) -> Result<ArrayRef, S
     let mut wanted: BTreeMap<usize, (usize, Vec<usize>)> = BTreeMap::new();
     let mut addresses = Vec::with_capacity(rows.len());
     for row in rows {
-        let ((chunk, at), next) = (address(file, *row as usize), wanted.len());
+        let (chunk, at) = address(file, *row as usize);
+        let next = wanted.len();
         let (part, own) = wanted.entry(chunk).or_insert_with(|| (next, Vec::new()));
         addresses.push((*part, own.len()));
         own.push(at);

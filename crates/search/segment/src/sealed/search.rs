@@ -370,9 +370,10 @@ impl<'a> VectorSearch<'a> {
         };
         let outcome = alone.run(vec![found])?.pop().unwrap_or_default();
         self.count(Method::Skipped, outcome.compared);
-        match outcome.is_unsure {
-            true => self.nearest(query, k).map(Estimates::from),
-            false => Ok(outcome.hits.into()),
+        if outcome.is_unsure {
+            self.nearest(query, k).map(Estimates::from)
+        } else {
+            Ok(outcome.hits.into())
         }
     }
 
@@ -490,7 +491,8 @@ impl<'a> VectorSearch<'a> {
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
         match index {
             VectorIndex::Hnsw(graph) => {
-                let (data, effort) = (self.column.data()?, graph_effort(self.spec, k));
+                let data = self.column.data()?;
+                let effort = graph_effort(self.spec, k);
                 let one = |position: u32| self.read_ahead(&[position]);
                 let read_ahead = self.prefetch.map(|_| &one as &dyn Fn(u32));
                 let search = |within| {

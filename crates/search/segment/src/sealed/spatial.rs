@@ -101,7 +101,8 @@ mod tests {
             Arc::new(places.collect::<BinaryArray>()),
         ];
         let rows = RecordBatch::try_new(columns::row_schema(&schema), arrays).unwrap();
-        let (fresh, cancel) = (growing(&schema, 1), Cancel::new());
+        let fresh = growing(&schema, 1);
+        let cancel = Cancel::new();
         fresh.append(&rows, Timestamp(10), Lsn(1)).unwrap();
         let plain = open(&schema, 2, fresh.seal(&cancel).unwrap());
         let build = IndexBuild::RTree;
@@ -158,7 +159,8 @@ mod tests {
             Arc::new(places.collect::<BinaryArray>()),
         ];
         let rows = RecordBatch::try_new(columns::row_schema(&schema), arrays).unwrap();
-        let (fresh, cancel) = (growing(&schema, 1), Cancel::new());
+        let fresh = growing(&schema, 1);
+        let cancel = Cancel::new();
         fresh.append(&rows, Timestamp(10), Lsn(1)).unwrap();
         let sealed = open(&schema, 2, fresh.seal(&cancel).unwrap());
         let spec = QuerySpec {

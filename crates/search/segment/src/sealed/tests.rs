@@ -83,7 +83,8 @@ fn values_of_every_type_survive_sealing_and_merging() {
             ..query_spec()
         };
         check(&segment.query(&spec, &Cancel::new()).unwrap().batch);
-        let (low, high) = (descending(130), (130..300).collect::<Vec<_>>());
+        let low = descending(130);
+        let high = (130..300).collect::<Vec<_>>();
         let parts = [sealed(&schema, &high, 5), sealed(&schema, &low, 5)];
         let merged = merge(&parts, Timestamp::ZERO, &schema, None, &Cancel::new())
             .unwrap()
@@ -134,16 +135,12 @@ fn growing_and_sealed_segments_find_the_same_for_every_vector_type_and_metric() 
                         .map(|h| (h.distance.to_bits(), h.pk.clone()))
                         .collect()
                 };
-                let (a, b) = (
-                    memory.search(&spec, &Cancel::new()).unwrap(),
-                    files.search(&spec, &Cancel::new()).unwrap(),
-                );
+                let a = memory.search(&spec, &Cancel::new()).unwrap();
+                let b = files.search(&spec, &Cancel::new()).unwrap();
                 // Rows at the same distance may be in another order, because they are numbered
                 // differently.
-                let (a, b) = (
-                    merge_hits(a, usize::MAX, None),
-                    merge_hits(b, usize::MAX, None),
-                );
+                let a = merge_hits(a, usize::MAX, None);
+                let b = merge_hits(b, usize::MAX, None);
                 let last = a.last().map(|h| h.distance);
                 let inner = |hits: Vec<crate::Hit>| -> Vec<crate::Hit> {
                     hits.into_iter()
@@ -223,10 +220,8 @@ fn damage_to_any_file_is_refused_with_the_name_of_the_file() {
 #[test]
 fn files_of_different_segments_are_refused() {
     let schema = every_type(DataType::Int64);
-    let (a, b) = (
-        sealed_files(&schema, &descending(100), 5).files,
-        sealed_files(&schema, &(1..101).collect::<Vec<_>>(), 5).files,
-    );
+    let a = sealed_files(&schema, &descending(100), 5).files;
+    let b = sealed_files(&schema, &(1..101).collect::<Vec<_>>(), 5).files;
     let mut mixed = a;
     mixed[0] = b[0].clone();
     let error =
@@ -322,7 +317,8 @@ fn queries_are_ordered_limited_and_continued_by_key() {
 #[test]
 fn merged_results_have_only_the_newest_row_of_each_key() {
     let schema = dense();
-    let (old, new) = (sealed(&schema, &descending(50), 5), {
+    let old = sealed(&schema, &descending(50), 5);
+    let new = {
         let segment = growing(&schema, 2);
         segment
             .append(
@@ -332,7 +328,7 @@ fn merged_results_have_only_the_newest_row_of_each_key() {
             )
             .unwrap();
         segment
-    });
+    };
     let spec = search_spec(schema.field("v").unwrap(), Metric::L2, 60);
     let parts = vec![
         old.search(&spec, &Cancel::new()).unwrap().remove(0),

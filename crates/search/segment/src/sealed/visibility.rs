@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn deletes_of_a_key_with_many_versions_take_linear_time_and_the_earliest_counts() {
-        let (mut deletes, steps) = (Deletes::new(100, Vec::new()), Cell::new(0));
+        let mut deletes = Deletes::new(100, Vec::new());
+        let steps = Cell::new(0);
         let inserted = |row: usize| {
             steps.update(|steps| steps + 1);
             Timestamp(row as u64 * 10)

@@ -104,17 +104,19 @@ impl Accumulator {
     /// Neumaier's summation, so that the result hardly depends on how rows are divided among segments.
     fn add_float(&mut self, float: f64) {
         let sum = self.float_sum + float;
-        self.compensation += match self.float_sum.abs() >= float.abs() {
-            true => (self.float_sum - sum) + float,
-            false => (float - sum) + self.float_sum,
+        self.compensation += if self.float_sum.abs() >= float.abs() {
+            (self.float_sum - sum) + float
+        } else {
+            (float - sum) + self.float_sum
         };
         self.float_sum = sum;
     }
 
     fn add_extreme(&mut self, function: AggregateFunction, value: &Cell) {
-        let better = match function == AggregateFunction::Min {
-            true => Ordering::Less,
-            false => Ordering::Greater,
+        let better = if function == AggregateFunction::Min {
+            Ordering::Less
+        } else {
+            Ordering::Greater
         };
         if self.extreme == Cell::Null || value.compare(&self.extreme) == better {
             self.extreme = value.clone();
@@ -263,7 +265,8 @@ impl Summary for Groups {
         for field in &spec.group_by {
             keys.push(scalar_groups(column(*field)?)?.into_iter());
         }
-        let (mut key, mut places) = (Vec::new(), Vec::with_capacity(rows.len()));
+        let mut key = Vec::new();
+        let mut places = Vec::with_capacity(rows.len());
         for _ in rows {
             key.clear();
             key.extend(keys.iter_mut().filter_map(Iterator::next));

@@ -81,7 +81,8 @@ fn aggregate(function: AggregateFunction, values: &[Cell]) -> Option<Cell> {
 #[test]
 fn a_sum_is_right_or_out_of_range() {
     use AggregateFunction::{Avg, Sum};
-    let (max, min) = (i64::MAX, i64::MIN);
+    let max = i64::MAX;
+    let min = i64::MIN;
     assert_eq!(aggregate(Sum, &[max, 1].map(Cell::Int)), None);
     let back_in_range = [max, max, min, min].map(Cell::Int);
     assert_eq!(aggregate(Sum, &back_in_range), Some(Cell::Int(-2)));

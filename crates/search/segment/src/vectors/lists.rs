@@ -126,7 +126,8 @@ pub(super) fn from_rows(
 ) -> Result<VectorColumn, SegmentError> {
     let column = column.as_list_opt::<i32>().ok_or_else(|| no_lists(field))?;
     let lists = Lists::new(column.value_offsets(), column.nulls())?;
-    let (first, count) = (column.value_offsets()[0] as usize, lists.element_count());
+    let first = column.value_offsets()[0] as usize;
+    let count = lists.element_count();
     let elements = column.values().slice(first, count);
     Ok(VectorColumn {
         lists: Some(lists),

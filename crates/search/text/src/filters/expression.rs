@@ -81,9 +81,10 @@ fn large_parts(expression: &Expr) -> usize {
                 | Expr::Assertion(Assertion::StartText | Assertion::EndText)
         )
     });
-    match is_divided {
-        true => classes(expression).max(1),
-        false => 1,
+    if is_divided {
+        classes(expression).max(1)
+    } else {
+        1
     }
 }
 

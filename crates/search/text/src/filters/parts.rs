@@ -26,7 +26,8 @@ pub(super) fn compounds(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> 
         .build(words)
         .map_err(|e| list.invalid(e.to_string()))?;
     Ok(Filter::Compounds(Box::new(move |term, parts| {
-        let (mut end, mut characters) = (0, 0..0);
+        let mut end = 0;
+        let mut characters = 0..0;
         for part in known.find_iter(term) {
             if part.start() != end {
                 break;

@@ -167,9 +167,10 @@ impl Synonyms {
         let sequence = self.sequences.entry(all).or_default();
         let sequence = sequence.get_or_insert_default();
         // One that only replaces others is a term where a text has it, so that they find it.
-        let terms = match entry.synonyms.is_empty() {
-            true => std::slice::from_ref(&at),
-            false => &entry.synonyms[..],
+        let terms = if entry.synonyms.is_empty() {
+            std::slice::from_ref(&at)
+        } else {
+            &entry.synonyms[..]
         };
         sequence.stays |= terms.contains(&at);
         extend(&mut sequence.terms, terms, &entry.text)
@@ -192,7 +193,8 @@ impl Synonyms {
     /// The longest sequence with which `tokens` begin: a token for all its words, and how many tokens it has.
     pub(crate) fn sequence_at(&self, tokens: &[Token]) -> Option<(Token, usize, &Sequence)> {
         let first = tokens.first().filter(|first| is_compared(first))?;
-        let (mut all, mut longest) = (String::new(), None);
+        let mut all = String::new();
+        let mut longest = None;
         for (at, token) in tokens.iter().enumerate().filter(|(_, t)| is_compared(t)) {
             key(&mut all, first, token);
             match self.sequences.get(&all) {
@@ -236,16 +238,19 @@ fn is_compared(token: &Token) -> bool {
 
 /// Appends a token to the key of a sequence. Gaps that stop words left are part of it.
 fn key(key: &mut String, first: &Token, token: &Token) {
-    let (place, term) = (token.position - first.position, &token.text);
+    let place = token.position - first.position;
+    let term = &token.text;
     write!(key, "{place} {} {term}", term.len()).expect("a string takes all text");
 }
 
 /// The words of a rule, and what they are replaced by. A backslash before a space, a comma, `=>` or a
 /// backslash makes it part of a word.
 fn parse(rule: &str) -> Result<(Vec<String>, Option<Vec<String>>), String> {
-    let (mut words, mut left) = (Vec::new(), None);
+    let mut words = Vec::new();
+    let mut left = None;
     // The word that is being read, and whether a space followed it.
-    let (mut word, mut ended) = (String::new(), false);
+    let mut word = String::new();
+    let mut ended = false;
     let mut rest = rule;
     while let Some(c) = rest.chars().next() {
         let arrow = rest.starts_with("=>");

@@ -12,7 +12,8 @@ pub(super) fn all(index: &TextIndex) -> Result<(), DamagedTextIndex> {
     let layout = &index.layout;
     let mut terms = index.terms();
     let mut starts = [0; 2];
-    let (mut previous, mut term) = (Vec::new(), Vec::new());
+    let mut previous = Vec::new();
+    let mut term = Vec::new();
     for i in 0..layout.term_count {
         let terms_at = index.terms().len() - terms.len();
         let wrong = |problem: &str| damaged(layout.terms.start + terms_at, problem);

@@ -61,7 +61,8 @@ pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = bytes.split_first()?;
     *bytes = rest;
     let mut number = u64::from(first & 0x7f);
-    let (mut last, mut shift) = (first, 7);
+    let mut last = first;
+    let mut shift = 7;
     while last & 0x80 != 0 {
         let (&next, rest) = bytes.split_first()?;
         *bytes = rest;

@@ -87,7 +87,8 @@ impl TextIndex {
             let first = self.blocks_up_to(from.as_bytes()).saturating_sub(1);
             let [terms_at, lists_at, positions_at] = self.block(first)?;
             let mut terms = self.terms().get(usize::try_from(terms_at).ok()?..)?;
-            let (mut starts, mut term) = ([lists_at, positions_at], Vec::new());
+            let mut starts = [lists_at, positions_at];
+            let mut term = Vec::new();
             loop {
                 let entry = Entry::take(&mut terms)?;
                 entry.apply(&mut term)?;
@@ -106,7 +107,8 @@ impl TextIndex {
 
     /// How many blocks start with this term or an earlier one.
     fn blocks_up_to(&self, term: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.layout.term_count.div_ceil(BLOCK_TERMS));
+        let mut low = 0;
+        let mut high = self.layout.term_count.div_ceil(BLOCK_TERMS);
         while low < high {
             let middle = low + (high - low) / 2;
             match self.first_term(middle) {

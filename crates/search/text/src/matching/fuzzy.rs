@@ -35,7 +35,8 @@ fn is_within(a: &str, b: &str, edits: usize) -> bool {
     }
     let same = a.chars().zip(b.chars()).take_while(|(x, y)| x == y);
     let same: usize = same.map(|(x, _)| x.len_utf8()).sum();
-    let (a, b) = (&a[same..], &b[same..]);
+    let a = &a[same..];
+    let b = &b[same..];
     let (Some((x, after_x)), Some((y, after_y))) = (split_first(a), split_first(b)) else {
         return a.chars().chain(b.chars()).nth(edits).is_none();
     };
@@ -69,9 +70,10 @@ mod tests {
         };
         let replaced = distance(after_x, after_y) + usize::from(x != y);
         let best = replaced.min(1 + distance(after_x, b).min(distance(a, after_y)));
-        match after_x.first() == Some(y) && after_y.first() == Some(x) {
-            true => best.min(1 + distance(&a[2..], &b[2..])),
-            false => best,
+        if after_x.first() == Some(y) && after_y.first() == Some(x) {
+            best.min(1 + distance(&a[2..], &b[2..]))
+        } else {
+            best
         }
     }
 

@@ -99,7 +99,9 @@ impl Phrase {
         text: &str,
         terms: &mut Terms,
     ) -> Result<Self, PhraseTooLong> {
-        let (mut pieces, mut places, mut tokens) = (Vec::new(), Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut places = Vec::new();
+        let mut tokens = 0;
         analyzer.for_each_token(text, |term, offset| {
             tokens += 1;
             if tokens <= PHRASE_WORDS_MAX {
@@ -240,11 +242,13 @@ fn next(extents: &[Extent], after: Option<usize>) -> Vec<usize> {
 fn link(extents: &[Extent], pieces: &mut [Piece]) {
     for (at, extent) in extents.iter().enumerate() {
         for follower in next(extents, Some(at)) {
-            let (end, start) = (extent.end, extents[follower].start);
-            let (least, free) = match end.word == start.word {
+            let end = extent.end;
+            let start = extents[follower].start;
+            let (least, free) = if end.word == start.word {
                 // How many parts were dropped between them is not known, but each had a character.
-                true => (0, u32::from(start.character - end.character)),
-                false => (end.words_until(start), end.words_until(start)),
+                (0, u32::from(start.character - end.character))
+            } else {
+                (end.words_until(start), end.words_until(start))
             };
             pieces[follower].follows.push(Link {
                 piece: at,
@@ -267,9 +271,10 @@ fn reading(extents: &[Extent], longest: bool) -> Vec<Place> {
     let mut last = None;
     loop {
         let choices = next(extents, last).into_iter();
-        let chosen = match longest {
-            true => choices.max_by_key(|&at| extents[at].end),
-            false => choices.min_by_key(|&at| extents[at].end),
+        let chosen = if longest {
+            choices.max_by_key(|&at| extents[at].end)
+        } else {
+            choices.min_by_key(|&at| extents[at].end)
         };
         let Some(at) = chosen else {
             return places;

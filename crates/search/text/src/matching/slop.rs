@@ -122,7 +122,8 @@ fn follow(
     let cost = |&(end, slop): &(Point, u32)| {
         i64::from(slop) + i64::from(!end.ends_word()) - i64::from(end.word)
     };
-    let (mut near, mut best) = (ends, None);
+    let mut near = ends;
+    let mut best = None;
     for (extent, slop) in extents.iter().zip(slops) {
         if stop.is_set() {
             return;

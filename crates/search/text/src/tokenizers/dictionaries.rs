@@ -65,9 +65,10 @@ impl Chinese {
 }
 
 fn with_words(words: &[&str]) -> Jieba {
-    let mut jieba = match words.contains(&DEFAULT_DICTIONARY) {
-        true => Jieba::new(),
-        false => Jieba::empty(),
+    let mut jieba = if words.contains(&DEFAULT_DICTIONARY) {
+        Jieba::new()
+    } else {
+        Jieba::empty()
     };
     for word in words.iter().filter(|word| **word != DEFAULT_DICTIONARY) {
         jieba.add_word(word, None, None);
@@ -103,7 +104,8 @@ impl Tokenizer for Chinese {
         for word in words(text, &found) {
             let Range { start, end } = word.characters;
             for within in &found[word.found] {
-                let (from, to) = (within.start - start, within.end - start);
+                let from = within.start - start;
+                let to = within.end - start;
                 // What jieba cut off an alphabetic word is not a word within it.
                 let is_cut = is_within_word(text, within.byte_start)
                     || is_within_word(text, within.byte_end);
@@ -189,7 +191,8 @@ impl Tokenizer for AnyLanguage {
         // The neural networks that ICU has for Thai are a hundred times slower than its dictionary.
         let segmenter = WordSegmenter::new_dictionary(WordBreakInvariantOptions::default());
         let mut output = Output::new(text, self.rules, each);
-        let (mut start, mut characters) = (0, 0..0);
+        let mut start = 0;
+        let mut characters = 0..0;
         for end in segmenter.segment_str(text).filter(|&end| end > 0) {
             // ICU takes time quadratic in the words between two spaces.
             if stop.is_set() {

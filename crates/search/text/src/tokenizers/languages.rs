@@ -33,7 +33,8 @@ impl ByLanguage {
             .get("identifier")
             .map_or(Ok(0.0), |p| confidence(&p))?;
         let definitions = params.required("analyzers")?;
-        let (mut analyzers, mut names) = (Vec::new(), HashMap::new());
+        let mut analyzers = Vec::new();
+        let mut names = HashMap::new();
         for (name, definition) in definitions.object()?.entries() {
             names.insert(name.to_owned(), analyzers.len());
             analyzers.push(definition::chain(&definition.object()?)?);

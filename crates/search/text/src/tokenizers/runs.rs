@@ -98,9 +98,10 @@ impl Tokenizer for Between {
         let mut output = Output::new(text, self.1, each);
         for found in self.0.find_iter(text) {
             // Marks at the beginning belong to the delimiter.
-            let word = match self.1.is_first() {
-                true => found.as_str(),
-                false => found.as_str().trim_start_matches(is_mark),
+            let word = if self.1.is_first() {
+                found.as_str()
+            } else {
+                found.as_str().trim_start_matches(is_mark)
             };
             if !word.is_empty() {
                 output.next(found.end() - word.len()..found.end(), Kind::of_delimited);

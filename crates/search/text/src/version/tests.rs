@@ -102,9 +102,10 @@ fn tokenizers() -> Vec<Value> {
 
 fn synonyms(tokenizer: &Value, rules: &[&str], expand: bool) -> Value {
     let filter = json!({"type": "synonym", "synonyms": rules, "expand": expand});
-    let tokenizer = match tokenizer["type"] == "language_identifier" {
-        true => &json!("icu"),
-        false => tokenizer,
+    let tokenizer = if tokenizer["type"] == "language_identifier" {
+        &json!("icu")
+    } else {
+        tokenizer
     };
     json!({"tokenizer": tokenizer, "filter": ["lowercase", filter]})
 }

@@ -177,13 +177,13 @@ impl Writer {
         let place = (&self.recorder.given, Some(self.shard));
         let replaces = what == "upsert";
         let ask = async {
-            match replaces {
-                true => self.client.upsert(GIVEN, &rows).await,
-                false => self
-                    .client
+            if replaces {
+                self.client.upsert(GIVEN, &rows).await
+            } else {
+                self.client
                     .insert(GIVEN, KeySource::Client, &rows)
                     .await
-                    .map(drop),
+                    .map(drop)
             }
         };
         let (outcome, _) = self.recorder.write(place, changes, what, ask).await;
@@ -260,9 +260,10 @@ impl Reader {
     async fn read(&mut self) {
         let made = self.rng.random_bool(0.3);
         let recorder = Arc::clone(&self.recorder);
-        let (name, field, history) = match made {
-            true => (MADE, "serial", &recorder.made),
-            false => (GIVEN, "id", &recorder.given),
+        let (name, field, history) = if made {
+            (MADE, "serial", &recorder.made)
+        } else {
+            (GIVEN, "id", &recorder.given)
         };
         let keys = self.sample(history);
         let filter = among(field, &keys);

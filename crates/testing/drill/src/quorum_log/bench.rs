@@ -128,9 +128,10 @@ pub async fn run(plan: &Plan) -> anyhow::Result<(String, Value)> {
                 .measure(&local, 0, async || Ok(Syncs::local(&own)))
                 .await?;
             cases.push(measured.into_case("local", &case));
-            let turns = match (bytes, in_flight) == BANDWIDTH_CASE {
-                true => TURNS,
-                false => 0,
+            let turns = if (bytes, in_flight) == BANDWIDTH_CASE {
+                TURNS
+            } else {
+                0
             };
             let measured = case.measure(&quorum, turns, async || log_node_syncs(&cluster).await);
             cases.push(measured.await?.into_case("quorum", &case));
@@ -255,7 +256,8 @@ async fn load(
     let until = Instant::now() + time;
     let mut tasks = JoinSet::new();
     for _ in 0..in_flight {
-        let (writer, payload) = (Arc::clone(writer), payload.clone());
+        let writer = Arc::clone(writer);
+        let payload = payload.clone();
         tasks.spawn(async move {
             let mut took = Vec::new();
             while Instant::now() < until {
@@ -298,7 +300,8 @@ struct Loss {
 /// Kills each node in turn with `kill -9` during a steady load.
 async fn lose_a_node(cluster: &mut LogCluster, time: Duration) -> anyhow::Result<Loss> {
     let wal = cluster.wal(Options::default()).await?;
-    let (mut before, mut after) = (Latencies::default(), Latencies::default());
+    let mut before = Latencies::default();
+    let mut after = Latencies::default();
     let mut disk = Latencies::default();
     for node in 0..cluster.nodes().len() {
         let channel = ChannelId(1_000 + u32::try_from(node)?);

@@ -115,7 +115,8 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
         for (which, wal) in writers.iter().enumerate() {
             let number = u64::from(log.channel.0) << 8 | which as u64;
             let seed = plan.seed ^ number << 32;
-            let (log, wal) = (Arc::clone(log), Arc::clone(wal));
+            let log = Arc::clone(log);
+            let wal = Arc::clone(wal);
             tasks.spawn(load::write(log, which, wal, every, seed));
         }
         // One reader gets the log only from the nodes, the other one shares a process with a
@@ -129,7 +130,8 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     let rng = StdRng::seed_from_u64(plan.seed);
     let mut nemesis = Nemesis::new(cluster, logs, reader, rng, plan.only.clone());
     wait_for_appends(&nemesis.logs).await?;
-    let (begin, mut trimmed) = (Instant::now(), Instant::now());
+    let begin = Instant::now();
+    let mut trimmed = Instant::now();
     while begin.elapsed() < plan.time {
         nemesis.strike().await?;
         if trimmed.elapsed() > TRIM_EVERY {

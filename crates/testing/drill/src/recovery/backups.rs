@@ -44,7 +44,8 @@ pub(super) async fn under_load(testbed: &mut Testbed) -> anyhow::Result<()> {
     let quiet = Instant::now();
     testbed.wait(WATCH).await?;
     let copying = Instant::now();
-    let (mut copies, mut bytes) = (0_u64, 0);
+    let mut copies = 0_u64;
+    let mut bytes = 0;
     while copying.elapsed() < WATCH {
         let place = place(testbed, &format!("copy-{copies}"));
         let report = create(testbed, &operator, &place, &[]).await?;
@@ -259,14 +260,16 @@ async fn create(
 
 /// The largest file in a folder and its subfolders.
 fn largest_file(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
-    let (mut largest, mut folders) = (None, vec![folder.to_owned()]);
+    let mut largest = None;
+    let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             let about = entry.metadata()?;
-            match about.is_dir() {
-                true => folders.push(entry.path()),
-                false => largest = largest.max(Some((about.len(), entry.path()))),
+            if about.is_dir() {
+                folders.push(entry.path())
+            } else {
+                largest = largest.max(Some((about.len(), entry.path())));
             }
         }
     }

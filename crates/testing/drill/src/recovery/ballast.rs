@@ -72,7 +72,9 @@ impl Ballast {
 }
 
 async fn write(mut client: Client) -> Written {
-    let (began, mut ticks, mut acknowledged) = (Instant::now(), interval(EVERY), Vec::new());
+    let began = Instant::now();
+    let mut ticks = interval(EVERY);
+    let mut acknowledged = Vec::new();
     loop {
         ticks.tick().await;
         if client.insert_any(NAME, ROWS, DIM).await.is_err() {

@@ -49,7 +49,8 @@ async fn written(testbed: &mut Testbed) -> anyhow::Result<(Books, Client)> {
 async fn restore(testbed: &mut Testbed, mut books: Books, words: &[&str]) -> anyhow::Result<()> {
     let operator = testbed.cluster.operator()?;
     let mut client = Client::new(testbed.cluster.public_api()?, 0, ANSWER_MAX);
-    let (rows, began) = (books.rows.clone(), Instant::now());
+    let rows = books.rows.clone();
+    let began = Instant::now();
     testbed.during(operator.ask(words)).await??;
     testbed.measure_time("restore_ms", began.elapsed());
     // A collection has no aliases when it is dropped.

@@ -38,9 +38,10 @@ fn drill() -> Result<(), Failed> {
     plan.profile.write_timeout *= 10;
     let outcome = runtime.block_on(testbed::run(drill, &plan));
     // For the same reason, times are not checked here.
-    match outcome.violations.counts.is_empty() && outcome.figures.len() == 1 {
-        true => Ok(()),
-        false => Err(format!("{:#}", outcome.to_json()).into()),
+    if outcome.violations.counts.is_empty() && outcome.figures.len() == 1 {
+        Ok(())
+    } else {
+        Err(format!("{:#}", outcome.to_json()).into())
     }
 }
 
@@ -61,8 +62,9 @@ fn log_faults() -> Result<(), Failed> {
     let report = runtime.block_on(faults::run(&plan));
     let report = report.map_err(|e| format!("{e:#}"))?;
     eprint!("{}", report.to_table());
-    match report.is_clean() && report.counts.acked > 0 {
-        true => Ok(()),
-        false => Err(format!("{:#}", report.to_json()).into()),
+    if report.is_clean() && report.counts.acked > 0 {
+        Ok(())
+    } else {
+        Err(format!("{:#}", report.to_json()).into())
     }
 }

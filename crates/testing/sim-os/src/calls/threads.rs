@@ -100,9 +100,10 @@ unsafe fn futex(
     if word.load(Ordering::Relaxed) != value {
         return fail(libc::EAGAIN);
     }
-    match scheduler::block(wait, timeout.map(|it| origin + system::duration(it))) {
-        true => 0,
-        false => fail(libc::ETIMEDOUT),
+    if scheduler::block(wait, timeout.map(|it| origin + system::duration(it))) {
+        0
+    } else {
+        fail(libc::ETIMEDOUT)
     }
 }
 

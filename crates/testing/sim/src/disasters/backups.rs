@@ -91,7 +91,10 @@ impl Context {
 }
 
 async fn create_backup(cx: Context) -> Done {
-    let (name, site, began, folder) = (cx.new_name("backup"), cx.primary(), now(), folder(&cx));
+    let name = cx.new_name("backup");
+    let site = cx.primary();
+    let began = now();
+    let folder = folder(&cx);
     let targets: Vec<Target> = cx.model.tables().iter().map(Target::new).collect();
     // Slow enough to meet other steps, but within the time of a command even if restores have copied
     // the rows many times. Later writes count too: a job that is resumed reads the state again.
@@ -120,10 +123,8 @@ async fn create_backup(cx: Context) -> Done {
             );
         }
     }
-    let (site, view) = (
-        place.is_empty().then_some(site),
-        View::between(began, now()),
-    );
+    let site = place.is_empty().then_some(site);
+    let view = View::between(began, now());
     cx.disasters.backups.borrow_mut().push(Rc::new(Backup {
         name,
         site,
@@ -137,7 +138,8 @@ async fn create_backup(cx: Context) -> Done {
 async fn restore_backup(cx: Context) -> Done {
     let backup = cx.backup().await?;
     let (table, name) = cx.pick(&backup.tables)?;
-    let (target, site) = (Target::new(table), cx.home_of(&table.database));
+    let target = Target::new(table);
+    let site = cx.home_of(&table.database);
     ensure!(backup.is_at(site), "another site has it");
     let args = [
         "restore",
@@ -166,7 +168,8 @@ async fn restore_backup(cx: Context) -> Done {
 }
 
 async fn verify_backup(cx: Context) -> Done {
-    let (backup, began) = (cx.backup().await?, now());
+    let backup = cx.backup().await?;
+    let began = now();
     let done = backup
         .command(&cx, cx.pick([&["verify"][..], &["verify", "--restore"]])?)
         .await;

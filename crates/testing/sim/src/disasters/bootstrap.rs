@@ -73,7 +73,8 @@ impl Trial {
     }
 
     async fn check(&self, table: &Table, name: &str, view: &View) -> Done {
-        let (cx, client) = (&self.cx, Client::new(&self.cx, &self.node));
+        let cx = &self.cx;
+        let client = Client::new(&self.cx, &self.node);
         let rows = cx
             .retry(RECOVERY_TIME, async || {
                 let rows = load_and_read(&client, &table.database, name).await;
@@ -94,7 +95,8 @@ impl Trial {
                 .check_rows(table, &cx.require(Invariant::Bootstrap, rows)?, view),
         );
         // The model is not told, so it objects if this reaches the source.
-        let (db_name, collection_name) = (table.database.clone(), name.to_owned());
+        let db_name = table.database.clone();
+        let collection_name = name.to_owned();
         let deleted = client
             .call(
                 "Delete",
@@ -120,7 +122,8 @@ impl Drop for Trial {
 
 /// Makes the data directory of a standalone server.
 pub(super) async fn bootstrap(cx: &Context, node: &Node, from: &str, flags: &[&str]) -> Output {
-    let (config, data_dir) = (node.config(), node.data_dir());
+    let config = node.config();
+    let data_dir = node.data_dir();
     let args = [
         "bootstrap",
         "--from",
@@ -169,7 +172,8 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
         if is_second { "second" } else { "first" },
         site.name
     ));
-    let (copied, clock) = (now(), SystemTime::now());
+    let copied = now();
+    let clock = SystemTime::now();
     let is_healthy = cx.is_undisturbed_since(copied) && !is_damaged;
     let lag_max = if is_second || site.index != cx.primary() || cx.has_homes() {
         SECOND_LAG_MAX
@@ -232,11 +236,12 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
             continue;
         };
         let reported = humantime::parse_rfc3339(rest.split(';').next().unwrap_or(rest))?;
-        let mut from = match cx.disasters.past.had_wrong_clock.get() {
-            true => Duration::ZERO,
-            false => copied.saturating_sub(
+        let mut from = if cx.disasters.past.had_wrong_clock.get() {
+            Duration::ZERO
+        } else {
+            copied.saturating_sub(
                 clock.duration_since(reported).unwrap_or_default() + DATED_AHEAD_MAX,
-            ),
+            )
         };
         if is_healthy {
             from = from.max(due);
@@ -271,15 +276,14 @@ async fn bootstrap_backup(cx: Context) -> Done {
     let backup = cx.backup().await?;
     ensure!(backup.site.is_none(), "it is in a server's own store");
     let trial = Trial::new(&cx);
-    let done = match cx.chance(0.5) {
-        true => trial.bootstrap(&backup.path(&cx)).await,
-        false => {
-            cx.command(
-                &trial.start().await?.node,
-                &["restore", "cluster", "--from", &backup.path(&cx)],
-            )
-            .await
-        }
+    let done = if cx.chance(0.5) {
+        trial.bootstrap(&backup.path(&cx)).await
+    } else {
+        cx.command(
+            &trial.start().await?.node,
+            &["restore", "cluster", "--from", &backup.path(&cx)],
+        )
+        .await
     };
     cx.require_if(
         !backup.may_be_gone.get(),
@@ -317,9 +321,10 @@ async fn lose_metadata(cx: Context) -> Done {
         .retry(PATIENCE, async || {
             let done = cx.command_on(cx.operator, &args).await;
             // A revoked key fails the command after its work, and a second run would be refused.
-            match done.stderr.contains("The bootstrap is done") {
-                true => Ok(()),
-                false => done.success(),
+            if done.stderr.contains("The bootstrap is done") {
+                Ok(())
+            } else {
+                done.success()
             }
         })
         .await;

@@ -13,12 +13,10 @@ pub(super) const OPERATIONS: &[Operation] = &[
 
 /// Deletes an object, cuts it short, or flips a bit. Returns its name and its former bytes.
 pub(super) fn damage(cx: &Context, store: &Objects) -> anyhow::Result<(String, Bytes)> {
-    let (names, folders) = (
-        store.list(),
-        [
-            "data/", "data/", "data/", "idx/", "del/", "man/", "history/", "history/", "archive/",
-        ],
-    );
+    let names = store.list();
+    let folders = [
+        "data/", "data/", "data/", "idx/", "del/", "man/", "history/", "history/", "archive/",
+    ];
     let folder = cx.pick(
         folders
             .into_iter()
@@ -29,7 +27,8 @@ pub(super) fn damage(cx: &Context, store: &Objects) -> anyhow::Result<(String, B
     let name = name.or_else(|_| cx.pick(names.into_iter().filter(in_folder)))?;
     let original = store.get(&name).unwrap_or_default();
     anyhow::ensure!(!original.is_empty(), "{name} is empty");
-    let (mut bytes, at) = (original.to_vec(), cx.range(0..original.len()));
+    let mut bytes = original.to_vec();
+    let at = cx.range(0..original.len());
     bytes[at] ^= 1;
     let (what, bytes) = cx.pick([
         ("deletes", None),
@@ -44,7 +43,8 @@ pub(super) fn damage(cx: &Context, store: &Objects) -> anyhow::Result<(String, B
 /// Flushes twice, because a file counts as needed only when two manifests name it.
 async fn make_files(cx: &Context) -> Done {
     let _shared = cx.clients.try_read()?;
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     for _ in 0..2 {
         client.write(&table).await?;
         client.flush(&table).await?;
@@ -56,8 +56,10 @@ async fn make_files(cx: &Context) -> Done {
 
 async fn damage_object(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
-    let (site, began) = (cx.pick(cx.sites())?, now());
-    let (first, second) = (Objects::first(&site), Objects::second(&site));
+    let site = cx.pick(cx.sites())?;
+    let began = now();
+    let first = Objects::first(&site);
+    let second = Objects::second(&site);
     if first.live().is_empty() {
         // If that fails, there are other objects to damage.
         drop(Box::pin(make_files(&cx)).await);
@@ -82,10 +84,8 @@ async fn damage_object(cx: Context) -> Done {
         "compact",
     ])
     .await?;
-    let (repair, backup) = (
-        ["store", "scrub", "--repair", "--local"],
-        cx.new_name("backup"),
-    );
+    let repair = ["store", "scrub", "--repair", "--local"];
+    let backup = cx.new_name("backup");
     let args: &[&str] = match site.index == cx.primary() {
         _ if is_second || cx.has_homes() || cx.chance(0.4) => &repair,
         true => &["backup", "create", &backup],

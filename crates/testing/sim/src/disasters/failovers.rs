@@ -81,7 +81,8 @@ impl Outage {
     }
 
     async fn during(self, cx: &Context, site: &Site, work: LocalBoxFuture<'_, Done>) -> Done {
-        let (own, others) = (site.machines(), other_machines(cx, site));
+        let own = site.machines();
+        let others = other_machines(cx, site);
         let witness = Vec::from_iter(cx.witness.iter().map(|it| it.machine));
         let unreachable = match self {
             Self::Servers | Self::LogQuorum => {
@@ -154,7 +155,8 @@ impl Probe {
     }
 
     async fn write(&mut self, site: usize) -> Done {
-        let (mut client, key) = (self.cx.client_at(site)?, self.cx.model.serial());
+        let mut client = self.cx.client_at(site)?;
+        let key = self.cx.model.serial();
         client.patience = Duration::from_secs(2);
         client.write_keys(&self.table, &[key]).await?;
         self.acknowledged.push(key);
@@ -295,7 +297,9 @@ async fn failover(cx: Context) -> Done {
     drop(Box::pin(probe.open_cursor()).await);
     let mut promise = Promise::new(&cx).await?;
     cx.check_sites().await?;
-    let (old, began, faults) = (cx.site(cx.primary()), now(), cx.history.faults());
+    let old = cx.site(cx.primary());
+    let began = now();
+    let faults = cx.history.faults();
     let was_healthy = cx.is_only_fault_since(began);
     let is_alone = || was_healthy && faults == cx.history.faults();
     let new = cx.site_other_than(old.index)?;
@@ -319,7 +323,8 @@ async fn failover(cx: Context) -> Done {
     };
     // Both sites change the same collection, so that the salvage has to reconcile them.
     let contested = cx.on_table(&cx.table()?);
-    let (at_old, at_new) = (contested.at_site(old.index), contested.at_site(new.index));
+    let at_old = contested.at_site(old.index);
+    let at_new = contested.at_site(new.index);
     let mut fork = None;
     let losing = async {
         at_old.provoke(UNDER_WAY).await?;
@@ -346,9 +351,10 @@ async fn failover(cx: Context) -> Done {
             } else {
                 None
             };
-            match is_lossless {
-                true => cx.count("a failover must lose nothing"),
-                false => fork = Some(Fork::begin(&cx)),
+            if is_lossless {
+                cx.count("a failover must lose nothing");
+            } else {
+                fork = Some(Fork::begin(&cx));
             }
             take_over(&cx, &old, &new, is_lossless).await?;
             drop(alone);
@@ -397,7 +403,8 @@ async fn site_outage(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
     wait_for_partner(&cx).await;
     let mut probe = Probe::new(&cx).await?;
-    let (primary, faults) = (cx.primary(), cx.history.faults());
+    let primary = cx.primary();
+    let faults = cx.history.faults();
     let site = if cx.chance(0.7) {
         cx.site(primary)
     } else {
@@ -425,7 +432,8 @@ async fn site_outage(cx: Context) -> Done {
         && cx.is_only_fault_since(now());
     let watching = async {
         sleep(OUTAGE_MAX).await;
-        let (successor, term) = (cx.primary(), cx.terms());
+        let successor = cx.primary();
+        let term = cx.terms();
         let written = probe
             .write(successor)
             .await

@@ -22,7 +22,8 @@ pub(super) type Deleted = Arc<Mutex<Vec<(usize, String)>>>;
 
 pub(super) fn record_deletions(cx: &Context) {
     for site in cx.sites() {
-        let (deleted, index) = (Arc::clone(&cx.disasters.deleted), site.index);
+        let deleted = Arc::clone(&cx.disasters.deleted);
+        let index = site.index;
         if let Some(bucket) = &site.second_bucket {
             bucket.mock.on_delete(move |name| {
                 let mut deleted = deleted.lock().expect("no holder panics");
@@ -35,7 +36,8 @@ pub(super) fn record_deletions(cx: &Context) {
 /// Has a server scrub. Fails for any finding but a gap that could not be avoided.
 pub(super) async fn scrub(cx: &Context, node: &Node) -> Done {
     let done = Box::pin(cx.command(node, &["store", "scrub", "--json"])).await;
-    let (report, sites) = (done.report(), cx.sites());
+    let report = done.report();
+    let sites = cx.sites();
     let is_excused = |found: &Value| {
         let site = sites.iter().find(|site| match found["site"].as_str() {
             Some(name) => site.name == name,

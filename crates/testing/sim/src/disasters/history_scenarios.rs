@@ -109,7 +109,8 @@ async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Do
     cx.sleep(1000..1100).await;
     cx.run("branch").await?;
     cx.sleep(1000..1100).await;
-    let (table, east) = (cx.table()?, cx.client_at(0)?);
+    let table = cx.table()?;
+    let east = cx.client_at(0)?;
     cx.site(1).kill();
     cx.admin(0, &["branch", &table.name(), "missed"])
         .await?
@@ -121,7 +122,8 @@ async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Do
 
 /// The last checks scrub the second bucket, and bootstrap it.
 async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -> Done {
-    let (site, name) = (cx.site(0), cx.table()?.name());
+    let site = cx.site(0);
+    let name = cx.table()?.name();
     cx.sleep(1000..1100).await;
     let unseen = async {
         cx.admin(0, &["branch", &name, "brief"]).await?.success()?;
@@ -133,7 +135,8 @@ async fn a_branch_that_is_purged_before_it_is_copied_is_no_damage(cx: Context) -
 }
 
 async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let second = &cx.pick(&site.second_bucket)?.mock;
     // After the first base, so that none names the file.
     cx.sleep(1000..1100).await;
@@ -168,7 +171,8 @@ async fn a_branch_that_never_reaches_a_standby_leaves_no_hole(cx: Context) -> Do
         cx.drop_copy("default", "brief").await?;
         cx.admin(0, &["store", "purge", "brief"]).await?.success()
     };
-    let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    let east = cx.site(0).nodes[0].machine;
+    let west = cx.site(1).nodes[0].machine;
     cx.site(1).takes_clients.set(false);
     cx.cut(&[east], &[west], unseen).await?;
     cx.site(1).takes_clients.set(true);
@@ -187,7 +191,8 @@ async fn a_past_that_is_trimmed_before_it_arrives_is_no_damage(cx: Context) -> D
         let trim = ["store", "trim", "--keep", "0s"];
         cx.admin(0, &trim).await?.success()
     };
-    let (east, west) = (cx.site(0).nodes[0].machine, cx.site(1).nodes[0].machine);
+    let east = cx.site(0).nodes[0].machine;
+    let west = cx.site(1).nodes[0].machine;
     cx.site(1).takes_clients.set(false);
     cx.cut(&[east], &[west], unseen).await?;
     cx.site(1).takes_clients.set(true);
@@ -197,7 +202,8 @@ async fn a_past_that_is_trimmed_before_it_arrives_is_no_damage(cx: Context) -> D
 /// Makes the branch `late`. The standby restarts before it hears of that, and so writes bases without it.
 /// Returns a moment after those.
 async fn branch_late(cx: &Context) -> anyhow::Result<String> {
-    let (client, standby) = (cx.client_at(0)?, cx.site(1));
+    let client = cx.client_at(0)?;
+    let standby = cx.site(1);
     let table = client.create_plain_table().await?;
     client.write_keys(&table, &[1, 2, 3]).await?;
     cx.sleep(5000..5100).await;
@@ -210,7 +216,8 @@ async fn branch_late(cx: &Context) -> anyhow::Result<String> {
         cx.sleep(5000..5100).await;
         anyhow::Ok(cx.this_moment().text())
     });
-    let (east, west) = (cx.site(0).nodes[0].machine, standby.nodes[0].machine);
+    let east = cx.site(0).nodes[0].machine;
+    let west = standby.nodes[0].machine;
     let at = cx.cut(&[east], &[west], unseen).await?;
     cx.wait_for_sites().await?;
     Ok(at)
@@ -272,7 +279,8 @@ async fn a_late_branch_outlasts_its_first_base(cx: Context) -> Done {
 }
 
 async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let mut tables = Vec::new();
     for _ in 0..8 {
         let table = client.create_plain_table().await?;
@@ -292,7 +300,8 @@ async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
         let trim = ["store", "trim", "--keep", "1h"];
         tokio::join!(cx.admin(0, &trim), drops)
     });
-    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let from = [site.nodes[0].machine];
+    let to = [cx.pick(&site.bucket)?.machine];
     let (trimmed, dropped) = cx.delay(&from, &to, Duration::from_millis(30), both).await;
     trimmed?.success()?;
     dropped?;
@@ -300,7 +309,8 @@ async fn a_drop_during_a_trim_keeps_its_past(cx: Context) -> Done {
 }
 
 async fn imported_files_that_a_trim_frees_are_no_damage(cx: Context) -> Done {
-    let (client, unflushed) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let unflushed = cx.table()?;
     let table = client.create_plain_table().await?;
     cx.disasters.was_trimmed.set(true);
     cx.disasters.past.is_shortened.set(true);
@@ -324,7 +334,8 @@ async fn imported_files_that_a_trim_frees_are_no_damage(cx: Context) -> Done {
 }
 
 async fn an_expired_past_is_no_damage_after_a_restart(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let table = client.create_plain_table().await?;
     cx.disasters.past.is_shortened.set(true);
     let properties = vec![holdfast_proto::kv::pair("recovery.window", "20s")];
@@ -342,7 +353,8 @@ async fn an_expired_past_is_no_damage_after_a_restart(cx: Context) -> Done {
 }
 
 async fn a_moment_keeps_a_partition_that_is_released(cx: Context) -> Done {
-    let (machine, client) = (cx.site(0).nodes[0].machine, cx.client()?);
+    let machine = cx.site(0).nodes[0].machine;
+    let client = cx.client()?;
     let table = client.create_plain_table().await?;
     let partition = client.create_partition(&table).await?;
     let key = crate::rows::keys_of(partition).start;
@@ -364,7 +376,8 @@ async fn a_moment_keeps_a_partition_that_is_released(cx: Context) -> Done {
 }
 
 async fn a_moment_is_read_throughout_a_truncate(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let table = client.create_plain_table().await?;
     client.write_keys(&table, &[1, 2, 3]).await?;
     cx.sleep(5000..5100).await;
@@ -385,20 +398,23 @@ async fn a_moment_is_read_throughout_a_truncate(cx: Context) -> Done {
     });
     // The catalog learns of the truncate one put later than the shard.
     let both = async { tokio::join!(truncate, reads) };
-    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let from = [site.nodes[0].machine];
+    let to = [cx.pick(&site.bucket)?.machine];
     let (done, seen) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
     done.and(seen)
 }
 
 /// Four are added at once. When the second is acknowledged, the last still waits for its turn.
 async fn a_moment_lacks_a_queued_field(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let table = client.create_plain_table().await?;
     client.write_keys(&table, &[1]).await?;
     cx.sleep(5000..5100).await;
     let add = async || client.add_field(&table).await.map(|()| cx.this_moment());
     let all = Box::pin(async { tokio::try_join!(add(), add(), add(), add()) });
-    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let from = [site.nodes[0].machine];
+    let to = [cx.pick(&site.bucket)?.machine];
     let added = cx.delay(&from, &to, Duration::from_millis(50), all).await?;
     let mut moments = [added.0, added.1, added.2, added.3];
     moments.sort_by_key(|moment| moment.time);
@@ -417,7 +433,8 @@ async fn a_moment_without_a_window_lacks_a_queued_field(cx: Context) -> Done {
 
 /// The bucket fails between the put into the history and that into the copy of the catalog.
 async fn a_moment_has_a_field_in_doubt(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let bucket = &cx.pick(&site.bucket)?.mock;
     let table = client.create_plain_table().await?;
     client.write_keys(&table, &[1]).await?;
@@ -448,7 +465,8 @@ async fn a_moment_has_a_field_in_doubt(cx: Context) -> Done {
 }
 
 async fn an_undo_goes_on_while_fields_are_added(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
+    let site = cx.site(0);
+    let client = cx.client()?;
     let table = cx.private_table(&client).await?;
     let name = table.name();
     client.write_keys(&table, &[1]).await?;
@@ -466,7 +484,8 @@ async fn an_undo_goes_on_while_fields_are_added(cx: Context) -> Done {
         anyhow::Ok(())
     };
     let both = Box::pin(async { tokio::join!(cx.admin(0, &undo), adding) });
-    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let from = [site.nodes[0].machine];
+    let to = [cx.pick(&site.bucket)?.machine];
     let (undone, added) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
     added.and(undone)?.success()?;
     let rows = super::restores::load_and_read(&client, &table.database, &name).await?;
@@ -481,7 +500,8 @@ async fn rows_are_restored_over_a_broken_connection(cx: Context) -> Done {
     let keys = Vec::from_iter(0..20);
     client.write_large_rows(&table, &keys).await?;
     cx.sleep(3000..3100).await;
-    let (name, at) = (table.name(), cx.this_moment().text());
+    let name = table.name();
+    let at = cx.this_moment().text();
     let restore = [
         "restore", "rows", &name, "--filter", "key >= 0", "--at", &at,
     ];

@@ -76,7 +76,8 @@ enum KeyService {
 impl World {
     /// Makes the key service of a site or of the operator, and returns the settings that name it.
     pub(crate) fn key_settings(&self, owner: &str) -> Settings {
-        let (mut settings, folder) = (Settings::default(), self.key_folder(owner));
+        let mut settings = Settings::default();
+        let folder = self.key_folder(owner);
         if !self.layout.has_keys() {
             return settings;
         }
@@ -150,9 +151,10 @@ async fn key_service_outage(cx: Context) -> Done {
 }
 
 async fn break_key_service(cx: &Context, state: KeyService) -> Done {
-    let sites = match cx.chance(0.5) {
-        true => cx.sites(),
-        false => vec![cx.pick(cx.sites())?],
+    let sites = if cx.chance(0.5) {
+        cx.sites()
+    } else {
+        vec![cx.pick(cx.sites())?]
     };
     let meanwhile = async {
         cx.sleep(500..6000).await;
@@ -239,8 +241,11 @@ pub(super) fn check_files(cx: &Context) -> Done {
 }
 
 async fn a_truncate_that_meets_a_revocation_is_not_called_refused(cx: Context) -> Done {
-    let (site, client, table) = (cx.site(0), cx.client()?, cx.table()?);
-    let (owner, bucket) = (cx.pick(site.owners())?, cx.pick(&site.bucket)?.machine);
+    let site = cx.site(0);
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let owner = cx.pick(site.owners())?;
+    let bucket = cx.pick(&site.bucket)?.machine;
     client.write(&table).await?;
     let revocation = async {
         cx.sleep(100..200).await;
@@ -262,7 +267,8 @@ async fn a_truncate_that_meets_a_revocation_is_not_called_refused(cx: Context) -
 
 async fn a_moment_before_the_encryption_is_restored_encrypted(cx: Context) -> Done {
     cx.sleep(3000..3100).await;
-    let (table, moment) = (cx.table()?, cx.this_moment());
+    let table = cx.table()?;
+    let moment = cx.this_moment();
     cx.sleep(100..200).await;
     cx.run("encrypt_database").await?;
     cx.sleep(1000..1100).await;
@@ -289,7 +295,9 @@ async fn a_moment_before_the_encryption_is_restored_encrypted(cx: Context) -> Do
 
 /// A dropped branch keeps its plain files in the window.
 async fn plain_files_of_an_encrypted_database_enter_no_plain_one(cx: Context) -> Done {
-    let (client, table, db_name) = (cx.client()?, cx.table()?, "plain".to_owned());
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let db_name = "plain".to_owned();
     let request = request!(CreateDatabaseRequest { db_name });
     client.change("CreateDatabase", request).await?;
     client.flush(&table).await?;
@@ -322,7 +330,8 @@ async fn plain_files_of_an_encrypted_database_enter_no_plain_one(cx: Context) ->
 }
 
 async fn a_site_takes_over_parked_records(cx: Context) -> Done {
-    let (table, client) = (cx.table()?, cx.client_at(0)?);
+    let table = cx.table()?;
+    let client = cx.client_at(0)?;
     let began = now();
     let outage = async {
         while now() < began + Duration::from_millis(2500) {

@@ -24,12 +24,12 @@ async fn cancel_job(cx: Context) -> Done {
             .pick(listed.jobs.iter().filter(|job| job.ended_ms.is_none()))?
             .id;
         cx.history.disturb();
-        match cx.chance(0.5) {
-            true => cx
-                .command(&client.node, &["jobs", "cancel", &id.to_string()])
+        if cx.chance(0.5) {
+            cx.command(&client.node, &["jobs", "cancel", &id.to_string()])
                 .await
-                .success(),
-            false => Ok(client.admin("Backups/Cancel", JobId { id }).await?),
+                .success()
+        } else {
+            Ok(client.admin("Backups/Cancel", JobId { id }).await?)
         }
     };
     let job = cx.pick([
@@ -106,9 +106,10 @@ async fn drain(cx: Context) -> Done {
     let site = cluster(&cx)?;
     let node = cx.pick(&site.nodes)?;
     let is_log = node.roles == "log-node" || (node.has("log-node") && cx.chance(0.3));
-    let (args, force): (&[&str], &[&str]) = match is_log {
-        true => (&["wal", "drain", &node.name], &["--force"]),
-        false => (&["drain", &node.name], &[]),
+    let (args, force): (&[&str], &[&str]) = if is_log {
+        (&["wal", "drain", &node.name], &["--force"])
+    } else {
+        (&["drain", &node.name], &[])
     };
     let drained = ctl(&cx, &site, &[args, force].concat()).await;
     cx.sleep(500..8000).await;

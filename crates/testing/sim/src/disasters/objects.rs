@@ -137,7 +137,8 @@ impl Objects {
 
     /// The files of snapshots and of the backups in this store, each with the backup's document.
     pub(super) fn backed_up(&self) -> BTreeMap<String, String> {
-        let (names, mut files) = (self.list(), BTreeMap::new());
+        let names = self.list();
+        let mut files = BTreeMap::new();
         let is_document = |name: &&String| {
             name.strip_suffix("/backup")
                 .is_some_and(|it| names.contains(&format!("{it}/begun")))
@@ -205,7 +206,8 @@ impl Objects {
     /// The ids of the collections whose past the server's window keeps. Those of a test restore set their
     /// own. A restore that was never published has no past, although a base may name its manifests.
     fn with_common_window(&self) -> BTreeSet<String> {
-        let (mut published, mut exempt) = (BTreeSet::new(), BTreeSet::new());
+        let mut published = BTreeSet::new();
+        let mut exempt = BTreeSet::new();
         for name in self.list().iter().filter(|it| it.starts_with("history/")) {
             if let Some((_, id)) = name.split_once(".collection.") {
                 published.insert(id.to_owned());

@@ -43,7 +43,8 @@ async fn a_primary_does_not_pair_with_a_removed_site(cx: Context) -> Done {
 /// It replaces its entry, under another number.
 async fn a_partner_that_starts_empty_is_paired_again(cx: Context) -> Done {
     let partner = cx.site(partner_of(&cx, 0).await?);
-    let (client, table) = (cx.client_at(0)?, cx.table()?);
+    let client = cx.client_at(0)?;
+    let table = cx.table()?;
     partner.kill();
     ensure!(client.write(&table).await.is_err(), "it was acknowledged");
     join_empty(&cx, &partner).await?;

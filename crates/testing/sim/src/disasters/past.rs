@@ -53,7 +53,8 @@ pub(super) async fn read_at(
 
 async fn read_past(cx: Context) -> Done {
     let table = cx.table()?;
-    let (target, moment) = (Target::new(&table), cx.moment_of(&table)?);
+    let target = Target::new(&table);
+    let moment = cx.moment_of(&table)?;
     let rows = read_at(&cx.client()?, &table, &moment).await;
     let rows = cx.require_if(target.is_restorable(&cx, &moment), Invariant::Copies, rows)?;
     cx.check_moment(&table, &moment, rows);
@@ -123,7 +124,8 @@ fn check_present(cx: &Context, target: &Target, rows: &Rows, began: Duration) ->
 /// Keeps an export up to date from the change stream, asking any site for each batch.
 async fn follow_changes(cx: Context) -> Done {
     let table = cx.table()?;
-    let (target, moment) = (Target::new(&table), cx.moment_of(&table)?);
+    let target = Target::new(&table);
+    let moment = cx.moment_of(&table)?;
     let mut rows = export_at(&cx, &table, &moment).await?;
     let mut from = read_changes::From::SinceMs(
         moment
@@ -132,12 +134,12 @@ async fn follow_changes(cx: Context) -> Done {
             .as_millis()
             .try_into()?,
     );
-    let (bytes_max, until) = (
-        cx.pick([0, 2000])?,
-        now() + Duration::from_secs(cx.range(1..12)),
-    );
+    let bytes_max = cx.pick([0, 2000])?;
+    let until = now() + Duration::from_secs(cx.range(1..12));
     while now() < until {
-        let (database, collection, began) = (table.database.clone(), table.name(), now());
+        let database = table.database.clone();
+        let collection = table.name();
+        let began = now();
         let request = ReadChanges {
             database,
             collection,
@@ -200,7 +202,8 @@ fn apply(rows: &mut Rows, change: &Change, spec: Spec) -> Done {
 
 async fn show_history(cx: Context) -> Done {
     let table = cx.table()?;
-    let (target, moment) = (Target::new(&table), cx.moment_of(&table)?);
+    let target = Target::new(&table);
+    let moment = cx.moment_of(&table)?;
     let shown = cx
         .admin(
             cx.home_of(&table.database),
@@ -236,7 +239,8 @@ async fn trim(cx: Context) -> Done {
 
 async fn purge(cx: Context) -> Done {
     cx.disasters.was_trimmed.set(true);
-    let (table, purged) = (cx.pick(cx.model.all_tables())?, &cx.disasters.past.purged);
+    let table = cx.pick(cx.model.all_tables())?;
+    let purged = &cx.disasters.past.purged;
     let period = purged.open(&table, Duration::ZERO);
     cx.command(&cx.client()?.node, &["store", "purge", &table.to_string()])
         .await

@@ -25,16 +25,17 @@ impl Context {
 async fn switchover(cx: Context) -> Done {
     let _incident = cx.begin_incident().await?;
     let (group, (_, primary)) = cx.pick(cx.terms())?;
-    let (site, was_healthy) = (cx.site_other_than(primary)?, cx.is_undisturbed_since(now()));
+    let site = cx.site_other_than(primary)?;
+    let was_healthy = cx.is_undisturbed_since(now());
     // Commands that go to the former primary are refused.
     cx.history.disturb();
     let faults = cx.history.faults();
-    let done = match cx.has_homes() || cx.chance(0.8) {
-        true => cx
-            .admin(site.index, &["region", "switchover", "--group", &group])
+    let done = if cx.has_homes() || cx.chance(0.8) {
+        cx.admin(site.index, &["region", "switchover", "--group", &group])
             .await?
-            .success(),
-        false => update_replicate_configuration(&cx, &site).await,
+            .success()
+    } else {
+        update_replicate_configuration(&cx, &site).await
     };
     cx.history.disturb();
     cx.require_if(
@@ -53,8 +54,8 @@ async fn update_replicate_configuration(cx: &Context, primary: &Site) -> Done {
             ..MilvusCluster::default()
         });
         if site.index != primary.index {
-            let (source_cluster_id, target_cluster_id) =
-                (primary.name.to_owned(), site.name.to_owned());
+            let source_cluster_id = primary.name.to_owned();
+            let target_cluster_id = site.name.to_owned();
             sites.cross_cluster_topology.push(CrossClusterTopology {
                 source_cluster_id,
                 target_cluster_id,
@@ -79,7 +80,8 @@ async fn move_database(cx: Context) -> Done {
 
 /// Gives a new database a home of its own, and a collection.
 pub(super) async fn add_home(cx: &Context, site: usize) -> anyhow::Result<Table> {
-    let (database, client) = (cx.new_name("home"), cx.client_at(site)?);
+    let database = cx.new_name("home");
+    let client = cx.client_at(site)?;
     client
         .change(
             "CreateDatabase",

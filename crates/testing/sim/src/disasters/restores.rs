@@ -67,7 +67,8 @@ impl Context {
         view: &View,
         name: &str,
     ) -> anyhow::Result<Vec<Row>> {
-        let (parent, purged) = (&source.table, &self.disasters.past.purged);
+        let parent = &source.table;
+        let purged = &self.disasters.past.purged;
         let table = self.model.add_table(
             &parent.database,
             name,
@@ -149,11 +150,10 @@ impl Context {
         contents: Contents,
         args: &[&str],
     ) -> anyhow::Result<String> {
-        let (table, replaced) = (&target.table, &self.disasters.past.replaced);
-        let (period, write) = (
-            replaced.open(table, now()),
-            self.model.begin_replace(table, contents),
-        );
+        let table = &target.table;
+        let replaced = &self.disasters.past.replaced;
+        let period = replaced.open(table, now());
+        let write = self.model.begin_replace(table, contents);
         let args = [args, &["--json"]].concat();
         let report = Box::pin(self.command(&client.node, &args)).await.json();
         if !target.has_name(self) {
@@ -174,7 +174,8 @@ impl Context {
 }
 
 async fn branch(cx: Context) -> Done {
-    let (target, name) = (Target::new(&cx.table()?), cx.new_name("branch"));
+    let target = Target::new(&cx.table()?);
+    let name = cx.new_name("branch");
     let done = cx
         .admin(
             cx.home_of(&target.table.database),
@@ -189,15 +190,14 @@ async fn branch(cx: Context) -> Done {
 
 async fn restore_beside(cx: Context) -> Done {
     let table = cx.table()?;
-    let (target, moment, name) = (
-        Target::new(&table),
-        cx.moment_of(&table)?,
-        cx.new_name("restored"),
-    );
+    let target = Target::new(&table);
+    let moment = cx.moment_of(&table)?;
+    let name = cx.new_name("restored");
     let at = moment.text();
-    let args: &[&str] = match cx.chance(0.5) {
-        true => &["branch", &target.name, &name, "--at", &at],
-        false => &[
+    let args: &[&str] = if cx.chance(0.5) {
+        &["branch", &target.name, &name, "--at", &at]
+    } else {
+        &[
             "restore",
             "collection",
             &target.name,
@@ -205,7 +205,7 @@ async fn restore_beside(cx: Context) -> Done {
             &name,
             "--at",
             &at,
-        ],
+        ]
     };
     let done = cx.admin(cx.home_of(&table.database), args).await?;
     cx.require_if(
@@ -224,11 +224,9 @@ async fn restore_beside(cx: Context) -> Done {
 
 async fn restore_in_place(cx: Context) -> Done {
     let table = cx.table()?;
-    let (target, moment, past) = (
-        cx.replaceable(&table)?,
-        cx.moment_of(&table)?,
-        &cx.disasters.past,
-    );
+    let target = cx.replaceable(&table)?;
+    let moment = cx.moment_of(&table)?;
+    let past = &cx.disasters.past;
     ensure!(
         cx.is_in_window(&table, moment.view.from),
         "the moment may be gone"
@@ -257,10 +255,8 @@ async fn restore_in_place(cx: Context) -> Done {
     let before = cx
         .model
         .contents(&table, &View::between(target.began, now()));
-    let (undone, replaced) = (
-        past.undone.open(&table, target.began),
-        past.replaced.open(&table, now()),
-    );
+    let undone = past.undone.open(&table, target.began);
+    let replaced = past.replaced.open(&table, now());
     cx.sleep(0..4000).await;
     let previous = cx
         .replace(&target, before, &["restore", "undo", &target.name])
@@ -284,11 +280,9 @@ async fn restore_database(cx: Context) -> Done {
         "a new database would be in another group"
     );
     // The command goes by the names of the moment.
-    let (target, moment, database) = (
-        Target::new(&table),
-        cx.this_moment(),
-        cx.new_name("restored"),
-    );
+    let target = Target::new(&table);
+    let moment = cx.this_moment();
+    let database = cx.new_name("restored");
     ensure!(
         !cx.disasters.past.had_wrong_clock.get(),
         "timestamps may be off"
@@ -333,7 +327,8 @@ async fn restore_database(cx: Context) -> Done {
 
 async fn restore_rows(cx: Context) -> Done {
     let table = cx.table()?;
-    let (client, moment) = (cx.client()?, cx.moment_of(&table)?);
+    let client = cx.client()?;
+    let moment = cx.moment_of(&table)?;
     let mut rows = read_at(&client, &table, &moment).await?;
     cx.check_moment(&table, &moment, rows.clone());
     rows.retain(|row| partition_of(row.key) == 0 && cx.chance(0.5));
@@ -349,7 +344,8 @@ async fn restore_rows(cx: Context) -> Done {
     rows.retain(|row| !cx.model.lacks_restored_field(&table, row));
     ensure!(!rows.is_empty(), "all rows lack a field that is back");
     let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
-    let (target, past) = (Target::new(&table), &cx.disasters.past);
+    let target = Target::new(&table);
+    let past = &cx.disasters.past;
     let View { from, to, .. } = moment.view;
     let may_be_undone = cx.is_being_replaced(&table) && past.replaced.overlap(&table, from, to);
     ensure!(
@@ -411,7 +407,8 @@ async fn restore_dropped(cx: Context) -> Done {
     let target = cx.replaceable(&table)?;
     table.is_retired.set(true);
     cx.drop_copy(&table.database, &table.name()).await?;
-    let (view, name) = (View::between(target.began, now()), cx.new_name("undropped"));
+    let view = View::between(target.began, now());
+    let name = cx.new_name("undropped");
     cx.sleep(0..8000).await;
     ensure!(table.to_string() == target.name, "it was renamed");
     let done = cx
@@ -427,7 +424,8 @@ async fn restore_dropped(cx: Context) -> Done {
 
 /// Fills and drops some partitions of a new collection, and brings them back one by one.
 async fn restore_partitions(cx: Context) -> Done {
-    let (client, began) = (cx.client()?, now());
+    let client = cx.client()?;
+    let began = now();
     let table = cx.private_table(&client).await?;
     let numbers = 1..cx.range(2..4);
     for number in numbers.clone() {

@@ -72,7 +72,8 @@ impl Fork {
 pub(super) async fn watch_witness(cx: Context) {
     let is_asynchronous = cx.layout.settings.text("region.synchronous") == "off";
     loop {
-        let (faults, terms) = (cx.history.faults(), cx.terms());
+        let faults = cx.history.faults();
+        let terms = cx.terms();
         cx.sleep(200..300).await;
         if faults == cx.history.faults() && cx.history.is_calm_since(now()) {
             continue;
@@ -109,7 +110,8 @@ pub(super) async fn recover(cx: &Context) -> Done {
         Ok(())
     };
     Box::pin(cx.retry(PATIENCE, are_roles_final)).await?;
-    let (forks, began) = (cx.disasters.forks.take(), now());
+    let forks = cx.disasters.forks.take();
+    let began = now();
     let mut expected = Vec::new();
     // After several failovers, the order of a key's changes does not tell which one stays.
     if let [fork] = &forks[..] {
@@ -188,7 +190,8 @@ async fn check(
     expected: &Contents,
     lacks_definitions: bool,
 ) {
-    let (table, began) = (&target.table, target.began);
+    let table = &target.table;
+    let began = target.began;
     let read = async || {
         load_and_read(
             &cx.client_at(cx.home_of(&table.database))?,

@@ -30,7 +30,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
 ];
 
 async fn a_salvage_without_a_window_undoes_no_drop(cx: Context) -> Done {
-    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let east = cx.client_at(0)?;
+    let west = cx.client_at(1)?;
     let with_field = east.create_plain_table().await?;
     let with_partition = east.create_plain_table().await?;
     let untouched = east.create_plain_table().await?;
@@ -62,7 +63,8 @@ async fn a_salvage_without_a_window_undoes_no_drop(cx: Context) -> Done {
 
 /// A partial upsert after the drop logs its row without the value, which the report has to say.
 async fn a_salvage_fills_a_field_whose_drop_is_lost(cx: Context) -> Done {
-    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let east = cx.client_at(0)?;
+    let west = cx.client_at(1)?;
     let table = east.create_plain_table().await?;
     east.add_field(&table).await?;
     let changes = async {
@@ -91,7 +93,8 @@ async fn lose(cx: &Context, changes: impl Future<Output = Done>) -> Done {
             .await?
             .success()
     };
-    let (east, west) = (cx.site(0).machines(), cx.site(1).machines());
+    let east = cx.site(0).machines();
+    let west = cx.site(1).machines();
     cx.cut(&east, &west, Box::pin(apart)).await?;
     cx.wait_for_sites().await?;
     cx.model.end_loss(loss);
@@ -104,7 +107,8 @@ async fn apply_during(
     other: impl Future<Output = Done>,
 ) -> anyhow::Result<crate::Output> {
     cx.model.permit_repeats();
-    let (east, west) = (cx.site(0).machines(), cx.site(1).machines());
+    let east = cx.site(0).machines();
+    let west = cx.site(1).machines();
     let both = async { tokio::join!(cx.admin(1, &["region", "salvage", "apply"]), other) };
     let (done, other) = cx
         .delay(&east, &west, Duration::from_millis(300), Box::pin(both))
@@ -113,7 +117,8 @@ async fn apply_during(
 }
 
 async fn a_salvage_goes_on_while_fields_are_added(cx: Context) -> Done {
-    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let east = cx.client_at(0)?;
+    let west = cx.client_at(1)?;
     let table = east.create_plain_table().await?;
     lose(&cx, Box::pin(east.write_keys(&table, &[1]))).await?;
     let adding = async {
@@ -131,10 +136,12 @@ async fn a_salvage_goes_on_while_fields_are_added(cx: Context) -> Done {
 
 /// The server dies while the command asks it for the lost schema changes.
 async fn the_report_of_a_salvage_outlives_its_server(cx: Context) -> Done {
-    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let east = cx.client_at(0)?;
+    let west = cx.client_at(1)?;
     let table = east.create_plain_table().await?;
     lose(&cx, Box::pin(east.write_keys(&table, &[1]))).await?;
-    let (name, deadline) = (table.name(), now() + PATIENCE);
+    let name = table.name();
+    let deadline = now() + PATIENCE;
     let crash = async {
         let level = crate::ConsistencyLevel::Strong;
         while west
@@ -157,7 +164,8 @@ async fn the_report_of_a_salvage_outlives_its_server(cx: Context) -> Done {
 
 /// The third site has missed the drop, so its salvage adds the field to rows that are back without it.
 async fn a_salvage_names_a_field_that_another_has_dropped(cx: Context) -> Done {
-    let (east, west) = (cx.client_at(0)?, cx.client_at(1)?);
+    let east = cx.client_at(0)?;
+    let west = cx.client_at(1)?;
     let table = east.create_plain_table().await?;
     let [first, second, third] = [0, 1, 2].map(|site| cx.site(site).machines());
     cx.sleep(5000..5100).await;

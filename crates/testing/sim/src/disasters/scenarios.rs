@@ -91,7 +91,8 @@ fn with_second_bucket() -> Layout {
 }
 
 async fn a_copy_that_lacks_a_partition_reports_later_writes(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     let number = hold_up_schemas(&cx, client.create_partition(&table)).await?;
     for partition in [number, 0] {
         let keys = Vec::from_iter(keys_of(partition));
@@ -133,7 +134,8 @@ async fn a_copy_with_too_few_nodes_for_its_groups_is_loaded(cx: Context) -> Done
 }
 
 async fn a_backup_has_the_name_that_a_proxy_has_missed(cx: Context) -> Done {
-    let (site, table) = (cx.site(0), cx.table()?);
+    let site = cx.site(0);
+    let table = cx.table()?;
     let [current, cut_off] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     let script = async {
         current.rename(&table).await?;
@@ -216,7 +218,8 @@ async fn a_standby_that_rejoins_keeps_its_past(cx: Context) -> Done {
 
 /// The bootstrap fills the log up to that flush with empty records, where the primary has a write.
 async fn a_standby_rejoins_with_a_flush_beyond_its_archive(cx: Context) -> Done {
-    let (table, client) = (cx.table()?, cx.client_at(0)?);
+    let table = cx.table()?;
+    let client = cx.client_at(0)?;
     let flushed = client.create_plain_table().await?;
     cx.sleep(3000..3100).await;
     // An idle channel archives this at once, and the rest half a second later.
@@ -238,7 +241,9 @@ async fn a_standby_that_rejoins_without_records_skips_none(cx: Context) -> Done 
 
 /// Seeding deletes the pointer of that flush, which is no proof that its collection was dropped.
 async fn a_first_flush_that_a_failover_loses_drops_no_collection(cx: Context) -> Done {
-    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    let table = cx.table()?;
+    let east = cx.site(0);
+    let west = cx.site(1);
     cx.retry(PATIENCE, async || {
         cx.client_at(1)?.check_table(&table).await
     })
@@ -287,7 +292,8 @@ async fn rows_are_restored_from_files_beyond_the_cache(cx: Context) -> Done {
     }
     client.flush(&table).await?;
     cx.sleep(3000..3100).await;
-    let (name, at) = (table.name(), cx.this_moment().text());
+    let name = table.name();
+    let at = cx.this_moment().text();
     cx.sleep(100..200).await;
     client.delete_keys(&table, &[1, 2, 3]).await?;
     let args = [
@@ -338,7 +344,8 @@ async fn a_command_ends_when_its_server_loses_power(cx: Context) -> Done {
 }
 
 async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
-    let (table, client) = (cx.table()?, cx.client()?);
+    let table = cx.table()?;
+    let client = cx.client()?;
     cx.admin(0, &["backup", "create", "first"])
         .await?
         .success()?;
@@ -397,13 +404,16 @@ async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
 
 /// Each is read at once, and again when the restored collection has the name.
 async fn moments_during_a_restore_keep_their_rows(cx: Context) -> Done {
-    let (site, table, client) = (cx.site(0), cx.table()?, cx.client()?);
+    let site = cx.site(0);
+    let table = cx.table()?;
+    let client = cx.client()?;
     client.write_keys(&table, &[1, 2, 3]).await?;
     cx.sleep(5000..5100).await;
     let before = cx.this_moment();
     cx.sleep(100..200).await;
     client.delete_keys(&table, &[1, 2, 3]).await?;
-    let (target, at) = (cx.replaceable(&table)?, before.text());
+    let target = cx.replaceable(&table)?;
+    let at = before.text();
     let is_replaced = Cell::new(false);
     let replace = Box::pin(async {
         let contents = cx.model.contents(&table, &before.view);
@@ -425,7 +435,8 @@ async fn moments_during_a_restore_keep_their_rows(cx: Context) -> Done {
         moments
     });
     let both = async { tokio::join!(replace, watch) };
-    let (from, to) = ([site.nodes[0].machine], [cx.pick(&site.bucket)?.machine]);
+    let from = [site.nodes[0].machine];
+    let to = [cx.pick(&site.bucket)?.machine];
     let (previous, moments) = cx.delay(&from, &to, Duration::from_millis(50), both).await;
     cx.drop_copy(&table.database, &previous?).await?;
     for moment in moments {
@@ -437,8 +448,10 @@ async fn moments_during_a_restore_keep_their_rows(cx: Context) -> Done {
 }
 
 async fn a_bootstrap_with_intact_logs_reports_a_lost_import(cx: Context) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
-    let (table, objects) = (client.create_plain_table().await?, Objects::first(&site));
+    let site = cx.site(0);
+    let client = cx.client()?;
+    let table = client.create_plain_table().await?;
+    let objects = Objects::first(&site);
     let before = objects.list();
     client.import(&table).await?;
     cx.sleep(1000..1100).await;

@@ -78,7 +78,8 @@ pub(super) async fn create(cx: &Context, table: Table) -> Done {
 
 async fn restore_snapshot(cx: Context) -> Done {
     let snapshot = choose(&cx).await?;
-    let (Snapshot { table, view, .. }, name) = (&*snapshot, cx.new_name("restored"));
+    let Snapshot { table, view, .. } = &*snapshot;
+    let name = cx.new_name("restored");
     let target = Target::new(table);
     let restoring = async {
         let request = request!(RestoreSnapshotRequest for table {
@@ -118,7 +119,8 @@ async fn restore_snapshot(cx: Context) -> Done {
 
 async fn drop_snapshot(cx: Context) -> Done {
     let snapshot = choose(&cx).await?;
-    let (table, name) = (&snapshot.table, snapshot.name.clone());
+    let table = &snapshot.table;
+    let name = snapshot.name.clone();
     snapshot.may_be_gone.set(true);
     Ok(cx
         .client()?

@@ -66,7 +66,9 @@ fn separate() -> Layout {
 }
 
 async fn a_strong_read_shows_nothing_that_a_failover_takes_back(cx: Context) -> Done {
-    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    let table = cx.table()?;
+    let east = cx.site(0);
+    let west = cx.site(1);
     super::failovers::wait_for_partner(&cx).await;
     let mut client = cx.client_at(0)?;
     let idle = client.create_table("default").await?;
@@ -118,7 +120,8 @@ async fn wait_for_take_over(cx: &Context, site: usize) -> Done {
 
 /// The third site goes on following the former primary.
 async fn a_session_read_misses_no_write_of_the_next_primary(cx: Context) -> Done {
-    let (table, next) = (cx.table()?, successor(&cx).await?);
+    let table = cx.table()?;
+    let next = successor(&cx).await?;
     let behind = [0, 3 - next];
     let apart = async {
         wait_for_take_over(&cx, next).await?;
@@ -143,7 +146,8 @@ async fn a_session_read_misses_no_write_of_the_next_primary(cx: Context) -> Done
 
 /// It has passed the session's timestamp, but can't tell which primary has issued that.
 async fn a_third_site_answers_no_session_read_by_itself(cx: Context) -> Done {
-    let (table, west) = (cx.table()?, cx.client_at(1)?);
+    let table = cx.table()?;
+    let west = cx.client_at(1)?;
     cx.client_at(0)?.write_keys(&table, &[1]).await?;
     cx.retry(PATIENCE, async || west.check_level(&table, Session).await)
         .await?;
@@ -157,7 +161,9 @@ async fn a_third_site_answers_no_session_read_by_itself(cx: Context) -> Done {
 
 /// The site lacks a write from before its bootstrap.
 async fn a_bootstrap_closes_no_timestamp_at_a_standby(cx: Context) -> Done {
-    let (table, east, west) = (cx.table()?, cx.site(0), cx.site(1));
+    let table = cx.table()?;
+    let east = cx.site(0);
+    let west = cx.site(1);
     cx.sleep(2000..2100).await;
     cx.client_at(1)?.check_table(&table).await?;
     let apart = async {
@@ -191,8 +197,10 @@ async fn a_bootstrap_closes_no_timestamp_at_a_standby(cx: Context) -> Done {
 
 /// The read waits for a lease until its site hears of the next term.
 async fn a_strong_read_that_outlasts_its_term_misses_no_write(cx: Context) -> Done {
-    let (table, next) = (cx.table()?, successor(&cx).await?);
-    let (east, name) = (cx.client_at(0)?, table.name());
+    let table = cx.table()?;
+    let next = successor(&cx).await?;
+    let east = cx.client_at(0)?;
+    let name = table.name();
     let mut read = Box::pin(east.read_all("default", &name, Strong));
     let apart = async {
         wait_for_take_over(&cx, next).await?;
@@ -217,7 +225,8 @@ async fn a_strong_read_that_outlasts_its_term_misses_no_write(cx: Context) -> Do
 }
 
 async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done {
-    let (table, west) = (cx.table()?, cx.client_at(1)?);
+    let table = cx.table()?;
+    let west = cx.client_at(1)?;
     cx.admin(0, &["backup", "create", "first"])
         .await?
         .success()?;
@@ -245,7 +254,8 @@ async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done
 
 /// Restores three deleted rows in place and then runs `after`, while these machines lack etcd.
 async fn restore_unnoticed(cx: &Context, by: &[Machine], after: impl Future) -> Done {
-    let (table, site) = (cx.table()?, cx.site(0));
+    let table = cx.table()?;
+    let site = cx.site(0);
     let client = Client::new(cx, &site.nodes[0]);
     cx.admin(0, &["backup", "create", "first"])
         .await?
@@ -303,7 +313,8 @@ async fn an_owner_without_etcd_loses_no_write_to_a_restore(cx: Context) -> Done 
 
 /// Writes after a restore of which neither the proxy nor these machines hear. The write may fail.
 async fn write_without_etcd(cx: &Context, mut cut_off: Vec<Machine>) -> Done {
-    let (table, client) = (cx.table()?, Client::new(cx, &cx.site(0).nodes[1]));
+    let table = cx.table()?;
+    let client = Client::new(cx, &cx.site(0).nodes[1]);
     cut_off.push(client.node.machine);
     let write = client.write_keys(&table, &[1]);
     Box::pin(restore_unnoticed(cx, &cut_off, write)).await?;
@@ -332,7 +343,8 @@ async fn write_during(
 
 /// Each row is in exactly one of the two collections.
 async fn a_moving_alias_fails_no_write(cx: Context) -> Done {
-    let (client, alias) = (cx.client()?, "current");
+    let client = cx.client()?;
+    let alias = "current";
     let first = client.create_plain_table().await?;
     let second = client.create_plain_table().await?;
     // The model does not follow writes through an alias.

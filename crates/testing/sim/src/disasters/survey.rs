@@ -60,7 +60,9 @@ pub(super) async fn watch(cx: Context, site: usize) {
 
 impl Context {
     pub(super) async fn groups_at(&self, site: usize) -> anyhow::Result<Vec<Group>> {
-        let (mut client, began, survey) = (self.client_at(site)?, now(), &self.disasters.survey);
+        let mut client = self.client_at(site)?;
+        let began = now();
+        let survey = &self.disasters.survey;
         client.patience = Duration::from_secs(6);
         let request = RegionCommand {
             name: "status".to_owned(),

@@ -12,7 +12,8 @@ use crate::{
 pub(super) const OPERATIONS: &[Operation] = &[operation!(Admin, 8, undo_delete)];
 
 async fn undo_delete(cx: Context) -> Done {
-    let (client, began) = (cx.client()?, now());
+    let client = cx.client()?;
+    let began = now();
     let table = cx.private_table(&client).await?;
     let name = table.name();
     client.write_keys(&table, &[0, 1, 2, 3, 4, 5]).await?;

@@ -25,7 +25,8 @@ const PASSWORD: &str = "first-password";
 
 /// The user, its role and its group of privileges all have one name.
 async fn grant_and_revoke(cx: Context) -> Done {
-    let (name, by_group) = (format!("reader_{}", cx.model.serial()), cx.chance(0.4));
+    let name = format!("reader_{}", cx.model.serial());
+    let by_group = cx.chance(0.4);
     let begin = |value| cx.model.begin(None, [(Item::Named(name.clone()), value)]);
     let client = cx.client()?;
     client.note(format_args!("grants to {name}"));
@@ -50,7 +51,8 @@ async fn grant_and_revoke(cx: Context) -> Done {
 }
 
 async fn log_in(cx: Context) -> Done {
-    let (user, began) = (cx.pick(users(&cx))?, now());
+    let user = cx.pick(users(&cx))?;
+    let began = now();
     cx.client()?
         .check_user(&user, &|| cx.definition_view(began))
         .await
@@ -118,10 +120,8 @@ async fn revoke(client: &Client, name: &str, by_group: bool) -> Result<(), CallE
                 .await
         }
         1 => {
-            let (old_password, new_password) = (
-                STANDARD.encode(PASSWORD),
-                STANDARD.encode("second-password"),
-            );
+            let old_password = STANDARD.encode(PASSWORD);
+            let new_password = STANDARD.encode("second-password");
             client
                 .change(
                     "UpdateCredential",
@@ -259,7 +259,8 @@ impl Client {
     }
 
     async fn check_user(&self, user: &str, view: &dyn Fn() -> View) -> Done {
-        let (cx, table) = (&self.cx, self.cx.table()?);
+        let cx = &self.cx;
+        let table = self.cx.table()?;
         self.note(format_args!("{user} reads {table}"));
         let client = Self {
             login: format!("{user}:{PASSWORD}"),

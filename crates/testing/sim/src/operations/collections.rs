@@ -41,14 +41,17 @@ async fn drop_collection(cx: Context) -> Done {
 }
 
 async fn rename_collection(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     // That would leave two collections, and the model can't tell which of them a call has reached.
     ensure!(!cx.is_being_replaced(&table), "it is being restored");
     client.rename(&table).await
 }
 
 async fn move_alias(cx: Context) -> Done {
-    let (client, first, created) = (cx.client()?, cx.table()?, now());
+    let client = cx.client()?;
+    let first = cx.table()?;
+    let created = now();
     let second = cx.pick(
         cx.model
             .tables()
@@ -94,7 +97,8 @@ async fn move_alias(cx: Context) -> Done {
 }
 
 async fn use_database(cx: Context) -> Done {
-    let (client, name) = (cx.client()?, format!("database_{}", cx.model.serial()));
+    let client = cx.client()?;
+    let name = format!("database_{}", cx.model.serial());
     client.note(&name);
     let begin = |value| cx.model.begin(None, [(Item::Named(name.clone()), value)]);
     let request = request!(CreateDatabaseRequest {

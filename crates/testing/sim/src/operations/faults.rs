@@ -125,7 +125,8 @@ async fn slow_links(cx: Context) -> Done {
 }
 
 async fn delay_some_links(cx: &Context, delay: Duration) -> Done {
-    let (mut from, mut to) = (vec![victim(cx)?.machine], some_machines(cx, 0.6));
+    let mut from = vec![victim(cx)?.machine];
+    let mut to = some_machines(cx, 0.6);
     if cx.chance(0.5) {
         cx.note("only what it receives");
         std::mem::swap(&mut from, &mut to);
@@ -155,7 +156,8 @@ async fn cut_sites(cx: Context) -> Done {
 
 /// Answers are slow meanwhile, so that some are lost after their calls have taken effect.
 async fn reset_connections(cx: Context) -> Done {
-    let (machine, others) = (victim(&cx)?.machine, some_machines(&cx, 0.7));
+    let machine = victim(&cx)?.machine;
+    let others = some_machines(&cx, 0.7);
     let resets = async {
         for _ in 0..cx.range(1..10) {
             cx.sleep(0..600).await;
@@ -263,7 +265,8 @@ async fn expire_sessions(cx: Context) -> Done {
 
 /// A node comes back to find that its watches can't resume.
 async fn compact_etcd(cx: Context) -> Done {
-    let (etcd, node) = (etcd(&cx)?, victim(&cx)?);
+    let etcd = etcd(&cx)?;
+    let node = victim(&cx)?;
     cx.cut(&[node.machine], &[etcd.machine], downtime(&cx))
         .await;
     etcd.mock.compact();

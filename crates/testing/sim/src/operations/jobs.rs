@@ -35,7 +35,8 @@ async fn flush_all(cx: Context) -> Done {
 
 /// Leaves enough delete logs for a fold.
 async fn flush_many_deletes(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     let key = cx.pick(
         cx.model
             .keys(&table)
@@ -50,7 +51,8 @@ async fn flush_many_deletes(cx: Context) -> Done {
 }
 
 async fn compact(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     let request = request!(ManualCompactionRequest for table { target_size: cx.pick([0, 1024])? });
     let started: ManualCompactionResponse = client.call("ManualCompaction", request).await?;

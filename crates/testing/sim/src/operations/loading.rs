@@ -31,13 +31,15 @@ const DEFAULT_GROUP: &str = "__default_resource_group";
 const NO_INDEX: i32 = 700;
 
 async fn load(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     client.load(&table.database, &table.name()).await
 }
 
 async fn reload(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     client
         .change(
@@ -68,7 +70,8 @@ async fn reload(cx: Context) -> Done {
 }
 
 async fn load_partitions(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     let partition_names = vec![
         "_default".to_owned(),
         rows::partition_name(super::schemas::some_partition(&cx, &table).await?),
@@ -85,10 +88,12 @@ async fn load_partitions(cx: Context) -> Done {
 }
 
 async fn replace_index(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     let index_type = cx.pick(["FLAT", "HNSW", "IVF_RABITQ", "AUTOINDEX"])?;
     client.note(format_args!("of {table} by {index_type}"));
-    let (field_name, index_name) = ("vector".to_owned(), VECTOR_INDEX.to_owned());
+    let field_name = "vector".to_owned();
+    let index_name = VECTOR_INDEX.to_owned();
     let extra_params = vec![
         pair("index_type", index_type),
         pair("metric_type", "L2"),
@@ -99,7 +104,8 @@ async fn replace_index(cx: Context) -> Done {
 }
 
 async fn create_scalar_index(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     let added = cx.fields(&table).into_iter().map(rows::field_name);
     let field_name = cx.pick(added.chain(["key", "serial"].map(String::from)))?;
     client.note(format_args!("{field_name} of {table}"));
@@ -116,7 +122,8 @@ async fn create_scalar_index(cx: Context) -> Done {
 }
 
 async fn prewarm(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     Ok(client
         .call("Prewarm", request!(PrewarmRequest for table {}))
@@ -124,7 +131,9 @@ async fn prewarm(cx: Context) -> Done {
 }
 
 async fn change_replicas(cx: Context) -> Done {
-    let (client, table, replica_number) = (cx.client()?, cx.table()?, cx.range(1..4));
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let replica_number = cx.range(1..4);
     client.note(format_args!("{replica_number} of {table}"));
     Ok(client
         .change(
@@ -135,7 +144,8 @@ async fn change_replicas(cx: Context) -> Done {
 }
 
 async fn move_segment(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     let request = request!(GetQuerySegmentInfoRequest for table {});
     let served: GetQuerySegmentInfoResponse = client.call("GetQuerySegmentInfo", request).await?;
@@ -149,7 +159,8 @@ async fn move_segment(cx: Context) -> Done {
 
 /// Moves a node and a replica to a new group, and back.
 async fn use_resource_group(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     ensure!(
         !cx.operations.has_resource_group.replace(true),
         "there is a group already"

@@ -76,7 +76,9 @@ async fn search(cx: Context) -> Done {
 
 /// The first read leaves a point in the log that the proxy might use again for too long.
 async fn read_after_write(cx: Context) -> Done {
-    let (reader, table, level) = (cx.client()?, cx.table()?, draw_level(&cx)?);
+    let reader = cx.client()?;
+    let table = cx.table()?;
+    let level = draw_level(&cx)?;
     Read::begin(&reader, &table, level).count().await?;
     if cx.chance(0.5) {
         reader.write(&table).await?;
@@ -100,7 +102,9 @@ async fn read_over_rest(cx: Context) -> Done {
 
 /// A busy proxy shares confirmations among its reads, and sends some to standbys.
 async fn read_in_parallel(cx: Context) -> Done {
-    let (client, table, level) = (cx.client()?, cx.table()?, draw_level(&cx)?);
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let level = draw_level(&cx)?;
     client.write(&table).await?;
     try_join_all((0..4).map(|_| client.check_level(&table, level)))
         .await
@@ -109,13 +113,16 @@ async fn read_in_parallel(cx: Context) -> Done {
 
 /// All pages must show the moment of the first, whatever is written or merged in between.
 async fn iterate(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     // As pymilvus does, so that no page is from a collection that has got the name meanwhile.
     let request = request!(DescribeCollectionRequest for table {});
     let described: DescribeCollectionResponse = client.call("DescribeCollection", request).await?;
     let id = pair("collection_id", described.collection_id.to_string());
     let mut read = Read::begin(&client, &table, Strong);
-    let (mut rows, mut first_view, mut after) = (Vec::new(), None, -1);
+    let mut rows = Vec::new();
+    let mut first_view = None;
+    let mut after = -1;
     loop {
         let mut request = read.request(&format!("id > {after}"), "*");
         request.query_params = vec![pair("iterator", "True"), pair("limit", "16"), id.clone()];

@@ -47,7 +47,8 @@ async fn add_field(cx: Context) -> Done {
 }
 
 async fn drop_field(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     if cx.fields(&table).is_empty() {
         client.add_field(&table).await?;
         client.write(&table).await?;
@@ -68,7 +69,8 @@ async fn drop_field(cx: Context) -> Done {
 }
 
 async fn add_struct_field(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     let pages = FieldSchema {
         element_type: DataType::Int64.into(),
@@ -87,7 +89,8 @@ async fn add_struct_field(cx: Context) -> Done {
 }
 
 async fn alter_field(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.table()?);
+    let client = cx.client()?;
+    let table = cx.table()?;
     client.note(&table);
     let properties = vec![pair("max_length", (61_000 + cx.model.serial()).to_string())];
     let request = request!(AlterCollectionFieldRequest for table { field_name: "text".to_owned(), properties });
@@ -95,7 +98,9 @@ async fn alter_field(cx: Context) -> Done {
 }
 
 async fn set_property(cx: Context) -> Done {
-    let (client, table, value) = (cx.client()?, cx.table()?, cx.model.serial());
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let value = cx.model.serial();
     client.note(format_args!("{value} for {table}"));
     let write = cx.model.begin(
         Some(&table),
@@ -161,7 +166,9 @@ async fn use_file_resource(cx: Context) -> Done {
 }
 
 async fn describe(cx: Context) -> Done {
-    let (client, table, began) = (cx.client()?, cx.table()?, now());
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let began = now();
     client.note(&table);
     client
         .compare_definition(&table, &table.name(), &|| cx.definition_view(began))

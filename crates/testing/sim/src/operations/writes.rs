@@ -31,7 +31,8 @@ async fn insert_large_rows(cx: Context) -> Done {
 }
 
 async fn upsert(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, table_with_own_keys(&cx)?);
+    let client = cx.client()?;
+    let table = table_with_own_keys(&cx)?;
     let keys = cx.draw_keys(&table, 1..6);
     let (write, rows) = client.begin_rows(&table, &keys, cx.model.serial());
     cx.model.expect_atomic(write);

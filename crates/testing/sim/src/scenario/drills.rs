@@ -66,15 +66,19 @@ async fn writes_resume_within_a_second_after_an_owner_is_killed(cx: Context) -> 
 
 /// Clients still reach the zone's proxy, which must give them no stale answer.
 async fn writes_resume_within_three_seconds_after_a_zone_is_cut_off(cx: Context) -> Done {
-    let (load, owner, site) = (Load::new(&cx).await?, owner(&cx).await?, cx.site(0));
+    let load = Load::new(&cx).await?;
+    let owner = owner(&cx).await?;
+    let site = cx.site(0);
     let zone = |node: &Node| node.settings.borrow().text("zone").to_owned();
-    let (mut inside, mut outside) = (Vec::new(), Vec::new());
+    let mut inside = Vec::new();
+    let mut outside = Vec::new();
     outside.extend(site.etcd.iter().map(|etcd| etcd.machine));
     outside.extend(site.bucket.iter().map(|bucket| bucket.machine));
     for node in &site.nodes {
-        match zone(node) == zone(&owner) {
-            true => inside.push(node.machine),
-            false => outside.push(node.machine),
+        if zone(node) == zone(&owner) {
+            inside.push(node.machine)
+        } else {
+            outside.push(node.machine)
         }
     }
     let fault = async {
@@ -104,7 +108,8 @@ async fn an_owner_that_wakes_from_a_pause_does_no_harm(cx: Context) -> Done {
 }
 
 async fn a_rolling_restart_stops_writes_for_a_second_at_most(cx: Context) -> Done {
-    let (load, site) = (Load::new(&cx).await?, cx.site(0));
+    let load = Load::new(&cx).await?;
+    let site = cx.site(0);
     let fault = async {
         for node in &site.nodes {
             cx.note(format_args!("restarts {}", node.name));
@@ -124,7 +129,8 @@ async fn a_rolling_restart_stops_writes_for_a_second_at_most(cx: Context) -> Don
 }
 
 async fn writes_resume_within_15_seconds_after_a_power_loss(cx: Context) -> Done {
-    let (load, site) = (Load::new(&cx).await?, cx.site(0));
+    let load = Load::new(&cx).await?;
+    let site = cx.site(0);
     let fault = async {
         for machine in site.machines() {
             machine.lose_power();

@@ -42,7 +42,8 @@ async fn a_repeated_drop_spares_a_new_collection(cx: Context) -> Done {
 }
 
 async fn a_repeated_drop_spares_a_new_partition(cx: Context) -> Done {
-    let (client, name) = (cx.client()?, || "reused".to_owned());
+    let client = cx.client()?;
+    let name = || "reused".to_owned();
     let table = client.create_plain_table().await?;
     let release = request!(ReleaseCollectionRequest for table {});
     client.change("ReleaseCollection", release).await?;
@@ -54,7 +55,8 @@ async fn a_repeated_drop_spares_a_new_partition(cx: Context) -> Done {
 }
 
 async fn a_repeated_alter_spares_later_changes(cx: Context) -> Done {
-    let (site, name) = (cx.site(0), || "reused".to_owned());
+    let site = cx.site(0);
+    let name = || "reused".to_owned();
     let [changer, other] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     let coordinators = site
         .nodes
@@ -115,7 +117,8 @@ async fn a_repeated_alter_spares_later_changes(cx: Context) -> Done {
 }
 
 async fn a_lagging_proxy_lists_what_was_acknowledged(cx: Context) -> Done {
-    let (site, name) = (cx.site(0), || "brief".to_owned());
+    let site = cx.site(0);
+    let name = || "brief".to_owned();
     let [changer, other] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     let is_listed = async || {
         let list = request!(ListDatabasesRequest {});
@@ -131,7 +134,8 @@ async fn a_lagging_proxy_lists_what_was_acknowledged(cx: Context) -> Done {
         ensure!(!is_listed().await?, "a dropped database is listed");
         anyhow::Ok(())
     });
-    let (etcd, to) = ([cx.pick(&site.etcd)?.machine], [other.node.machine]);
+    let etcd = [cx.pick(&site.etcd)?.machine];
+    let to = [other.node.machine];
     cx.delay(&etcd, &to, Duration::from_millis(400), script)
         .await?;
 

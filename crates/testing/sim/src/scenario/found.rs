@@ -50,7 +50,8 @@ async fn a_partition_is_loaded_while_a_replica_lacks_its_node(cx: Context) -> Do
 }
 
 async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
-    let (client, table) = (cx.client()?, cx.client()?.create_plain_table().await?);
+    let client = cx.client()?;
+    let table = cx.client()?.create_plain_table().await?;
     client.write_keys(&table, &[1, 2]).await?;
     client.node.machine.set_disk(Disk::Full);
     // The log has room for its record, but the manifest can't be written.
@@ -79,8 +80,10 @@ async fn the_next_owner_knows_the_truncate_of_a_branch(cx: Context) -> Done {
 
 /// The owner logs the truncate and a later write, and dies before it has written a manifest.
 async fn lose_owner_during_truncate(cx: &Context, table: &Table) -> Done {
-    let (site, client) = (cx.site(0), cx.client()?);
-    let (owner, bucket) = (cx.pick(site.owners())?, cx.pick(&site.bucket)?.machine);
+    let site = cx.site(0);
+    let client = cx.client()?;
+    let owner = cx.pick(site.owners())?;
+    let bucket = cx.pick(&site.bucket)?.machine;
     let meanwhile = async {
         cx.sleep(300..400).await;
         client.check_table(table).await?;
@@ -116,7 +119,8 @@ async fn a_server_knows_its_bucket_after_a_power_loss(cx: Context) -> Done {
 }
 
 async fn a_proxy_without_etcd_omits_no_new_partition(cx: Context) -> Done {
-    let (site, table) = (cx.site(0), cx.client()?.create_plain_table().await?);
+    let site = cx.site(0);
+    let table = cx.client()?.create_plain_table().await?;
     let [current, cut_off] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     // From here on the definition lists the loaded partitions.
     current
@@ -154,7 +158,8 @@ async fn a_lagging_proxy_keeps_a_new_field(cx: Context) -> Done {
 async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
     let table = cx.client()?.create_plain_table().await?;
     let (owner, other) = owner_and_bystander(&cx)?;
-    let (near, far) = (Client::new(&cx, &owner), Client::new(&cx, &other));
+    let near = Client::new(&cx, &owner);
+    let far = Client::new(&cx, &other);
     // One of the truncates comes between the read and the write.
     for pause in [300, 500, 700] {
         near.write_keys(&table, &[1]).await?;
@@ -178,7 +183,8 @@ async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
 /// The owner of a channel, and a node that is neither that nor the active coordinator.
 fn owner_and_bystander(cx: &Context) -> anyhow::Result<(Rc<Node>, Rc<Node>)> {
     let site = cx.site(0);
-    let (etcd, owner) = (cx.pick(&site.etcd)?, cx.pick(site.owners())?);
+    let etcd = cx.pick(&site.etcd)?;
+    let owner = cx.pick(site.owners())?;
     let (_, active) = cx.pick(etcd.mock.keys("/holdfast/default/coordinator/active"))?;
     let others = site
         .nodes

@@ -64,7 +64,8 @@ fn no_window() -> Layout {
 }
 
 async fn a_request_that_is_never_finished_does_not_keep_its_connection(cx: Context) -> Done {
-    let (server, deadline) = (cx.client()?.node, Instant::now() + MINUTE);
+    let server = cx.client()?.node;
+    let deadline = Instant::now() + MINUTE;
     let rest = "POST /v2/vectordb/collections/list HTTP/1.1\r\nHost: x\r\n";
     let mut connections = Vec::new();
     for address in [server.address(), server.http_address()] {
@@ -86,9 +87,12 @@ async fn a_request_that_is_never_finished_does_not_keep_its_connection(cx: Conte
 
 /// Its next record has a position at which the standby site has confirmed another.
 async fn a_primary_that_went_back_in_time_gets_no_confirmation(cx: Context) -> Done {
-    let (mut east, west, table) = (cx.client_at(0)?, cx.client_at(1)?, cx.table()?);
+    let mut east = cx.client_at(0)?;
+    let west = cx.client_at(1)?;
+    let table = cx.table()?;
     east.patience = MINUTE;
-    let (primary, earlier) = (&east.node, cx.path("earlier"));
+    let primary = &east.node;
+    let earlier = cx.path("earlier");
     cx.retry(MINUTE, async || {
         let (_, status) = primary.http("GET", "/region/status?local=true", "").await?;
         let status: serde_json::Value = serde_json::from_str(&status)?;
@@ -154,7 +158,9 @@ fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
 
 /// Reads moments near the end of the window, whose files merges replaced longer ago than `gc_grace`.
 async fn moments_stay_whole_while_merges_and_garbage_collection_run(cx: Context) -> Done {
-    let (client, table, site) = (cx.client()?, cx.table()?, cx.site(0));
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let site = cx.site(0);
     let bucket = &site.bucket.as_ref().context("it has a bucket")?.mock;
     client.flush(&table).await?;
     let first_files = bucket.list("data/");
@@ -203,7 +209,9 @@ async fn garbage_goes_after_a_boot_with_a_clock_that_is_behind(cx: Context) -> D
 /// The deletes are dated ahead, so no merge can drop their rows.
 async fn merges_end_after_a_boot_with_a_clock_that_is_behind(cx: Context) -> Done {
     boot_an_hour_behind(&cx).await?;
-    let (client, table, site) = (cx.client()?, cx.table()?, cx.site(0));
+    let client = cx.client()?;
+    let table = cx.table()?;
+    let site = cx.site(0);
     let bucket = &site.bucket.as_ref().context("it has a bucket")?.mock;
     let keys: Vec<i64> = (0..8).collect();
     for _ in 0..4 {

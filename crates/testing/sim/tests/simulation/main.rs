@@ -117,7 +117,8 @@ fn same_hash_twice(seed: u64) -> Result<(), Failed> {
         seed,
         ..Case::default()
     };
-    let (first, second) = (pass(&case)?, pass(&case)?);
+    let first = pass(&case)?;
+    let second = pass(&case)?;
     for (first, second) in first.record.lines.iter().zip(&second.record.lines) {
         assert_eq!(first, second);
     }

@@ -53,7 +53,8 @@ fn acknowledged_rows_are_there_once(books: &Books) {
 }
 
 fn a_dropped_field_is_missed_only_when_it_is_back(books: &Books) {
-    let (model, table) = (&books.model, &books.table);
+    let model = &books.model;
+    let table = &books.table;
     books.acknowledge(model.begin_rows(table, &[1], Some(10), &[5]));
     let lacks = |fields: &[i64]| model.lacks_restored_field(table, &Row::new(1, 10, fields));
     assert!(!lacks(&[]));
@@ -126,7 +127,9 @@ fn a_gap_takes_only_whole_writes_after_its_start(books: &Books) {
 }
 
 fn a_partial_upsert_carries_its_row_over_a_gap(books: &Books) {
-    let (model, table, from) = (&books.model, &books.table, tick());
+    let model = &books.model;
+    let table = &books.table;
+    let from = tick();
     books.write(&[1, 2], 10);
     books.acknowledge(model.begin(Some(table), [(Item::Note(1), Some(11))]));
     let mut rows = [Row::new(1, 10, &[])];

@@ -137,7 +137,8 @@ impl World {
         };
         let options = holdfast_coordinator::Options::default();
         let opened = CoordinatorService::open(options, components).await;
-        let (coordinator, shutdown) = (opened.unwrap(), Shutdown::new());
+        let coordinator = opened.unwrap();
+        let shutdown = Shutdown::new();
         drop(shutdown.spawn(Arc::clone(&coordinator).run(shutdown.clone())));
         self.coordinator = Some((coordinator, shutdown));
     }

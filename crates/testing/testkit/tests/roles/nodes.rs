@@ -121,7 +121,10 @@ async fn readers_see_every_row_exactly_once_while_rows_move() {
     let number = Arc::new(AtomicI64::new(1));
     let mut writers = Vec::new();
     for writer in 0..WRITERS {
-        let (rig, model, stop, number) = (rig.clone(), model.clone(), stop.clone(), number.clone());
+        let rig = rig.clone();
+        let model = model.clone();
+        let stop = stop.clone();
+        let number = number.clone();
         writers.push(tokio::spawn(async move {
             let mut i = writer;
             while !stop.load(Ordering::SeqCst) {
@@ -146,7 +149,9 @@ async fn readers_see_every_row_exactly_once_while_rows_move() {
     let strong_reads = Arc::new(AtomicI64::new(0));
     let mut readers = Vec::new();
     for _ in 0..2 {
-        let (rig, stop, strong_reads) = (rig.clone(), stop.clone(), strong_reads.clone());
+        let rig = rig.clone();
+        let stop = stop.clone();
+        let strong_reads = strong_reads.clone();
         readers.push(tokio::spawn(async move {
             let mut seen = Vec::new();
             while !stop.load(Ordering::SeqCst) {

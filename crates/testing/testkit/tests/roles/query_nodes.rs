@@ -73,7 +73,8 @@ async fn history(seed: u64, replicas: u32, steps: i64) {
                 model.add(ts, Change::Truncate);
             }
         }
-        let (moved, event) = (random.random_range(0..6), random.random_range(0..8));
+        let moved = random.random_range(0..6);
+        let event = random.random_range(0..8);
         let moves = async {
             match moved {
                 0..3 => rig.flush().await.unwrap(),
@@ -226,7 +227,8 @@ async fn reads_go_on_when_the_store_fails_before_a_node_opened_flushed_segments(
         let began = tokio::time::Instant::now();
         assert_eq!(rig.strong().await.1, expected);
         // A stall of the machine does not count as a time without reads.
-        let (least, most) = (Duration::from_millis(1), Duration::from_millis(500));
+        let least = Duration::from_millis(1);
+        let most = Duration::from_millis(500);
         clock.advance(began.elapsed().clamp(least, most));
     }
     for store in [&quick, &behind, &rig.faulty] {

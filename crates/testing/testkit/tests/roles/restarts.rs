@@ -163,7 +163,8 @@ async fn a_start_begins_at_the_checkpoint_though_the_log_has_more() {
 
 /// Imports keys 0 to 9, and then 5 to 14 with a flush that fails. Returns the rows.
 async fn import_without_flush(rig: &Rig) -> BTreeMap<i64, i64> {
-    let (first, second) = (rows_of(0..10, 1), rows_of(5..15, 2));
+    let first = rows_of(0..10, 1);
+    let second = rows_of(5..15, 2);
     rig.import(&first, 1).await.expect("an import");
     let files = rig.newest().await[0].segments[0].files.len();
     let puts = std::iter::repeat_n(None, files).chain([Some(Fault::Full)]);
@@ -252,7 +253,8 @@ async fn a_shard_whose_imported_files_are_lost_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_do_not_appear_after_their_import_was_cancelled() {
     let mut rig = Rig::new(Settings::default()).await;
-    let (cancelled, kept) = (rows_of(0..10, 1), rows_of(20..30, 2));
+    let cancelled = rows_of(0..10, 1);
+    let kept = rows_of(20..30, 2);
     // The import can't get any further until it is cancelled.
     let all_memory = rig.budget.charge(MemoryKind::Growing, rig.budget.total());
     let outcome = tokio::time::timeout(Duration::from_millis(20), rig.import(&cancelled, 1)).await;

@@ -105,7 +105,8 @@ async fn rows_are_fetched_from_every_owner_of_a_part_of_the_view() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_or_duplicated_while_owners_change_during_writes() {
     let rig = Arc::new(rig().await);
-    let (done, written) = (AtomicBool::new(false), AtomicU64::new(0));
+    let done = AtomicBool::new(false);
+    let written = AtomicU64::new(0);
     let write = async {
         // Each key is written once. A request that took effect twice would get two timestamps.
         let mut timestamps = BTreeMap::new();

@@ -126,7 +126,8 @@ impl World {
         world.stop_automatic_merges().await;
         world.start_coordinator().await;
         world.coordinator().restore.write_base().await.unwrap();
-        let (meta, life) = (world.rig.meta(), 0);
+        let meta = world.rig.meta();
+        let life = 0;
         (world.definitions).insert(Timestamp::ZERO, Some(Named { meta, life }));
         // Nothing before the first base can be restored.
         world.jump(10 * SKEW_MS).await;
@@ -204,7 +205,8 @@ impl World {
             ..holdfast_coordinator::Options::default()
         };
         let opened = CoordinatorService::open(options, components).await;
-        let (coordinator, shutdown) = (opened.unwrap(), Shutdown::new());
+        let coordinator = opened.unwrap();
+        let shutdown = Shutdown::new();
         drop(shutdown.spawn(Arc::clone(&coordinator).run(shutdown.clone())));
         self.coordinator = Some((coordinator, shutdown));
     }
@@ -361,7 +363,8 @@ impl World {
             return;
         };
         let rows = rows_at(life.iter(), Timestamp::MAX);
-        let (copy, present) = (self.find("copy").unwrap(), self.rig.collection);
+        let copy = self.find("copy").unwrap();
+        let present = self.rig.collection;
         assert_eq!(copy.schema, named.meta.schema);
         assert_eq!(copy.partitions.len(), named.meta.partitions.len());
         self.rig.switch_to(copy.id);
@@ -384,7 +387,8 @@ impl World {
         });
         self.run(task).await.unwrap();
         let mut rows = rows_at(self.life().iter(), Timestamp::MAX);
-        let (id, present) = (self.find(BRANCH).unwrap().id, self.rig.collection);
+        let id = self.find(BRANCH).unwrap().id;
+        let present = self.rig.collection;
         let written: Vec<(i64, i64)> = self.keys().into_iter().map(|key| (key, -1)).collect();
         self.rig.switch_to(id);
         self.rig.put(&written, 2, true).await.unwrap();
@@ -424,7 +428,8 @@ impl World {
                 .await;
             assert!(ts > self.last_write, "a drop is later than its rows");
             self.count("drops of a partition");
-            let (divisor, remainder) = (2, 1);
+            let divisor = 2;
+            let remainder = 1;
             self.life()
                 .push((ts, Change::DropKeys { divisor, remainder }));
             let shards = self.rig.collection.into();
@@ -570,12 +575,11 @@ async fn histories(mut settings: Settings) {
     let setting = |name, default: u64| {
         std::env::var_os(name).map_or(default, |count| count.to_str().unwrap().parse().unwrap())
     };
-    let (histories, moments) = (
-        setting("HOLDFAST_HISTORIES", 2),
-        setting("HOLDFAST_MOMENTS", 10),
-    );
+    let histories = setting("HOLDFAST_HISTORIES", 2);
+    let moments = setting("HOLDFAST_MOMENTS", 10);
     settings.stream.archive_cleanup_interval = Duration::from_millis(100);
-    let (mut seed, mut counts) = (0, Counts::from([(MOMENTS, 0)]));
+    let mut seed = 0;
+    let mut counts = Counts::from([(MOMENTS, 0)]);
     while seed < histories || counts[MOMENTS] < moments {
         println!("seed {seed}");
         let mut world = World::new(settings.clone(), seed).await;

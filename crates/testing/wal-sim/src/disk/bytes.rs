@@ -342,9 +342,10 @@ fn open_error(error: &JournalError) -> OpenError {
         JournalError::Io { source, .. } => is_full(source),
         _ => false,
     };
-    match full {
-        true => OpenError::Full,
-        false => OpenError::Broken(error.to_string()),
+    if full {
+        OpenError::Full
+    } else {
+        OpenError::Broken(error.to_string())
     }
 }
 

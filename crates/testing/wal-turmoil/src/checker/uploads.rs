@@ -49,7 +49,9 @@ impl Checker {
     /// These entries were read from an uploaded log segment.
     pub(crate) fn uploaded(&self, log: ChannelId, upload: &Uploaded, entries: &[Entry]) {
         let observed = &mut *self.observed();
-        let (segment, first, end) = (upload.segment, upload.first, upload.end);
+        let segment = upload.segment;
+        let first = upload.first;
+        let end = upload.end;
         observed.note(format_args!("log {log}: segment {segment} is in objects"));
         observed.counts.uploaded += 1;
         let held = observed.invariants.uploaded(log, first, end, entries);

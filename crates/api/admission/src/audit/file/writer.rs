@@ -54,9 +54,10 @@ impl Writer {
     /// Writes lines until the log is closed and nothing is left.
     pub(super) fn run(mut self, lines: &Receiver<String>) {
         loop {
-            let patience = match self.is_closing() {
-                true => Duration::ZERO,
-                false => SYNC_INTERVAL,
+            let patience = if self.is_closing() {
+                Duration::ZERO
+            } else {
+                SYNC_INTERVAL
             };
             match lines.recv_timeout(patience) {
                 Ok(first) => {

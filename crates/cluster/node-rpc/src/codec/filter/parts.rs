@@ -164,9 +164,10 @@ pub(super) fn access_from_wire(
         data_type,
         path: steps.collect::<Result<_, _>>()?,
     };
-    match access.has_valid_path() {
-        true => Ok(access),
-        false => Err(Malformed::new("access.path", "not one into the type")),
+    if access.has_valid_path() {
+        Ok(access)
+    } else {
+        Err(Malformed::new("access.path", "not one into the type"))
     }
 }
 

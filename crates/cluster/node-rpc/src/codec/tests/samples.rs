@@ -122,7 +122,8 @@ fn non_literal() -> impl Strategy<Value = Operand> {
     leaf.prop_recursive(3, 8, 2, |inner| {
         let right = prop_oneof![inner.clone(), value().prop_map(Operand::Literal)];
         (inner, select(&[Add, Sub, Mul, Div, Mod]), right).prop_map(|(left, op, right)| {
-            let (left, right) = (Box::new(left), Box::new(right));
+            let left = Box::new(left);
+            let right = Box::new(right);
             Operand::Arith { op, left, right }
         })
     })
@@ -432,9 +433,10 @@ pub(crate) fn row_ref(in_memory: bool) -> impl Strategy<Value = RowRef> {
     any::<(i64, u32, u32)>().prop_map(move |(segment, row, shard)| RowRef {
         segment: SegmentId(segment),
         row: RowIdx(row),
-        holder: match in_memory {
-            true => Holder::StreamNode { shard },
-            false => Holder::QueryNode,
+        holder: if in_memory {
+            Holder::StreamNode { shard }
+        } else {
+            Holder::QueryNode
         },
     })
 }

@@ -74,7 +74,8 @@ fn check(states: &str, rule: (u64, u64), expect: u64) {
 
 #[test]
 fn only_prefixes_that_are_not_needed_are_deleted() {
-    let (all, none) = ((0, 0), (1000, 5000));
+    let all = (0, 0);
+    let none = (1000, 5000);
     check("sss", all, 0);
     check("ttt", all, 3);
     check("ttt", none, 0);
@@ -109,7 +110,8 @@ fn segments_of_an_unknown_log_are_kept() {
 
 #[test]
 fn objects_are_garbage_once_no_transaction_can_name_them() {
-    let (view, mine) = (view("-st"), "x/wal/1/1/a/");
+    let view = view("-st");
+    let mine = "x/wal/1/1/a/";
     let check = |segment, folder| is_orphaned_upload(&view, LogSegment(segment), folder);
     assert!(check(1, mine), "trimmed");
     assert!(!check(2, mine), "it may still be recorded");

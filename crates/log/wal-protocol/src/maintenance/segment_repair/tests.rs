@@ -89,7 +89,8 @@ fn each_entry_is_read_once_however_many_copies_lack_it() {
             .expect("it continues without further events")
         {
             SegmentRepairAction::Send { to, request } => {
-                let (storage, answer) = (request.storage, held.answer(&request));
+                let storage = request.storage;
+                let answer = held.answer(&request);
                 if let (Some(storage), Some(answer)) = (storage, answer) {
                     let reply = Reply {
                         storage,

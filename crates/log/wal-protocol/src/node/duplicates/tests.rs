@@ -67,7 +67,8 @@ impl Host {
         };
         let caller = Caller(1);
         let mut events = vec![NodeEvent::Request { caller, request }];
-        let (mut answer, mut contradicted) = (None, false);
+        let mut answer = None;
+        let mut contradicted = false;
         while let Some(event) = events.pop() {
             for action in self.node.step(event, Duration::ZERO) {
                 match action {

@@ -77,7 +77,8 @@ async fn a_replaced_coordinator_changes_neither_a_definition_nor_its_history() {
         .catalog
         .create_database("shop", Vec::new(), Timestamp(2));
     creating.await.unwrap();
-    let (key, ts) = (keys::database("shop"), Timestamp(3));
+    let key = keys::database("shop");
+    let ts = Timestamp(3);
     let date = envelope::seal(keys::LAST_CHANGE, &ts.0.to_le_bytes());
     let dropped = Keys::from([
         (key.clone(), None),

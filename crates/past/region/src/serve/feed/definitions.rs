@@ -61,10 +61,12 @@ impl Feed {
     ) -> Result<(), Failure> {
         let ended = || MetaError::Closed("its watch has ended".to_owned());
         let Changes { revision, events } = change.ok_or_else(ended)??;
-        let (mut keys, mut is_awaited) = (Vec::new(), false);
+        let mut keys = Vec::new();
+        let mut is_awaited = false;
         for event in events {
             if is_sent(&event.key) {
-                let (key, value) = (event.key, event.value);
+                let key = event.key;
+                let value = event.value;
                 keys.push(pb::ReplicatedKey { key, value });
             } else if event.key == BARRIER {
                 is_awaited = true;

@@ -30,7 +30,8 @@ impl Feed {
         request: &pb::FollowRequest,
         logs: &mut Logs,
     ) -> Result<(), Failure> {
-        let (region, revision) = (&self.region, request.revision);
+        let region = &self.region;
+        let revision = request.revision;
         // A revision from before this process started may be one of metadata that were lost.
         if revision == 0 || request.closed < region.fence.started()?.at.0 {
             return Ok(());

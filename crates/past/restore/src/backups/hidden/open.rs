@@ -106,9 +106,10 @@ impl OpenBranches {
         let idle = self.0.iter().take_while(is_idle).count();
         let Some(yielding) = (0..=idle).find(|first| fits(&self.0[*first..])) else {
             let busy = self.0.len() - idle;
-            let setting = match busy < limits.branches {
-                true => "memory_budget",
-                false => "coordinator.open_moments_max",
+            let setting = if busy < limits.branches {
+                "memory_budget"
+            } else {
+                "coordinator.open_moments_max"
             };
             return Err(Failure::new(
                 Code::QuotaExceeded,

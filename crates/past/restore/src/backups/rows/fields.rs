@@ -31,7 +31,8 @@ impl FieldMap {
                 today.name
             ))
         };
-        let (old, new) = (&*then.schema, &*today.schema);
+        let old = &*then.schema;
+        let new = &*today.schema;
         let key = |schema: &CollectionSchema| schema.partition_key().map(|key| key.name.clone());
         if then.shards.len() != today.shards.len() {
             return Err(refused("another number of shards"));

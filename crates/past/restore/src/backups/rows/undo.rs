@@ -56,7 +56,8 @@ impl RestoreService {
             database: task.database.clone(),
             collection: task.collection.clone(),
         };
-        let (today, id) = (self.resolve(&name)?, task.id);
+        let today = self.resolve(&name)?;
+        let id = task.id;
         if today.created > id.first {
             return Err(Failure::invalid(format!(
                 "collection {} was created or restored after this delete: restore the rows with --filter and --at",
@@ -152,7 +153,8 @@ impl Undo<'_> {
         partition: Option<PartitionId>,
         mut keys: &[Pk],
     ) -> Result<(), Failure> {
-        let (service, today) = (self.service, Arc::clone(&self.today));
+        let service = self.service;
+        let today = Arc::clone(&self.today);
         let fields = FieldMap::new(&then.meta, &today)?;
         self.notes.extend(fields.notes());
         let was = partition.and_then(|id| then.meta.partition_by_id(id));
@@ -202,7 +204,8 @@ impl Undo<'_> {
         then: &CollectionMeta,
         rows: &Rows,
     ) -> Result<(), Failure> {
-        let (service, keys) = (self.service, keys_of(rows)?);
+        let service = self.service;
+        let keys = keys_of(rows)?;
         let mut conflicts = 0;
         let restored = loop {
             let deleted = self.deleted_on(shard);
@@ -218,7 +221,8 @@ impl Undo<'_> {
             let today = Arc::clone(&self.today);
             let fields = FieldMap::new(then, &today)?;
             self.notes.extend(fields.notes());
-            let (meta, old) = (Arc::clone(&today), rows.batch.clone());
+            let meta = Arc::clone(&today);
+            let old = rows.batch.clone();
             let encoding = self.pool.run(move || {
                 let none = RecordBatch::new_empty(columns::row_schema(&meta.schema));
                 encode(&meta, partition, &fields.convert(&old, &none, &wanted)?)

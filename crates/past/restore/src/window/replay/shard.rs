@@ -140,7 +140,8 @@ impl ShardReplay {
             for keys in part.keys(self.meta.schema.primary().id)? {
                 self.delete(keys, change.ts);
             }
-            let (partition, schema) = (part.partition, &self.meta.schema);
+            let partition = part.partition;
+            let schema = &self.meta.schema;
             let unread = || Failure::internal(format!("the files of record {lsn} were not read"));
             let batches = match part.rows.filter(|_| self.keeps_rows(part)) {
                 None => continue,

@@ -9,7 +9,8 @@ use crate::{
 #[tokio::test]
 async fn a_catalog_sees_the_changes_of_another() {
     let store = Arc::new(MemoryStore::new());
-    let (here, there) = (open(&store).await, open(&store).await);
+    let here = open(&store).await;
+    let there = open(&store).await;
     let c = here.create_collection(DB, &new("c"), at(2)).await.unwrap();
     let before = here.snapshot().revision();
     with_timeout(there.newest.wait_for(before)).await.unwrap();
@@ -117,7 +118,8 @@ async fn a_damaged_value_is_refused_by_key() {
 #[tokio::test]
 async fn ids_rise_and_are_never_allocated_twice() {
     let store = Arc::new(MemoryStore::new());
-    let (a, b) = (open(&store).await, open(&store).await);
+    let a = open(&store).await;
+    let b = open(&store).await;
     let mut next = [0, 0];
     let mut taken = std::collections::BTreeSet::new();
     for count in [1, 0, 7, 9_990, 3, 25_000, 1, 9_999, 2] {

@@ -22,7 +22,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (db, name) = (0..DATABASES.len(), 0..NAMES.len());
+    let db = 0..DATABASES.len();
+    let name = 0..NAMES.len();
     let pair = || (db.clone(), name.clone());
     let triple = || (db.clone(), name.clone(), name.clone());
     prop_oneof![
@@ -119,7 +120,8 @@ impl Model {
 }
 
 async fn perform(catalog: &Catalog, step: &Step) -> Result<(), Failure> {
-    let (db, name) = (|d: usize| DATABASES[d], |n: usize| NAMES[n]);
+    let db = |d: usize| DATABASES[d];
+    let name = |n: usize| NAMES[n];
     match *step {
         Step::Create(d, n) => catalog
             .create_collection(db(d), &new(name(n)), at(2))

@@ -95,17 +95,19 @@ async fn after_a_crash_at_any_step_one_collection_has_all_names() {
                 (matches!(call, MetaCall::Txn(_)) && sent.next() >= Some(steps))
                     .then_some(MetaFault::Closed)
             });
-            let is_done = match is_undo {
-                true => catalog.undo_restore(DB, "books", "x", at(5)).await.is_ok(),
-                false => catalog.publish_restored(&second, at(4)).await.is_ok(),
+            let is_done = if is_undo {
+                catalog.undo_restore(DB, "books", "x", at(5)).await.is_ok()
+            } else {
+                catalog.publish_restored(&second, at(4)).await.is_ok()
             };
             // The next process changes a name before anything else.
             let next = open(&inner).await;
             let refused = next.create_collection(DB, &new("a0150"), at(6)).await;
             assert_eq!(refused.unwrap_err().code, Code::AliasNameConflict);
-            let expect = match is_done == is_undo {
-                true => (first.meta.id, &numbered(100..300)),
-                false => (second.meta.id, &numbered(0..300)),
+            let expect = if is_done == is_undo {
+                (first.meta.id, &numbered(100..300))
+            } else {
+                (second.meta.id, &numbered(0..300))
             };
             let now = agreed(&inner).await;
             assert_eq!((now.id, &now.aliases), expect, "{bytes} {is_undo} {steps}");

@@ -166,7 +166,8 @@ async fn a_collection_can_get_a_name_that_was_its_alias() {
 #[tokio::test]
 async fn no_process_generates_a_key_that_a_restored_collection_may_have() {
     let store = Arc::new(MemoryStore::new());
-    let (catalog, other) = (open(&store).await, open(&store).await);
+    let catalog = open(&store).await;
+    let other = open(&store).await;
     other.allocate_ids(1).await.unwrap();
     let mut collection = restored(&catalog, &[]).await;
     let next_id = 7_000_000_000;

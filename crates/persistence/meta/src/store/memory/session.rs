@@ -98,7 +98,8 @@ impl Drop for MemorySession {
         // As after the death of an owner, the keys expire after the time to live. Without a
         // runtime, no other task is left to see them.
         if let Ok(runtime) = Handle::try_current() {
-            let (keys, ttl) = (Arc::clone(&self.keys), self.ttl);
+            let keys = Arc::clone(&self.keys);
+            let ttl = self.ttl;
             runtime.spawn(async move {
                 time::sleep(ttl).await;
                 keys.delete();

@@ -102,7 +102,8 @@ impl Collector {
 
     /// The files that an earlier version of a shard names, and no newest one.
     async fn replaced_files(&self) -> Result<HashSet<ObjectPath>, LoadError> {
-        let (mut replaced, mut live) = (HashSet::new(), HashSet::new());
+        let mut replaced = HashSet::new();
+        let mut live = HashSet::new();
         for (_, newest) in self.manifests.pointers().await? {
             let mut next = Some(newest.clone());
             while let Some(object) = next {

@@ -25,7 +25,8 @@ impl Collector {
             self.sizes = Some(listed.into_iter().map(|it| (it.path, it.size)).collect());
         }
         let mut left = self.sizes.clone().unwrap_or_default();
-        let (mut usage, mut live) = (Usage::default(), HashMap::new());
+        let mut usage = Usage::default();
+        let mut live = HashMap::new();
         for (shard, newest) in self.manifests.pointers().await? {
             match self.manifests.manifest(&newest).await {
                 Ok(manifest) => {
@@ -57,9 +58,10 @@ impl Collector {
         }
         usage.window = window.values().map(|(size, _)| size).sum();
         for (path, size) in left.iter().filter(|(path, _)| !window.contains_key(*path)) {
-            match self.window.need(path) {
-                true => usage.window += size,
-                false => usage.garbage += size,
+            if self.window.need(path) {
+                usage.window += size;
+            } else {
+                usage.garbage += size;
             }
         }
         Ok(usage)

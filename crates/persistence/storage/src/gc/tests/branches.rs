@@ -13,7 +13,8 @@ impl World {
 
     /// Runs a collector that knows only the stores until it has nothing more to delete.
     async fn collect_all(&self) {
-        let (meta, store) = (Arc::clone(&self.meta), self.manifests.store());
+        let meta = Arc::clone(&self.meta);
+        let store = self.manifests.store();
         let manifests = Manifests::new(meta, Arc::clone(store));
         let mut collector = self.collector_of(Arc::new(manifests));
         for pass in 10..16 {

@@ -119,7 +119,8 @@ impl Completeness {
 
 /// A pointer to a manifest that does not exist. Without one, the shard would be served as empty.
 fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
-    let (version, epoch) = (ManifestVersion(1), Epoch(0));
+    let version = ManifestVersion(1);
+    let epoch = Epoch(0);
     let manifest = ObjectInfo {
         path: paths::manifest(shard, version, epoch, 0),
         size: 0,
@@ -251,9 +252,10 @@ impl Recovered {
         let flushed = self.flushed(shard);
         if self.lacks_restored(shard) {
             return Completeness::Damaged {
-                problem: match self.was_second {
-                    true => format!("its shard {shard} had not arrived in the second bucket"),
-                    false => format!("the manifest of the restored shard {shard} is missing"),
+                problem: if self.was_second {
+                    format!("its shard {shard} had not arrived in the second bucket")
+                } else {
+                    format!("the manifest of the restored shard {shard} is missing")
                 },
                 has_earlier: false,
             };

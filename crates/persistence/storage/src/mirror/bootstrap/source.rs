@@ -55,9 +55,10 @@ impl Recovered {
         if topology.sites.len() > 1 && !origin.is_isolated() {
             origin.has_run = false;
             for (channel, log) in logs {
-                let position = match log.is_padded {
-                    true => log.last,
-                    false => log.last.max(self.covered_lsn(*channel)),
+                let position = if log.is_padded {
+                    log.last
+                } else {
+                    log.last.max(self.covered_lsn(*channel))
                 };
                 origin.positions.insert(*channel, position);
             }

@@ -148,7 +148,8 @@ async fn a_damaged_file_that_only_the_log_names_is_reported() {
         (None, false, true),
     ] {
         let world = World::new().await;
-        let (store, epoch) = (world.manifests.store(), crate::imported::epoch(Lsn(5)));
+        let store = world.manifests.store();
+        let epoch = crate::imported::epoch(Lsn(5));
         let path = paths::segment_file(world.shard, SegmentId(7), epoch, 0, FileRole::Keys);
         if let Some(bytes) = stored {
             store.put(&path, bytes.into()).await.unwrap();

@@ -30,12 +30,14 @@ async fn a_gap_includes_seeded_changes_that_are_dated_ahead() {
 async fn a_bootstrap_needs_no_manifest_that_a_failover_has_lost() {
     for had_arrived in [false, true] {
         let mut world = World::new("ours", bucket()).await;
-        let (source, branch) = (world.create("source").await, world.create("branch").await);
+        let source = world.create("source").await;
+        let branch = world.create("branch").await;
         world.write(false).await;
         world.flush(branch).await;
         world.restart().await;
         world.stop().await;
-        let (second, note) = (world.second(), paths::ancestor(branch, source.collection));
+        let second = world.second();
+        let note = paths::ancestor(branch, source.collection);
         second.put_named(note.as_str(), Bytes::new()).await.unwrap();
 
         // The site is seeded by a primary that has opened the branch again.

@@ -32,7 +32,8 @@ fn sized(megabytes: &[u64]) -> Manifest {
 
 /// The sources of each merge, and the number of its results.
 fn plans(manifest: &Manifest, mode: Mode, goal: &Goal) -> Vec<(Vec<i64>, u32)> {
-    let (options, busy) = (Options::default(), HashSet::new());
+    let options = Options::default();
+    let busy = HashSet::new();
     let jobs = plan(manifest, &options, mode, LATE, goal, &busy).into_iter();
     jobs.map(|job| (job.sources.iter().map(|id| id.0).collect(), job.parts))
         .collect()
@@ -94,7 +95,9 @@ fn a_run_is_divided_again_only_with_other_rows() {
 fn full_segments_that_arrive_one_by_one_are_rewritten_twice_on_average() {
     for goal in [one_segment(u64::MAX), RANGES] {
         for megabytes in [256, 300, 400, 512] {
-            let (mut manifest, mut ids, mut written) = (sized(&[]), 1.., 0);
+            let mut manifest = sized(&[]);
+            let mut ids = 1..;
+            let mut written = 0;
             for _ in 0..100 {
                 let flushed = entry(ids.next().unwrap(), megabytes * MB);
                 manifest.segments.push(flushed);

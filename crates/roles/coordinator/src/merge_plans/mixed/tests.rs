@@ -51,9 +51,11 @@ impl Shard {
     }
 
     fn merge(&mut self) {
-        let (options, busy) = (Options::default(), HashSet::new());
+        let options = Options::default();
+        let busy = HashSet::new();
         for _ in 0..200 {
-            let (manifest, fields) = (&self.manifest, &self.fields);
+            let manifest = &self.manifest;
+            let fields = &self.fields;
             let mut jobs =
                 merge_plans::plan(manifest, &options, Mode::Automatic, LATE, fields, &busy);
             jobs.extend(plan(manifest, &options, LATE, &fields.key, &busy));

@@ -142,10 +142,8 @@ async fn a_flush_of_all_has_the_timestamp_of_its_oldest_part() {
     let (proxy, parts) = fakes::proxy().await;
     let a = fakes::collection(&proxy, "a").await.id;
     let b = fakes::collection(&proxy, "b").await.id;
-    let (early, late) = (
-        Timestamp::from_unix_ms(NOW_MS - 5).0,
-        Timestamp::from_unix_ms(NOW_MS + 5).0,
-    );
+    let early = Timestamp::from_unix_ms(NOW_MS - 5).0;
+    let late = Timestamp::from_unix_ms(NOW_MS + 5).0;
     parts.script().flushes = BTreeMap::from([
         ("a".to_owned(), report(a, &[1], &[1], late)),
         ("b".to_owned(), report(b, &[2], &[2], early)),

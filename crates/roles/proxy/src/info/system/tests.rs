@@ -27,10 +27,8 @@ fn edges_of(nodes: &Value) -> Vec<String> {
             assert!(found, "{e} ends nowhere");
             e["target_type"].as_str().unwrap()
         });
-        let (name, ends) = (
-            infos["name"].as_str().unwrap(),
-            ends.collect::<Vec<_>>().join(" "),
-        );
+        let name = infos["name"].as_str().unwrap();
+        let ends = ends.collect::<Vec<_>>().join(" ");
         format!("{name}: {ends}")
     };
     nodes.as_array().unwrap().iter().map(draw).collect()

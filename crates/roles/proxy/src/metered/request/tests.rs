@@ -58,7 +58,8 @@ fn insert(bytes: usize) -> Vec<u8> {
 }
 
 async fn read(reader: &RequestReader, bytes: &[u8]) -> Result<Reservation, ReadError> {
-    let (head, body) = (head("Insert", "identity"), body(bytes.chunks(1_000)));
+    let head = head("Insert", "identity");
+    let body = body(bytes.chunks(1_000));
     let read = reader.read(MemoryKind::Incoming, &head, body).await;
     read.map(|(_, memory)| memory)
 }
@@ -106,7 +107,8 @@ async fn a_compressed_message_is_unpacked_and_accounted_for_as_if_it_had_not_bee
         ("zstd", zstd::encode_all(&*message, 1).unwrap()),
     ];
     for (encoding, packed) in packed {
-        let (head, request) = (head("Insert", encoding), framed(1, &packed));
+        let head = head("Insert", encoding);
+        let request = framed(1, &packed);
         let read = reader.read(MemoryKind::Incoming, &head, body(request.chunks(100)));
         let (unpacked, memory) = read.await.unwrap();
         assert_eq!(unpacked.head(), Some((false, message.len())));
@@ -130,7 +132,8 @@ async fn a_compressed_message_that_is_too_large_is_not_unpacked_whole() {
         ..reader(10 << 20)
     };
     let packed = zstd::encode_all(&*insert(50 << 20), 1).unwrap();
-    let (head, request) = (head("Insert", "zstd"), framed(1, &packed));
+    let head = head("Insert", "zstd");
+    let request = framed(1, &packed);
     let read = reader.read(MemoryKind::Incoming, &head, body([&*request]));
     let Err(ReadError::Malformed(status)) = read.await else {
         panic!("it was read")

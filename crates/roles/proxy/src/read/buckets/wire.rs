@@ -155,9 +155,10 @@ fn texts(column: &ArrayRef, field: &FieldSchema) -> Result<Vec<Cell>, Failure> {
             .and_then(|o| o.strip_suffix('}'));
         let value = value.ok_or_else(|| Failure::internal("a row is not one JSON member"))?;
         let text: String = serde_json::from_str(value).unwrap_or_else(|_| value.to_owned());
-        Ok(match column.is_valid(row) {
-            true => Cell::Text(text.into()),
-            false => Cell::Null,
+        Ok(if column.is_valid(row) {
+            Cell::Text(text.into())
+        } else {
+            Cell::Null
         })
     };
     objects.iter().enumerate().map(text).collect()

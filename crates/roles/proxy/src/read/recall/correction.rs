@@ -68,7 +68,8 @@ impl Correction {
                 self.scans_left -= 1;
                 continue;
             }
-            let (missed, unit) = (1.0 - recall, allowed.sqrt());
+            let missed = 1.0 - recall;
+            let unit = allowed.sqrt();
             let shortfall = ((missed - allowed - TOLERANCE) / unit).min(SAMPLE_MAX);
             self.shortfall = (self.shortfall + shortfall).max(0.0);
             self.surplus = (self.surplus + (SURPLUS_BELOW * allowed - missed) / unit).max(0.0);

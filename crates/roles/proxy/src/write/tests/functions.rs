@@ -122,7 +122,8 @@ async fn a_write_that_may_not_wait_for_a_model_is_refused_before_it_queues() {
     let World { proxy, meta, .. } = world(Setup::of(notes)).await;
     let data = vec![longs("id", [1]), texts("text", &["red"])];
     let given = read_columns(&proxy, &meta, data, 1, false).await.unwrap();
-    let (budget, kind) = (&proxy.budget, MemoryKind::Incoming);
+    let budget = &proxy.budget;
+    let kind = MemoryKind::Incoming;
     let _other_write = proxy.model_waits.admit(budget, kind).unwrap();
     let half = budget.charge(kind, budget.available(kind) / 2);
 

@@ -65,7 +65,8 @@ async fn run(world: &World, id: i64) -> Job {
     let proxy = &world.proxy;
     let (_, mut saved) = proxy.catalog.follow_jobs().await.unwrap();
     let shutdown = Shutdown::new();
-    let (catalog, clock) = (Arc::clone(&proxy.catalog), Arc::clone(&proxy.clock));
+    let catalog = Arc::clone(&proxy.catalog);
+    let clock = Arc::clone(&proxy.clock);
     let running = holdfast_jobs::run(
         catalog,
         clock,

@@ -70,7 +70,8 @@ async fn what_maintenance_knows_is_what_a_walk_over_all_shards_finds() {
     for n in 0..30 {
         shards.push(shard(&state, &format!("c{n}")).await);
     }
-    let (mut seed, mut applied) = (7_u64, Lsn(0));
+    let mut seed = 7_u64;
+    let mut applied = Lsn(0);
     for step in 0..600 {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let chosen = usize::try_from(seed >> 33).unwrap() % shards.len();
@@ -130,7 +131,8 @@ async fn a_flush_after_a_long_idle_time_keeps_only_its_own_part_of_the_log() {
         ..Options::default()
     };
     let state = state(&dir, &options).await;
-    let (idle, busy) = (shard(&state, "idle").await, shard(&state, "busy").await);
+    let idle = shard(&state, "idle").await;
+    let busy = shard(&state, "busy").await;
     assert_eq!(state.run_maintenance(Lsn(1_000)), Lsn(1_000));
     write(&state, &idle, Lsn(1_001));
     write(&state, &busy, Lsn(1_002));

@@ -16,9 +16,12 @@ pub(super) struct ShiftAnd {
 impl ShiftAnd {
     /// For a piece that is not empty. `None` stands for any character.
     pub(super) fn new(piece: impl Iterator<Item = Option<char>>) -> Self {
-        let (mut chars, mut any, mut places) = (0, Vec::new(), Vec::new());
+        let mut chars = 0;
+        let mut any = Vec::new();
+        let mut places = Vec::new();
         for wanted in piece {
-            let (word, bit) = (chars / 64, 1_u64 << (chars % 64));
+            let word = chars / 64;
+            let bit = 1_u64 << (chars % 64);
             any.resize(word + 1, 0);
             match wanted {
                 None => any[word] |= bit,
@@ -43,7 +46,8 @@ impl ShiftAnd {
         if text.len() < self.chars {
             return None;
         }
-        let (last_word, last_bit) = ((self.chars - 1) / 64, 1 << ((self.chars - 1) % 64));
+        let last_word = (self.chars - 1) / 64;
+        let last_bit = 1 << ((self.chars - 1) % 64);
         // Bit i is set if the text so far ends with the first i + 1 characters of the piece.
         let mut state = vec![0_u64; self.any.len()];
         // The words from here on are zero.

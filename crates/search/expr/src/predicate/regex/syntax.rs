@@ -207,11 +207,10 @@ impl Translator<'_> {
     }
 
     fn literal(&mut self, c: char) {
-        match c.is_alphanumeric() {
-            true => self.out.push(c),
-            false => {
-                write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("a String takes all text");
-            }
+        if c.is_alphanumeric() {
+            self.out.push(c)
+        } else {
+            write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("a String takes all text");
         }
     }
 
@@ -385,9 +384,10 @@ impl Translator<'_> {
         if !is_negated && !self.eat("\\p") {
             return Ok(false);
         }
-        let parts = match self.eat("{") {
-            true => self.rest.split_once('}'),
-            false => self.rest.split_at_checked(1),
+        let parts = if self.eat("{") {
+            self.rest.split_once('}')
+        } else {
+            self.rest.split_at_checked(1)
         };
         let invalid = || wrong("invalid character class range", start);
         let (name, rest) = parts.ok_or_else(invalid)?;
@@ -439,9 +439,10 @@ impl Translator<'_> {
 
     /// What follows `\x`: two digits, or any number of them in braces.
     fn hexadecimal(&mut self) -> Option<u32> {
-        let (digits, rest) = match self.eat("{") {
-            true => self.rest.split_once('}')?,
-            false => self.rest.split_at_checked(2)?,
+        let (digits, rest) = if self.eat("{") {
+            self.rest.split_once('}')?
+        } else {
+            self.rest.split_at_checked(2)?
         };
         self.rest = rest;
         let code = u32::from_str_radix(digits, 16).ok();

@@ -82,7 +82,8 @@ proptest! {
 
 #[test]
 fn few_rows_are_compared_exactly() {
-    let (mut rng, dim) = (StdRng::seed_from_u64(1), 100);
+    let mut rng = StdRng::seed_from_u64(1);
+    let dim = 100;
     let data = &uniform(&mut rng, 2000 * dim);
     let query = QueryVector::F32(uniform(&mut rng, dim));
     for &metric in METRICS {

@@ -116,7 +116,8 @@ impl RowDistances for CodeDistances<'_> {
     #[inline(always)]
     fn distance(&self, a: u32, b: u32) -> f32 {
         let codes = self.codes;
-        let (a_sums, b_sums) = (codes.sums[a as usize], codes.sums[b as usize]);
+        let a_sums = codes.sums[a as usize];
+        let b_sums = codes.sums[b as usize];
         let dot = self
             .kernel
             .dot(codes.padded(a), codes.padded(b), b_sums.sum);
@@ -163,7 +164,8 @@ impl CodeDistances<'_> {
         for &row in to.iter().take(PREFETCH_AHEAD) {
             self.prefetch(row);
         }
-        let (codes, sums) = (self.codes.padded(from), self.codes.sums[from as usize]);
+        let codes = self.codes.padded(from);
+        let sums = self.codes.sums[from as usize];
         out.resize(to.len(), 0.0);
         // A plain loop, because the kernel can't be inlined into an iterator's code.
         for (i, out) in out.iter_mut().enumerate() {
@@ -182,19 +184,21 @@ impl CodeDistances<'_> {
         for &row in to.iter().take(4) {
             self.prefetch(row);
         }
-        let (codes, sums, stride) = (
-            &self.codes.codes[..],
-            &self.codes.sums[..],
-            self.codes.stride,
-        );
-        let (own, own_sums) = (self.codes.padded(from), sums[from as usize]);
+        let codes = &self.codes.codes[..];
+        let sums = &self.codes.sums[..];
+        let stride = self.codes.stride;
+        let own = self.codes.padded(from);
+        let own_sums = sums[from as usize];
         // The last row fills up the last four.
         let row = |i: usize| to[i.min(to.len() - 1)] as usize;
         out.resize(to.len().next_multiple_of(4), 0.0);
         for (chunk, out) in out.as_chunks_mut::<4>().0.iter_mut().enumerate() {
-            let (mut rows, mut ahead, mut others) = ([own; 4], [own.as_ptr(); 4], [own_sums; 4]);
+            let mut rows = [own; 4];
+            let mut ahead = [own.as_ptr(); 4];
+            let mut others = [own_sums; 4];
             for i in 0..4 {
-                let (now, next) = (row(4 * chunk + i), row(4 * chunk + 4 + i));
+                let now = row(4 * chunk + i);
+                let next = row(4 * chunk + 4 + i);
                 (rows[i], others[i]) = (&codes[now * stride..][..stride], sums[now]);
                 ahead[i] = codes.as_ptr().wrapping_add(next * stride);
                 prefetch_line(sums.as_ptr().wrapping_add(next));

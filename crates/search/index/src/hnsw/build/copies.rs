@@ -39,7 +39,8 @@ impl Copies {
         cancel: &Cancel,
     ) -> Result<Self, Cancelled> {
         let mut inserted: Vec<u32> = (0..rows.len() as u32).collect();
-        let (mut hashes, mut zeros) = (Vec::with_capacity(rows.len()), Vec::new());
+        let mut hashes = Vec::with_capacity(rows.len());
+        let mut zeros = Vec::new();
         let quantizer = quantizer.filter(|_| !distances.by_inner_product());
         let mut values = vec![0.0; rows.dim()];
         for row in 0..rows.len() as u32 {

@@ -50,7 +50,8 @@ pub(super) struct FloatDistances<'a> {
 impl RowDistances for FloatDistances<'_> {
     #[inline(always)]
     fn distance(&self, a: u32, b: u32) -> f32 {
-        let (a, b) = (self.floats.of(a), self.floats.of(b));
+        let a = self.floats.of(a);
+        let b = self.floats.of(b);
         ordered(if self.by_inner_product {
             -dense::dot_f32(a, b)
         } else {

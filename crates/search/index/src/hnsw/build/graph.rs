@@ -49,9 +49,10 @@ pub(super) trait RowDistances: Sync {
     /// Whether `a` is so near to `b` that no link to `a` is needed from a row at `distance` that has one to `b`.
     #[inline(always)]
     fn is_shortcut(&self, a: u32, b: u32, distance: f32) -> bool {
-        let factor = match self.by_inner_product() {
-            true => 1.0,
-            false => DIVERSITY,
+        let factor = if self.by_inner_product() {
+            1.0
+        } else {
+            DIVERSITY
         };
         self.distance(a, b) * factor < distance
     }
@@ -221,7 +222,9 @@ impl<'a, D: RowDistances> Graph<'a, D> {
     fn keep_old_links(&mut self, cancel: &Cancel) -> Result<(), BuildError> {
         let rows = self.rows();
         for start in (0..rows).step_by(BATCH_MAX) {
-            let (distances, old, width) = (self.distances, self.old, self.levels[0].width());
+            let distances = self.distances;
+            let old = self.old;
+            let width = self.levels[0].width();
             let keep = |(chooser, neighbours): &mut (Chooser, Vec<u32>), row| {
                 cancel.check()?;
                 self.old_neighbours(row, neighbours);
@@ -314,10 +317,12 @@ impl<'a, D: RowDistances> Graph<'a, D> {
                 full.push((list, links));
             }
         }
-        let (distances, lists) = (self.distances, &self.levels[level]);
+        let distances = self.distances;
+        let lists = &self.levels[level];
         // Not up to the width, or the next link would make the list full again.
         let width = self.levels[level].width();
-        let (min, max) = (self.links_min(level), width - width / 8);
+        let min = self.links_min(level);
+        let max = width - width / 8;
         let choose = |chooser: &mut Chooser, (list, links): &(usize, &[(u32, Link)])| {
             cancel.check()?;
             let new = links.iter().map(|(_, link)| *link);
@@ -343,7 +348,9 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         if self.distances.by_inner_product() {
             return Ok(());
         }
-        let (distances, rows, min) = (self.distances, self.rows(), self.params.m);
+        let distances = self.distances;
+        let rows = self.rows();
+        let min = self.params.m;
         for start in (0..rows).step_by(BATCH_MAX) {
             let base = &self.levels[0];
             let choose = |chooser: &mut Chooser, row: usize| {

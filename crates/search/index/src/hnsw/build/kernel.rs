@@ -81,8 +81,10 @@ pub(super) mod x86 {
             _mm256_madd_epi16(pairs, ones)
         };
         // Two sums, because each addition to a single one would have to wait for the one before.
-        let (mut even, mut odd) = (_mm256_setzero_si256(), _mm256_setzero_si256());
-        let (a, b) = (a.as_chunks::<32>().0, b.as_chunks::<32>().0);
+        let mut even = _mm256_setzero_si256();
+        let mut odd = _mm256_setzero_si256();
+        let a = a.as_chunks::<32>().0;
+        let b = b.as_chunks::<32>().0;
         for (a, b) in a.as_chunks::<2>().0.iter().zip(b.as_chunks::<2>().0) {
             even = _mm256_add_epi32(even, products(&a[0], &b[0]));
             odd = _mm256_add_epi32(odd, products(&a[1], &b[1]));
@@ -144,7 +146,8 @@ pub(super) mod x86 {
     #[target_feature(enable = "avx512f,avx512vnni")]
     pub(in super::super) fn biased_dot_vnni(a: &[i8], b: &[i8]) -> i32 {
         let bias = _mm512_set1_epi8(i8::MIN);
-        let (mut even, mut odd) = (_mm512_setzero_si512(), _mm512_setzero_si512());
+        let mut even = _mm512_setzero_si512();
+        let mut odd = _mm512_setzero_si512();
         for (a, b) in a.as_chunks::<64>().0.iter().zip(b.as_chunks::<64>().0) {
             // SAFETY: both arrays have 64 bytes.
             let (a, b) = unsafe {

@@ -30,7 +30,8 @@ pub fn build_bytes(
     layout: HnswLayout,
     builder: GraphBuilder,
 ) -> u64 {
-    let (dim, m) = (dim as u64, params.m as u64);
+    let dim = dim as u64;
+    let m = params.m as u64;
     let links = 4 * 2 * m;
     // 8-bit codes and their sums, or all values in 32 bits where codes are too coarse. Which one it will be
     // is known only from the vectors, so it is the larger part of either way.

@@ -41,14 +41,17 @@ fn rows() -> Vec<f32> {
 
 /// A file in whose graph copies were inserted like other rows. Released versions have stored such files.
 fn with_copies_inserted(data: &VectorData<'_>, metric: Metric) -> Vec<u8> {
-    let (floats, cancel) = (FloatRows::new(*data, metric).unwrap(), &Cancel::new());
+    let floats = FloatRows::new(*data, metric).unwrap();
+    let cancel = &Cancel::new();
     let quantizer = Quantizer::train(&floats);
     let codes = RowCodes::encode(&floats, &quantizer, cancel).unwrap();
     let distances = CodeDistances::new(&codes, metric == Metric::Ip);
-    let (old, copies) = (OldGraphs::new(&[], ROWS, None), Copies::none(ROWS));
+    let old = OldGraphs::new(&[], ROWS, None);
+    let copies = Copies::none(ROWS);
     let progress = BuildProgress::new();
     let built = graph::build_graph(&distances, ROWS, PARAMS, &old, &copies, &progress, cancel);
-    let (codes, distance) = (Some((&quantizer, &codes)), |a, b| distances.distance(a, b));
+    let codes = Some((&quantizer, &codes));
+    let distance = |a, b| distances.distance(a, b);
     write::write_index(
         built.unwrap(),
         data,
@@ -75,7 +78,8 @@ fn merged(file: &[u8], data: &VectorData<'_>, metric: Metric) -> Vec<u8> {
 
 fn check(index: &HnswIndex, data: &VectorData<'_>, rows: &[f32], what: &str) {
     assert!(index.is_quantized(), "{what}");
-    let (metric, cancel) = (index.metric(), &Cancel::new());
+    let metric = index.metric();
+    let cancel = &Cancel::new();
     // The first members of a group have the links to it.
     let later = BitSet::from_rows(&(ROWS as u32 / 3..ROWS as u32).collect(), ROWS);
     let few = (0..ROWS as u32).filter(|&row| row as usize % EVERY < 8);
@@ -130,7 +134,8 @@ fn searches_with_filters_and_ranges_are_exact() {
 #[test]
 fn zero_vectors_do_not_take_the_links_of_other_rows() {
     let mut rng = StdRng::seed_from_u64(2);
-    let (dim, cancel) = (48, &Cancel::new());
+    let dim = 48;
+    let cancel = &Cancel::new();
     let mut rows: Vec<f32> = (0..3000 * dim)
         .map(|_| rng.random_range(-1.0..1.0))
         .collect();

@@ -96,7 +96,8 @@ impl Chooser {
             if links.len() >= equal_max && distances.means_equal(distance) {
                 continue;
             }
-            let (known, row) = (row & KNOWN != 0, row & !KNOWN);
+            let known = row & KNOWN != 0;
+            let row = row & !KNOWN;
             let tried = if known {
                 &mut self.tried_new
             } else {

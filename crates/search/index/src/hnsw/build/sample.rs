@@ -74,7 +74,9 @@ fn hits_are_near(rows: &FloatRows<'_>, cancel: &Cancel) -> Result<bool, BuildErr
 fn norms_are_similar(rows: &FloatRows<'_>, cancel: &Cancel) -> Result<bool, BuildError> {
     let step = rows.len().div_ceil(TRIAL_ROWS).max(1);
     let mut row = vec![0.0; rows.dim()];
-    let (mut count, mut sum, mut squares) = (0.0, 0.0, 0.0);
+    let mut count = 0.0;
+    let mut sum = 0.0;
+    let mut squares = 0.0;
     for i in (0..rows.len()).step_by(step) {
         cancel.check()?;
         rows.read(i, &mut row);
@@ -140,7 +142,8 @@ fn neighbours_found(
     codes: &RowCodes,
     cancel: &Cancel,
 ) -> Result<usize, BuildError> {
-    let (sample, metric) = (rows.len().min(TRIAL_ROWS), rows.metric());
+    let sample = rows.len().min(TRIAL_ROWS);
+    let metric = rows.metric();
     // Each row is read once and not kept: rows can have many dimensions.
     let mut row = vec![0.0; rows.dim()];
     let mut stored = Vec::new();

@@ -202,7 +202,8 @@ impl Searcher {
                     .iter()
                     .rfold(0, |bits, &d| 2 * bits + u32::from(pool.admits(d)));
                 for i in ones(admitted) {
-                    let (node, distance) = (nodes[i], distances[i]);
+                    let node = nodes[i];
+                    let distance = distances[i];
                     if distance < soon {
                         graph.prefetch_links(level, node);
                     }

@@ -54,7 +54,8 @@ fn build(
 fn recall(file: Vec<u8>, data: &[f32], metric: Metric, ef: usize) -> f64 {
     let index = HnswIndex::open(Bytes::from(file)).unwrap();
     let rows = VectorData::F32 { dim: DIM, data };
-    let (all, cancel) = (DistanceRange::ALL, Cancel::new());
+    let all = DistanceRange::ALL;
+    let cancel = Cancel::new();
     let mut rng = StdRng::seed_from_u64(2);
     let mut found = 0;
     for _ in 0..200 {
@@ -85,7 +86,8 @@ fn graphs_are_as_good_as_those_of_hnsw_rs() {
                 let file = build(builder, 1, &data, metric, PARAMS);
                 recall(file, &data, metric, 20)
             };
-            let (own, reference) = (by(GraphBuilder::Holdfast), by(GraphBuilder::HnswRs));
+            let own = by(GraphBuilder::Holdfast);
+            let reference = by(GraphBuilder::HnswRs);
             assert!(own > 0.85, "{metric}, sorted {sorted}: {own}");
             assert!(
                 own > reference - 0.02,
@@ -110,7 +112,9 @@ fn larger_parameters_build_better_graphs() {
         let file = build(GraphBuilder::Holdfast, 2, &data, Metric::L2, params);
         recall(file, &data, Metric::L2, 12)
     };
-    let (small, more_links, wider) = (by(4, 16), by(16, 16), by(16, 200));
+    let small = by(4, 16);
+    let more_links = by(16, 16);
+    let wider = by(16, 200);
     assert!(small + 0.05 < more_links, "{small} {more_links}");
     assert!(more_links + 0.01 < wider, "{more_links} {wider}");
 }
@@ -138,7 +142,8 @@ fn a_build_ends_soon_after_it_is_cancelled() {
         dim: DIM,
         data: &data,
     };
-    let (build, cancel) = (HnswBuild::new(Metric::L2, PARAMS), Cancel::new());
+    let build = HnswBuild::new(Metric::L2, PARAMS);
+    let cancel = Cancel::new();
     let built = std::thread::scope(|scope| {
         let running = scope.spawn(|| build.run(&rows, None, &cancel));
         while build.progress.rows() == 0 && !running.is_finished() {
@@ -195,10 +200,8 @@ fn merged_graphs_are_as_good_as_new_ones() {
         for (parts, gone) in [(1, 0.0), (2, 0.0), (5, 0.1), (3, 0.6)] {
             let (data, merged) = merge(&data, Metric::L2, parts, gone);
             let new = build(GraphBuilder::Holdfast, 1, &data, Metric::L2, PARAMS);
-            let (merged, new) = (
-                recall(merged, &data, Metric::L2, 10),
-                recall(new, &data, Metric::L2, 10),
-            );
+            let merged = recall(merged, &data, Metric::L2, 10);
+            let new = recall(new, &data, Metric::L2, 10);
             assert!(
                 merged > new - 0.02,
                 "{parts} parts, {gone} gone, sorted {sorted}: {merged}, new {new}"

@@ -78,7 +78,8 @@ fn recall(
     allow: AllowedRows<'_>,
     within: &DistanceRange,
 ) -> f64 {
-    let (mut found, mut wanted) = (0, 0);
+    let mut found = 0;
+    let mut wanted = 0;
     for query in queries {
         let all = flat_search(
             data,
@@ -132,7 +133,8 @@ fn recall_is_high_for_every_metric_and_dimension() {
 #[test]
 fn filters_of_every_share_are_served_by_both_layouts() {
     let mut rng = StdRng::seed_from_u64(49);
-    let (n, dim) = (8000, 32);
+    let n = 8000;
+    let dim = 32;
     let rows = clustered(&mut rng, n + 60, dim, 0.0);
     let (queries, rows) = rows.split_at(60 * dim);
     let data = VectorData::F32 { dim, data: rows };
@@ -158,7 +160,8 @@ fn filters_of_every_share_are_served_by_both_layouts() {
     }
     for bits in &filters {
         for index in &indexes {
-            let (mut found, mut wanted) = (0, 0);
+            let mut found = 0;
+            let mut wanted = 0;
             for query in queries.chunks(dim) {
                 let query = QueryVector::F32(query.to_vec());
                 let allow = AllowedRows::Bits(bits);
@@ -179,7 +182,8 @@ fn filters_of_every_share_are_served_by_both_layouts() {
                 wanted += exact.len();
             }
             let got = found as f64 / wanted as f64;
-            let (layout, passing) = (index.layout(), bits.count());
+            let layout = index.layout();
+            let passing = bits.count();
             assert!(got >= 0.9, "{layout:?}, {passing} rows pass: {got}");
         }
     }
@@ -187,7 +191,8 @@ fn filters_of_every_share_are_served_by_both_layouts() {
 
 #[test]
 fn a_search_tells_its_method_and_counts_its_distances() {
-    let (n, dim) = (4000, 16);
+    let n = 4000;
+    let dim = 16;
     let rows = clustered(&mut StdRng::seed_from_u64(50), n, dim, 0.0);
     let data = VectorData::F32 { dim, data: &rows };
     let query = QueryVector::F32(rows[..dim].to_vec());
@@ -223,7 +228,8 @@ fn a_search_tells_its_method_and_counts_its_distances() {
 #[test]
 fn the_length_of_a_query_does_not_change_the_hits_by_inner_product() {
     let mut rng = StdRng::seed_from_u64(42);
-    let (n, dim) = (3000, 64);
+    let n = 3000;
+    let dim = 64;
     let mut rows = clustered(&mut rng, n, dim, 0.0);
     for row in rows.chunks_mut(dim) {
         let length = rng.random_range(0.3..1.5_f32);
@@ -252,12 +258,15 @@ fn the_length_of_a_query_does_not_change_the_hits_by_inner_product() {
 #[test]
 fn every_dense_type_and_the_ranges_are_served() {
     let mut rng = StdRng::seed_from_u64(43);
-    let (n, dim) = (2000, 48);
+    let n = 2000;
+    let dim = 48;
     let rows = clustered(&mut rng, n + 1, dim, 0.0);
     let halves: Vec<f16> = rows.iter().map(|&x| f16::from_f32(x)).collect();
     let brains: Vec<bf16> = rows.iter().map(|&x| bf16::from_f32(x)).collect();
     let bytes: Vec<i8> = rows.iter().map(|&x| (x * 80.0) as i8).collect();
-    let (half, brain, byte) = (&halves[dim..], &brains[dim..], &bytes[dim..]);
+    let half = &halves[dim..];
+    let brain = &brains[dim..];
+    let byte = &bytes[dim..];
     let cases = [
         (
             VectorData::F16 { dim, data: half },
@@ -314,7 +323,8 @@ fn every_dense_type_and_the_ranges_are_served() {
 #[test]
 fn nodes_with_more_links_than_a_block_holds_have_several_blocks() {
     let mut rng = StdRng::seed_from_u64(44);
-    let (n, dim) = (1500, 32);
+    let n = 1500;
+    let dim = 32;
     let rows = clustered(&mut rng, n, dim, 0.0);
     let data = VectorData::F32 { dim, data: &rows };
     let index = open_fast(build(&data, None, Metric::L2, 40).1);

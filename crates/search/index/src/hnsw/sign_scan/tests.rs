@@ -53,10 +53,15 @@ impl Rows {
 
     /// The recall of scans, and the share of the allowed rows that 1-bit codes rule out in the last.
     fn scan(&self, allow: AllowedRows<'_>, recall: Option<f32>) -> (f32, f32) {
-        let (index, dim, metric) = (&self.index, self.index.dim(), self.index.metric());
+        let index = &self.index;
+        let dim = self.index.dim();
+        let metric = self.index.metric();
         let (data, queries) = self.values.split_at(COUNT * dim);
-        let (data, cancel) = (&VectorData::F32 { dim, data }, &self.cancel);
-        let (mut found, mut kept, within) = (0, None, &DistanceRange::ALL);
+        let data = &VectorData::F32 { dim, data };
+        let cancel = &self.cancel;
+        let mut found = 0;
+        let mut kept = None;
+        let within = &DistanceRange::ALL;
         // The first scans of an index have no codes yet.
         for query in queries.chunks(dim) {
             let query = &QueryVector::F32(query.to_vec());
@@ -155,10 +160,8 @@ impl MemorySource for Spare {
 
 #[test]
 fn scans_do_without_codes_until_there_is_memory_for_them() {
-    let (mut rows, spare) = (
-        Rows::new(256, Metric::L2, |_, _, x| x),
-        Arc::<Spare>::default(),
-    );
+    let mut rows = Rows::new(256, Metric::L2, |_, _, x| x);
+    let spare = Arc::<Spare>::default();
     rows.cancel = Cancel::new().with_memory(spare.clone());
     assert_eq!(rows.scan(AllowedRows::All, None), (1.0, 0.0));
     assert_eq!(rows.index.scan_cost(COUNT, 10), COUNT);

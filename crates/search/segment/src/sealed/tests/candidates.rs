@@ -31,7 +31,8 @@ fn segments(schema: &Arc<CollectionSchema>, metric: Metric) -> Vec<SealedSegment
             arrays[2] = rows(schema, &two, 6).column(2).clone();
             batch = RecordBatch::try_new(batch.schema(), arrays).unwrap();
         }
-        let (rows, cancel) = (growing(schema, id), &Cancel::new());
+        let rows = growing(schema, id);
+        let cancel = &Cancel::new();
         rows.append(&batch, Timestamp(10), Lsn(1)).unwrap();
         let bare = open(schema, id, rows.seal(cancel).unwrap());
         let field = schema.field("v").unwrap().id;
@@ -54,7 +55,8 @@ fn together(
     spec: &SearchSpec,
     rows_searched: usize,
 ) -> (Vec<Vec<Hit>>, Vec<SearchWork>, usize) {
-    let (named, cancel) = (Cell::new(0), &Cancel::new());
+    let named = Cell::new(0);
+    let cancel = &Cancel::new();
     let prefetch =
         |ranges: &mut dyn Iterator<Item = &[u8]>| named.set(named.get() + ranges.count());
     let find = |s: &SealedSegment| {
@@ -138,10 +140,8 @@ fn segments_share_the_hits_unless_one_has_them_all() {
     let distances = |work: &[SearchWork]| work.iter().map(|w| w.distances).sum::<u64>();
 
     let (hits, work, _) = together(ordinary, &shared, 16 * ROWS as usize);
-    let (narrow, wide) = (
-        distances(&work),
-        distances(&together(ordinary, &whole, LARGE).1),
-    );
+    let narrow = distances(&work);
+    let wide = distances(&together(ordinary, &whole, LARGE).1);
     assert!(4 * narrow < 3 * wide, "{narrow} and {wide} distances");
     let exact = exactly(ordinary, &shared);
     let pairs = hits.iter().zip(&exact);
@@ -158,10 +158,8 @@ fn segments_share_the_hits_unless_one_has_them_all() {
 fn a_segment_whose_estimates_are_far_off_is_searched_again() {
     let schema = dense();
     let segment = sealed(&schema, &descending(200), 5);
-    let (spec, cancel) = (
-        search_spec(schema.field("v").unwrap(), Metric::L2, 3),
-        &Cancel::new(),
-    );
+    let spec = search_spec(schema.field("v").unwrap(), Metric::L2, 3);
+    let cancel = &Cancel::new();
     let exact = segment.search(&spec, cancel).unwrap();
     let wide = SearchSpec {
         top_k: 20,

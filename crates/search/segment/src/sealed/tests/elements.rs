@@ -56,7 +56,8 @@ fn segments() -> (Arc<SealedSegment>, SealedSegment) {
     let keys: ArrayRef = Arc::new(Int64Array::from_iter_values(0..ROWS));
     let columns = vec![keys, column(0), column(1)];
     let batch = RecordBatch::try_new(columns::row_schema(&schema), columns).unwrap();
-    let (fresh, cancel) = (growing(&schema, 1), Cancel::new());
+    let fresh = growing(&schema, 1);
+    let cancel = Cancel::new();
     fresh.append(&batch, Timestamp(10), Lsn(1)).unwrap();
     let plain = open(&schema, 1, fresh.seal(&cancel).unwrap());
     let file = |field: FieldId| {
@@ -119,7 +120,8 @@ fn indexes_answer_one_condition_and_narrow_down_several() {
         ("match_exact(s, $[a] < 3, threshold=0)", Use::None),
         ("match_all(s, $[a] < 3)", Use::None),
     ] {
-        let (filter, cancel) = (predicate(&plain.schema(), text), Cancel::new());
+        let filter = predicate(&plain.schema(), text);
+        let cancel = Cancel::new();
         let by_indexes = indexed.filter_by_indexes(
             visibility::RowSet::All,
             &filter,

@@ -273,7 +273,8 @@ fn the_sparse_index_finds_the_same_as_a_scan() {
         let hits = segment.search(&spec, &Cancel::new()).unwrap();
         hits[0].iter().map(|h| h.distance).collect()
     };
-    let (a, b) = (distances(&bare), distances(&segment));
+    let a = distances(&bare);
+    let b = distances(&segment);
     assert_eq!(a.len(), 20);
     assert!(
         a.iter().zip(&b).all(|(a, b)| (a - b).abs() < 1e-4),

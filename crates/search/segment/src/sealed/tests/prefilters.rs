@@ -61,7 +61,8 @@ fn segment() -> Arc<SealedSegment> {
 /// Each filter must find the same rows as without the index, and the index must rule out others.
 #[track_caller]
 fn check(field: FieldId, build: IndexBuild, filters: &[&str]) {
-    let (bare, cancel) = (segment(), Cancel::new());
+    let bare = segment();
+    let cancel = Cancel::new();
     let file = planned::index(&bare, 1, field, build);
     let indexed = bare.with_index(file).unwrap();
     for text in filters {
@@ -90,7 +91,8 @@ fn key_a() -> Vec<PathStep> {
 #[test]
 fn ngrams_find_the_candidates_of_patterns() {
     let ngram = |path| {
-        let (min_gram, max_gram) = (2, 20);
+        let min_gram = 2;
+        let max_gram = 20;
         IndexBuild::Prefilter(Prefilter::Ngram {
             path,
             min_gram,
@@ -171,7 +173,8 @@ fn the_elements_of_arrays_are_found() {
             ],
         ),
     ] {
-        let (path, kind) = (key_a(), ScalarIndexKind::Inverted);
+        let path = key_a();
+        let kind = ScalarIndexKind::Inverted;
         check(DOC, IndexBuild::JsonPath { path, cast, kind }, &filters);
     }
 }

@@ -72,7 +72,8 @@ impl Choices {
             ("added_f", floats),
             ("added_s", texts),
         ]);
-        let (a, b) = (self.one(literals), self.one(literals));
+        let a = self.one(literals);
+        let b = self.one(literals);
         match self.below(10) {
             0 if name != "id" => format!("{name} is null"),
             1 => format!("{name} in [{a}, {b}]"),
@@ -112,7 +113,8 @@ fn schemas() -> (Arc<CollectionSchema>, Arc<CollectionSchema>) {
 }
 
 fn narrow_rows(schema: &CollectionSchema, choices: &mut Choices) -> RecordBatch {
-    let (first, len) = (choices.below(8) as i64 - 4, 1 + choices.below(5));
+    let first = choices.below(8) as i64 - 4;
+    let len = 1 + choices.below(5);
     let keys: Vec<i64> = (first..).take(len).collect();
     let plain = rows(schema, &keys, 1);
     let floats = choices.column(&FLOATS.map(|x| x as f32), len);
@@ -129,11 +131,14 @@ fn narrow_rows(schema: &CollectionSchema, choices: &mut Choices) -> RecordBatch 
 
 #[test]
 fn answers_are_the_same_with_and_without_pruning() {
-    let ((first, later), cancel) = (schemas(), &Cancel::new());
-    let (mut empty, mut pruned) = (0, 0);
+    let (first, later) = schemas();
+    let cancel = &Cancel::new();
+    let mut empty = 0;
+    let mut pruned = 0;
     for seed in 0..60 {
         let choices = &mut Choices(seed, 0);
-        let (oracle, batch) = (growing(&first, 1), narrow_rows(&first, choices));
+        let oracle = growing(&first, 1);
+        let batch = narrow_rows(&first, choices);
         oracle.append(&batch, Timestamp(10), Lsn(1)).unwrap();
         let segment = open(&first, 1, oracle.seal(cancel).unwrap());
         oracle.update_schema(&later);
@@ -175,7 +180,8 @@ fn answers_are_the_same_with_and_without_pruning() {
 fn the_range_of_a_field_is_known_after_a_read_and_that_of_the_keys_at_once() {
     let schema = dense();
     let segment = sealed(&schema, &descending(100), 5);
-    let (by_key, by_field) = (predicate(&schema, "id > 99"), predicate(&schema, "n > 9"));
+    let by_key = predicate(&schema, "id > 99");
+    let by_field = predicate(&schema, "n > 9");
     assert!(segment.is_ruled_out(&by_key) && !segment.is_ruled_out(&by_field));
     let spec = QuerySpec {
         filter: Some(predicate(&schema, "n == 3")),

@@ -58,7 +58,8 @@ fn as_remote(file: &Arc<dyn RangedFile>) -> &Remote {
 /// The result of a read that begins with an empty cache, the number of its rounds, and the bytes
 /// that were fetched.
 fn cold<T>(read: impl Fn() -> Result<T, SegmentError>) -> (Result<T, SegmentError>, usize, usize) {
-    let (mut fetched, mut rounds) = (Vec::new(), 0);
+    let mut fetched = Vec::new();
+    let mut rounds = 0;
     let result = loop {
         let missing = match read() {
             Err(SegmentError::Missing(missing)) => missing,
@@ -93,7 +94,9 @@ struct Pair {
 impl Pair {
     /// With an IVF index over the field `v`, if there are parameters.
     fn new(schema: &Arc<CollectionSchema>, files: &SegmentFiles, lists: Option<IvfParams>) -> Self {
-        let (id, partition, metric) = (SegmentId(1), PartitionId(1), Metric::L2);
+        let id = SegmentId(1);
+        let partition = PartitionId(1);
+        let metric = Metric::L2;
         let whole = SealedSegment::open(id, partition, schema.clone(), files.files.clone(), vec![]);
         let mut whole = whole.unwrap();
         let columns = files.files.iter().find(|f| f.role == FileRole::Columns);
@@ -111,10 +114,13 @@ impl Pair {
             }
         }
         if let Some(params) = lists {
-            let (index, field) = (IndexId(1), schema.field("v").unwrap().id);
-            let (build, options) = (IndexBuild::Ivf { metric, params }, Default::default());
+            let index = IndexId(1);
+            let field = schema.field("v").unwrap().id;
+            let build = IndexBuild::Ivf { metric, params };
+            let options = Default::default();
             let bytes = build_index(&whole, field, &build, &options, &Cancel::new()).unwrap();
-            let (name, file) = ("lists".to_owned(), remote("lists", &bytes));
+            let name = "lists".to_owned();
+            let file = remote("lists", &bytes);
             ranged.indexes.push(RangedIndex {
                 index,
                 field,
@@ -205,9 +211,10 @@ fn values_of_every_type_are_fetched_filtered_and_searched() {
             assert!(!found.is_empty(), "{filter}");
         }
         for field in schema.vectors() {
-            let metric = match field.data_type.vector() == Some(VectorType::Binary) {
-                true => Metric::Hamming,
-                false => Metric::Ip,
+            let metric = if field.data_type.vector() == Some(VectorType::Binary) {
+                Metric::Hamming
+            } else {
+                Metric::Ip
             };
             let spec = search_spec(field, metric, 7);
             pair.same(|segment, cancel| segment.search(&spec, cancel));
@@ -240,7 +247,8 @@ fn deletes_expiry_and_limits_count_in_every_chunk() {
             pair.same(|s, cancel| s.count(&spec, cancel));
         }
     }
-    let (mut spec, keys) = (query_spec(), vec![65_999, 3, 4]);
+    let mut spec = query_spec();
+    let keys = vec![65_999, 3, 4];
     (spec.keys, spec.fields) = (Some(PkList::Int(keys)), vec![FieldId(120)]);
     let found = pair.same(|s, cancel| s.query(&spec, cancel));
     assert_eq!(ints_of(&found), [4, 65_999]);
@@ -251,7 +259,8 @@ fn deletes_expiry_and_limits_count_in_every_chunk() {
 #[test]
 fn an_ivf_index_is_searched_by_its_lists() {
     let schema = dense();
-    let (v, n) = (schema.field("v").unwrap(), schema.field("n").unwrap());
+    let v = schema.field("v").unwrap();
+    let n = schema.field("n").unwrap();
     let files = sealed_files(&schema, &descending(9_000), 3);
     for refine in [false, true] {
         let nlist = Some(64);

@@ -77,7 +77,8 @@ mod tests {
                          portuguese russian spanish swedish thai";
         for language in languages.split(' ') {
             let name = format!("_{language}_");
-            let (list, (removed, _)) = (list(&name).unwrap(), changes(&name));
+            let list = list(&name).unwrap();
+            let (removed, _) = changes(&name);
             for word in removed.split_whitespace() {
                 assert!(list.contains(&word), "{name} has no {word}");
             }

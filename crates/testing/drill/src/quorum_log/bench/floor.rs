@@ -69,7 +69,8 @@ pub fn serve(path: &Path) -> anyhow::Result<()> {
 /// A process does not start, or exits early.
 pub async fn measure(dir: &Path) -> anyhow::Result<Latencies> {
     let (answered, mut answers) = mpsc::channel(2 * NODES);
-    let (mut nodes, mut readers) = (Vec::new(), JoinSet::new());
+    let mut nodes = Vec::new();
+    let mut readers = JoinSet::new();
     for node in 0..NODES {
         let (child, port) = start(&dir.join(format!("floor-{node}")))?;
         let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await?;
@@ -86,7 +87,8 @@ pub async fn measure(dir: &Path) -> anyhow::Result<Latencies> {
         nodes.push((child, write));
     }
     drop(answered);
-    let (mut took, begin) = (Vec::new(), Instant::now());
+    let mut took = Vec::new();
+    let begin = Instant::now();
     while begin.elapsed() < TIME {
         let round = took.len() as u64;
         let began = Instant::now();

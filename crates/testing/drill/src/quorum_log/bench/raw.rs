@@ -80,7 +80,8 @@ fn sync_loop(dir: &Path) -> anyhow::Result<Latencies> {
         file.write_all_at(&[0; BLOCK], block * BLOCK as u64)?;
     }
     file.sync_all()?;
-    let (mut took, begin) = (Vec::new(), Instant::now());
+    let mut took = Vec::new();
+    let begin = Instant::now();
     while begin.elapsed() < SYNC_TIME {
         let began = Instant::now();
         let at = took.len() as u64 % BLOCKS * BLOCK as u64;

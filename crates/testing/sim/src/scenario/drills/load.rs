@@ -143,10 +143,14 @@ impl Load {
 
     async fn read(&self) {
         while self.is_running.get() {
-            let (first, is_query) = (self.cx.range(0..2), self.cx.chance(0.7));
-            let read = async |client: &Client| match is_query {
-                true => client.check_table(&self.table).await,
-                false => client.check_count_and_search(&self.table).await,
+            let first = self.cx.range(0..2);
+            let is_query = self.cx.chance(0.7);
+            let read = async |client: &Client| {
+                if is_query {
+                    client.check_table(&self.table).await
+                } else {
+                    client.check_count_and_search(&self.table).await
+                }
             };
             if read(&self.clients[first]).await.is_err()
                 && let Err(error) = read(&self.clients[1 - first]).await

@@ -51,7 +51,8 @@ enum Fault {
 }
 
 fn step() -> impl Strategy<Value = (Index, Step)> {
-    let (keys, index) = (|| vec(0..16_i64, 1..8), any::<Index>);
+    let keys = || vec(0..16_i64, 1..8);
+    let index = any::<Index>;
     let faults = [Fault::None, Fault::DamagedManifests, Fault::LostPointers];
     let step = prop_oneof![
         6 => keys().prop_map(Step::Put),
@@ -89,9 +90,12 @@ fn scope_of(collection: &str) -> BackupScope {
 fn files_in(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten();
     let paths = entries.map(|entry| entry.unwrap().path());
-    let files = paths.flat_map(|path| match path.is_dir() {
-        true => files_in(&path),
-        false => vec![path],
+    let files = paths.flat_map(|path| {
+        if path.is_dir() {
+            files_in(&path)
+        } else {
+            vec![path]
+        }
     });
     files.collect()
 }
@@ -172,7 +176,8 @@ impl Family {
 
     async fn restore_rows(&mut self, from: i64, at: Timestamp) {
         let model = &self.world.model;
-        let (then, now) = (model.at(at).split_off(&from), model.at(Timestamp::MAX));
+        let then = model.at(at).split_off(&from);
+        let now = model.at(Timestamp::MAX);
         let mut expect = RestoredRows::default();
         for (key, number) in &then {
             match now.get(key) {
@@ -201,11 +206,13 @@ impl Family {
 
     /// Stops everything, so that no upload is in flight that would look old to the collector.
     async fn collect(&mut self, fault: Fault) {
-        let (meta, objects) = (Arc::clone(&self.world.rig.meta), self.world.rig.objects());
+        let meta = Arc::clone(&self.world.rig.meta);
+        let objects = self.world.rig.objects();
         let collection = self.world.rig.meta();
         self.world.stop_coordinator().await;
         self.world.rig.stop().await;
-        let (mut manifests, mut pointers) = (Vec::new(), Txn::new());
+        let mut manifests = Vec::new();
+        let mut pointers = Txn::new();
         match fault {
             Fault::None => {}
             Fault::DamagedManifests => {
@@ -350,10 +357,8 @@ async fn run_family(steps: &[(Index, Step)]) {
     for id in family.members() {
         family.drop_collection(id).await;
     }
-    let (meta, objects) = (
-        Arc::clone(&family.world.rig.meta),
-        family.world.rig.objects(),
-    );
+    let meta = Arc::clone(&family.world.rig.meta);
+    let objects = family.world.rig.objects();
     family.world.stop_coordinator().await;
     family.world.rig.stop().await;
     collect_garbage(meta, &objects).await;

@@ -43,7 +43,8 @@ async fn folding_delete_logs_writes_only_the_deletes_of_the_segments_that_they_r
     rig.flush().await.unwrap();
     rig.put(&[(8, 2)], 1, true).await.unwrap();
     rig.flush().await.unwrap();
-    let (old, rows) = (rig.newest().await.remove(0), rig.strong().await.1);
+    let old = rig.newest().await.remove(0);
+    let rows = rig.strong().await.1;
     assert_eq!(old.delete_logs.len(), 2);
     rig.fold_delete_logs().await.unwrap();
     let new = rig.newest().await.remove(0);

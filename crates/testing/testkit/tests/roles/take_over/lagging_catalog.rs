@@ -100,7 +100,8 @@ async fn write_to_a_new_field(is_standby: bool) {
     let rig = Rig::new(Settings::default()).await;
     let meta: Arc<dyn MetaStore> = Arc::clone(&rig.meta) as _;
     let (lagging, catalog) = lagging_catalog(&rig).await;
-    let (shared, shutdown) = (&rig.query_components, Shutdown::new());
+    let shared = &rig.query_components;
+    let shutdown = Shutdown::new();
     let components = Components {
         dead_rows_retention: None,
         meta,

@@ -105,7 +105,8 @@ fn rows_that_are_older_than_the_field_are_null() {
 fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
     let mut schema = Arc::unwrap_or_clone(schema(VectorType::Float, 16));
     "v".clone_into(&mut schema.fields[1].name);
-    let (schema, cancel) = (Arc::new(schema), &Cancel::new());
+    let schema = Arc::new(schema);
+    let cancel = &Cancel::new();
     let fresh = appended(&schema, &descending(4_000));
     let files = fresh.seal(cancel).unwrap();
     let by_element = search_spec(&schema.fields[1].element(), Metric::L2, 3);
@@ -147,7 +148,8 @@ fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
 fn golden_bytes_are_read_and_written() {
     let golden = Bytes::from_static(include_bytes!("vector-102.arrow"));
     let stored = crate::file::arrow::read("golden", &golden).unwrap();
-    let (schema, lists) = (schema(VectorType::Float, 2), stored.batches[0].column(0));
+    let schema = schema(VectorType::Float, 2);
+    let lists = stored.batches[0].column(0);
     let column = VectorColumn::from_rows(&schema.fields[1], lists).unwrap();
     assert_eq!(column.lists().unwrap().offsets(), [0, 0, 0, 2]);
     assert_eq!(Vec::from_iter(column.null_rows()), [0]);
