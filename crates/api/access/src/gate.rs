@@ -129,7 +129,7 @@ struct Verified {
 /// Lets users in.
 pub struct Gate {
     access: Arc<Access>,
-    provider: Option<Provider>,
+    providers: Vec<Provider>,
     requires_login: bool,
     requires_history_privilege: bool,
     clock: Arc<dyn Clock>,
@@ -153,7 +153,7 @@ pub enum OpenError {
     #[error(transparent)]
     Threads(#[from] PoolError),
     /// A file in the settings of the identity provider can't be used.
-    #[error("auth: oidc: {0}")]
+    #[error("auth: {0}")]
     Provider(String),
 }
 
@@ -168,10 +168,23 @@ impl Gate {
         options: &Options,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, OpenError> {
+        let mut providers = Vec::new();
+        let further = options
+            .issuers
+            .iter()
+            .map(|(name, issuer)| (format!("issuers.{name}"), issuer));
+        for (table, issuer) in [("oidc".to_owned(), &options.oidc)]
+            .into_iter()
+            .chain(further)
+        {
+            providers.extend(
+                Provider::start(issuer, Arc::clone(&clock))
+                    .map_err(|why| OpenError::Provider(format!("{table}: {why}")))?,
+            );
+        }
         Ok(Arc::new(Self {
             access: Access::open(store).await?,
-            provider: Provider::start(&options.oidc, Arc::clone(&clock))
-                .map_err(OpenError::Provider)?,
+            providers,
             requires_login: options.enabled,
             requires_history_privilege: options.require_history_privilege,
             clock,
@@ -203,10 +216,12 @@ impl Gate {
         &self.access
     }
 
-    /// The identity provider, if the settings name one.
+    /// The identity provider at which users of the console log in, if there is one.
     #[must_use]
-    pub fn provider(&self) -> Option<&Provider> {
-        self.provider.as_ref()
+    pub fn console_provider(&self) -> Option<&Provider> {
+        self.providers
+            .iter()
+            .find(|provider| provider.serves_console())
     }
 
     /// The clock by which API keys expire.
@@ -302,7 +317,11 @@ impl Gate {
             Principal::Anybody => return Ok(Principal::Anybody),
             Principal::Account(before, key) => (before, key),
             Principal::External(_, identity) => {
-                let provider = self.provider().ok_or(TokenError::NoProvider);
+                let provider = self
+                    .providers
+                    .iter()
+                    .find(|provider| provider.has_issued(identity))
+                    .ok_or(TokenError::NoProvider);
                 let checked = provider.and_then(|provider| provider.check_again(identity));
                 checked.map_err(Refused::Token)?;
                 return Ok(self.external(Arc::clone(identity)));
@@ -359,11 +378,19 @@ impl Gate {
     }
 
     async fn check_token(&self, token: &Secret) -> Result<Principal, TokenError> {
-        let provider = self.provider().ok_or(TokenError::NoProvider)?;
+        if self.providers.is_empty() {
+            return Err(TokenError::NoProvider);
+        }
         if token.reveal().len() > JWT_BYTES_MAX {
             return Err(TokenError::TooLong);
         }
-        Ok(self.external(provider.verify(token).await?))
+        for provider in &self.providers {
+            match provider.verify(token).await {
+                Err(TokenError::Issuer) => {}
+                verified => return Ok(self.external(verified?)),
+            }
+        }
+        Err(TokenError::Issuer)
     }
 
     fn external(&self, identity: Arc<Identity>) -> Principal {

@@ -72,6 +72,12 @@ impl Provider {
         Ok(identity)
     }
 
+    /// Whether this provider has issued the token of `identity`.
+    pub(crate) fn has_issued(&self, identity: &Identity) -> bool {
+        // The settings refuse an issuer with a `#`.
+        identity.user.split('#').next() == Some(&self.options.issuer)
+    }
+
     /// Checks that a token which was verified is still valid.
     pub(crate) fn check_again(&self, identity: &Identity) -> Result<(), TokenError> {
         identity.check_time(self.now_ms())?;

@@ -1,5 +1,6 @@
 //! Settings of authentication.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use holdfast_runtime::Secret;
@@ -27,6 +28,10 @@ pub struct Options {
     pub require_history_privilege: bool,
     /// Single sign-on with OpenID Connect.
     pub oidc: OidcOptions,
+    /// Further issuers of tokens, by a name of your choice. Each has the keys of `auth.oidc`, except
+    /// those for the console.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub issuers: BTreeMap<String, OidcOptions>,
 }
 
 impl Options {
@@ -43,7 +48,29 @@ impl Options {
             open_metrics: _,
             require_history_privilege: _,
             oidc,
+            issuers,
         } = self;
+        let mut urls = BTreeSet::from(["", &oidc.issuer]);
+        for (name, further) in issuers {
+            further
+                .validate()
+                .map_err(|e| format!("issuers.{name}: {e}"))?;
+            if !urls.insert(&further.issuer) {
+                return Err(format!(
+                    "issuers.{name}: issuer: it needs a URL that no other issuer has"
+                ));
+            }
+            if !further.client_id.is_empty() {
+                return Err(format!(
+                    "issuers.{name}: client_id: the console uses only auth.oidc; list this client in audiences"
+                ));
+            }
+            if !enabled {
+                return Err(format!(
+                    "enabled: issuers.{name} needs it, or nobody would have to log in"
+                ));
+            }
+        }
         oidc.validate().map_err(|e| format!("oidc: {e}"))?;
         if !enabled && !oidc.issuer.is_empty() {
             return Err("enabled: oidc.issuer needs it, or nobody would have to log in".to_owned());

@@ -56,6 +56,12 @@ impl Provider {
         let verifier = Secret::new(random());
         let challenge = challenge_of(&verifier);
         url.query_pairs_mut()
+            .extend_pairs(
+                self.options
+                    .login_parameters
+                    .iter()
+                    .filter_map(|entry| entry.split_once('=')),
+            )
             .append_pair("response_type", "code")
             .append_pair("client_id", &self.options.client_id)
             .append_pair("redirect_uri", redirect_uri)

@@ -1,6 +1,7 @@
 //! The requests to the provider. Addresses come from the settings and from its discovery document,
 //! never from a token.
 
+use std::path::PathBuf;
 use std::{fs, path::Path, time::Duration};
 
 use holdfast_runtime::Secret;
@@ -57,6 +58,7 @@ pub(super) struct Issuer {
     url: String,
     client_id: String,
     client_secret: Option<Secret>,
+    token_file: PathBuf,
     client: Client,
     exchanges: Semaphore,
 }
@@ -80,10 +82,12 @@ impl Issuer {
             let authorities = authorities.filter(|found| !found.is_empty());
             client = client.tls_certs_only(authorities.ok_or("ca_file: it has no certificate")?);
         }
+        read("token_file", &options.token_file)?;
         let secret = read("client_secret_file", &options.client_secret_file)?;
         Ok(Self {
             url: options.issuer.clone(),
             client_id: options.client_id.clone(),
+            token_file: options.token_file.clone(),
             client_secret: secret.map(|text| Secret::new(text.trim())),
             client: (client.build()).map_err(|error| format!("ca_file: {}", root_cause(&error)))?,
             exchanges: Semaphore::new(EXCHANGES_AT_ONCE),
@@ -97,7 +101,12 @@ impl Issuer {
         }
         let base = self.url.trim_end_matches('/');
         let url = format!("{base}/.well-known/openid-configuration");
-        let discovery: Discovery = ask(&url, self.client.get(&url)).await?;
+        let token = read("token_file", &self.token_file)?;
+        let with_token = |request: RequestBuilder| match &token {
+            Some(token) => request.bearer_auth(token.trim()),
+            None => request,
+        };
+        let discovery: Discovery = ask(&url, with_token(self.client.get(&url))).await?;
         if discovery.issuer != self.url {
             let own = shorten(&discovery.issuer);
             return Err(format!(
@@ -105,7 +114,7 @@ impl Issuer {
             ));
         }
         let request = self.client.get(endpoint("jwks_uri", &discovery.jwks_uri)?);
-        let Keys { keys } = ask(&discovery.jwks_uri, request).await?;
+        let Keys { keys } = ask(&discovery.jwks_uri, with_token(request)).await?;
         let keys = KeySet::new(keys);
         Ok(Published { discovery, keys })
     }

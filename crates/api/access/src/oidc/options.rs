@@ -7,6 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::check_name;
 
+/// The parameters of the login page on which the safety of a login depends.
+const OWN_PARAMETERS: [&str; 8] = [
+    "response_type",
+    "client_id",
+    "redirect_uri",
+    "scope",
+    "state",
+    "code_challenge",
+    "code_challenge_method",
+    "nonce",
+];
+
 /// Settings of single sign-on with OpenID Connect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -30,6 +42,12 @@ pub struct OidcOptions {
     pub client_secret_file: PathBuf,
     /// The scopes that the console asks for.
     pub scopes: Vec<String>,
+    /// Further parameters of the provider's login page, each as `NAME=VALUE`, such as
+    /// `access_type=offline`.
+    pub login_parameters: Vec<String>,
+    /// File with a bearer token for reading the provider's discovery document and keys, as Kubernetes
+    /// demands. It is read for each request. Empty: none is sent.
+    pub token_file: PathBuf,
     /// CAs of the provider's certificate, in PEM. Empty: those of the system.
     pub ca_file: PathBuf,
     /// How often the provider's keys are fetched, and so how long a withdrawn key still works.
@@ -52,6 +70,8 @@ impl Default for OidcOptions {
             client_id: String::new(),
             client_secret_file: PathBuf::new(),
             scopes: ["openid", "email", "profile"].map(str::to_owned).into(),
+            login_parameters: Vec::new(),
+            token_file: PathBuf::new(),
             ca_file: PathBuf::new(),
             keys_refresh_interval: Duration::from_secs(5 * 60),
             keys_age_max: Duration::from_secs(24 * 3_600),
@@ -96,6 +116,15 @@ impl OidcOptions {
             self.client_secret_file.as_os_str().is_empty() || !self.client_id.is_empty(),
             "client_secret_file: needs client_id",
         )?;
+        for entry in &self.login_parameters {
+            let (name, _) = entry
+                .split_once('=')
+                .ok_or_else(|| format!("login_parameters: {entry:?} is not NAME=VALUE"))?;
+            ensure(
+                !OWN_PARAMETERS.contains(&name),
+                &format!("login_parameters: Holdfast sets {name} itself: remove it"),
+            )?;
+        }
         ensure(
             self.scopes.iter().any(|scope| scope == "openid"),
             "scopes: it must contain openid",

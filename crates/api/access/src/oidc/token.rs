@@ -40,7 +40,7 @@ pub enum TokenError {
     #[error("the token's algorithm is not accepted: use RSA, ES256, ES384 or EdDSA")]
     Algorithm,
     /// It is from another provider.
-    #[error("the token's issuer is not the one in auth.oidc.issuer")]
+    #[error("the token's issuer is not the one in auth.oidc.issuer, nor one in auth.issuers")]
     Issuer,
     /// It was changed, or its key was withdrawn.
     #[error("the token's signature matches no current key of the provider: get a new token")]
@@ -59,6 +59,11 @@ pub enum TokenError {
         "the token has no group with a role: check auth.oidc.group_roles and auth.oidc.groups_claim"
     )]
     NoRole,
+    /// The token has a pointer in place of its groups, as Entra ID sends it for more than 200.
+    #[error(
+        "the provider has left the groups out of the token, because the user has too many: have it send only the groups that are assigned to this application, or application roles"
+    )]
+    GroupsOverage,
     /// It may be valid.
     #[error(
         "the identity provider is unavailable, and the server's log says why: try again, or log in with a password"
@@ -91,7 +96,13 @@ impl Identity {
         };
         let roles = options.roles_of(subject, &groups);
         if roles.is_empty() {
-            return Err(TokenError::NoRole);
+            let is_overage = claims["_claim_names"].get(&options.groups_claim).is_some()
+                || claims["hasgroups"] == true;
+            return Err(if is_overage {
+                TokenError::GroupsOverage
+            } else {
+                TokenError::NoRole
+            });
         }
         let unix_ms = |seconds: &Value| match seconds.as_f64() {
             Some(seconds) => Ok((seconds * 1e3) as u64),
@@ -120,10 +131,34 @@ impl Identity {
     }
 }
 
-/// A claim by its name, which may be a URL with dots, or else by its path. Null if there is none.
-fn claim<'c>(claims: &'c Value, name: &str) -> &'c Value {
-    let nested = || name.split('.').fold(claims, |outer, key| &outer[key]);
-    claims.get(name).unwrap_or_else(nested)
+/// Finds a claim by its path. A key may itself have dots, as `kubernetes.io` does in
+/// `kubernetes.io.namespace`. Returns null if there is no such claim.
+fn claim<'c>(claims: &'c Value, path: &str) -> &'c Value {
+    let mut nested = path.match_indices('.').map(|(dot, _)| {
+        claims
+            .get(&path[..dot])
+            .map_or(&Value::Null, |inner| claim(inner, &path[dot + 1..]))
+    });
+    claims
+        .get(path)
+        .or_else(|| nested.find(|value| !value.is_null()))
+        .unwrap_or(&Value::Null)
+}
+
+/// Checks that a token was issued for this server.
+fn check_audience(claims: &Value, options: &OidcOptions) -> Result<(), TokenError> {
+    // The access tokens of Cognito have no `aud`, and name their client instead.
+    let is_cognito = claims.get("aud").is_none() && claims["token_use"] == "access";
+    let named = match &claims[if is_cognito { "client_id" } else { "aud" }] {
+        Value::Array(all) => all.as_slice(),
+        one @ Value::String(_) => std::slice::from_ref(one),
+        _ => return Err(TokenError::Malformed),
+    };
+    let is_accepted = options
+        .accepted_audiences()
+        .into_iter()
+        .any(|accepted| named.iter().any(|it| it == accepted));
+    is_accepted.then_some(()).ok_or(TokenError::Audience)
 }
 
 /// The provider's keys at one time. The cache ends with them, so a withdrawn key leaves no token
@@ -178,9 +213,9 @@ impl KeySet {
     fn decode(&self, token: &str, options: &OidcOptions) -> Result<Identity, TokenError> {
         let Header { alg, kid, .. } = check_unverified(token, options)?;
         let mut validation = Validation::new(alg);
-        validation.set_required_spec_claims(&["iss", "sub", "aud", "exp"]);
+        validation.set_required_spec_claims(&["iss", "sub", "exp"]);
         validation.set_issuer(&[&options.issuer]);
-        validation.set_audience(&options.accepted_audiences());
+        validation.validate_aud = false;
         // The time comes from `Clock`, and is checked at each call.
         validation.validate_exp = false;
         let candidates = self.keys.iter().filter(|(jwk, key)| {
@@ -191,9 +226,12 @@ impl KeySet {
         for (jwk, key) in candidates {
             let decoded = jsonwebtoken::decode::<Value>(token, key, &validation);
             match decoded.map_err(jsonwebtoken::errors::Error::into_kind) {
-                Ok(decoded) => return Identity::of(&decoded.claims, jwk, options),
+                Ok(decoded) => {
+                    check_audience(&decoded.claims, options)?;
+                    return Identity::of(&decoded.claims, jwk, options);
+                }
                 Err(ErrorKind::InvalidSignature) => {}
-                Err(ErrorKind::InvalidAudience) => return Err(TokenError::Audience),
+
                 Err(_) => return Err(TokenError::Malformed),
             }
         }

@@ -41,8 +41,7 @@ pub(super) fn routes() -> Router<Endpoints> {
 
 fn provider_of(endpoints: &Endpoints) -> Option<(&Entrance, &Provider)> {
     let entrance = endpoints.api.entrance.get()?;
-    let provider = entrance.gate.provider()?;
-    provider.serves_console().then_some((entrance, provider))
+    Some((entrance, entrance.gate.console_provider()?))
 }
 
 async fn offered(State(endpoints): State<Endpoints>) -> Json<Value> {
