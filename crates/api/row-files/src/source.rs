@@ -29,6 +29,8 @@ pub struct Source {
     /// Maximum size of what it holds if it is compressed.
     unpacked_bytes_max: u64,
     columns: Option<Arc<ColumnMap>>,
+    /// See [`Self::with_literal_strings`].
+    pub(crate) literal_strings: Arc<[String]>,
 }
 
 #[derive(Clone, Debug)]
@@ -62,6 +64,7 @@ impl Source {
             content: Content::File(Arc::new(file)),
             unpacked_bytes_max: u64::MAX,
             columns: None,
+            literal_strings: Arc::default(),
         })
     }
 
@@ -75,6 +78,7 @@ impl Source {
             content: Content::Memory(content),
             unpacked_bytes_max,
             columns: None,
+            literal_strings: Arc::default(),
         }
     }
 
@@ -84,6 +88,15 @@ impl Source {
     pub fn with_columns(self, columns: Arc<ColumnMap>) -> Self {
         Self {
             columns: Some(columns),
+            ..self
+        }
+    }
+
+    /// Names the columns of a JSON file whose strings stay strings in a JSON field, even if they spell JSON.
+    #[must_use]
+    pub fn with_literal_strings(self, literal_strings: Arc<[String]>) -> Self {
+        Self {
+            literal_strings,
             ..self
         }
     }
@@ -122,6 +135,7 @@ impl Source {
             },
             unpacked_bytes_max: u64::MAX,
             columns: None,
+            literal_strings: Arc::default(),
         })
     }
 

@@ -110,6 +110,17 @@ impl FieldSchema {
         split_struct_field_name(&self.name).map_or(&self.name, |(parent, _)| parent)
     }
 
+    /// Maximum bytes of a text that a client may write now. That is less than `max_length` after the limit was
+    /// lowered, because `max_length` goes on covering the stored rows.
+    #[must_use]
+    pub fn length_limit(&self) -> Option<u32> {
+        let stored = self.max_length.filter(|_| self.data_type != DataType::Text);
+        let param = self.type_params.iter().find(|(key, _)| key == "max_length");
+        stored
+            .min(param.and_then(|(_, value)| value.parse().ok()))
+            .or(self.max_length)
+    }
+
     /// A field that holds one element of this array, for code that treats elements like rows.
     #[must_use]
     pub fn element(&self) -> Self {

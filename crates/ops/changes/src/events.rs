@@ -215,7 +215,7 @@ fn field(field: &FieldSchema) -> Value {
         "type": field.data_type.to_string(),
         "struct": field.parent.map(|_| field.top_name()),
         "dim": field.dim,
-        "max_length": field.max_length,
+        "max_length": field.length_limit(),
         "max_capacity": field.max_capacity,
         "is_primary": field.is_primary,
         "auto_id": field.auto_id,

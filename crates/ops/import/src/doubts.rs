@@ -124,6 +124,7 @@ pub(crate) fn check(
             notes.push(match doubt {
                 Doubt::EscapedNull => format!(r"Column {name:?} keeps \N in {} as text, like all other backslashes. --null '\N' makes it null; to keep tabs and line breaks too, export CSV.", example.place),
                 Doubt::Apostrophe => format!("Column {name:?} keeps the apostrophe of {example}. If it was added for a spreadsheet, import a JSON or Parquet export instead."),
+                Doubt::Json if column.has_literal_strings() => continue,
                 Doubt::Json if field.data_type == DataType::Json => format!("In column {name:?}, a string such as {example} is read as the JSON that it spells."),
                 Doubt::Json if example.text == "null" => continue,
                 Doubt::Json => format!("Column {name:?} stays text, although {example} is JSON. --type {name}=json lets filters read it."),

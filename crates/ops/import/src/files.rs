@@ -176,6 +176,8 @@ pub(crate) struct Files {
     pub(crate) arrays: Option<Arrays>,
     pub(crate) csv: CsvOptions,
     pub(crate) columns: Arc<ColumnMap>,
+    /// The columns whose strings are never read as the JSON that they spell.
+    pub(crate) literal_strings: Arc<[String]>,
     pub(crate) budget: Arc<MemoryBudget>,
 }
 
@@ -242,7 +244,9 @@ impl Files {
                 "file {}: it was changed while it was imported",
                 source.name()
             );
-            Ok(source.with_columns(Arc::clone(&self.columns)))
+            Ok(source
+                .with_columns(Arc::clone(&self.columns))
+                .with_literal_strings(Arc::clone(&self.literal_strings)))
         };
         group.inputs.iter().zip(&group.versions).map(open).collect()
     }

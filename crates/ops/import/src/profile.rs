@@ -73,6 +73,8 @@ pub(crate) struct Column {
     pub(crate) keys: Option<Distinct>,
     /// Whether its texts are read as vectors in any spelling, because the user says that they are.
     is_declared_vector: bool,
+    /// Whether a JSON file has a string here that `holdfast export` would not write for a JSON field.
+    has_foreign_string: bool,
     /// Whether some of its vectors were texts.
     pub(crate) has_vectors_as_text: bool,
     /// The first value that gives rise to each doubt.
@@ -95,6 +97,12 @@ impl Column {
     pub(crate) fn has_only(&self, kinds: &[Kind]) -> bool {
         let mut found = self.kinds.keys();
         found.all(|it| *it == Kind::Nan || kinds.contains(it))
+    }
+
+    /// Whether the column's strings mean themselves. A program that encodes JSON values as strings does so for
+    /// lists and objects too, so a column that has both was not written by one.
+    pub(crate) fn has_literal_strings(&self) -> bool {
+        self.has_foreign_string && self.kinds.keys().any(|kind| kind.is_nested())
     }
 
     fn add(&mut self, cell: &Cell<'_>, text: Option<&str>, example: &dyn Fn() -> Example) {
@@ -128,6 +136,9 @@ impl Column {
         }
         self.bytes += text.len() as u64;
         self.bytes_max = self.bytes_max.max(text.len());
+        self.has_foreign_string |= matches!(cell, Cell::Json(json) if json.starts_with('"'))
+            && text != "null"
+            && !text.starts_with('"');
         self.is_untyped |= matches!(cell, Cell::Untyped(_));
         if let Some(length) = length {
             self.length_max = self.length_max.max(length);
@@ -271,6 +282,12 @@ impl Profile {
             files.groups[at].constants = constants;
             profile.rows += rows;
         }
+        files.literal_strings = profile
+            .columns
+            .iter()
+            .filter(|it| it.has_literal_strings())
+            .map(|it| it.name.clone())
+            .collect();
         Ok(profile)
     }
 

@@ -65,6 +65,7 @@ pub fn run(
     let mut files = Files {
         csv: options.csv()?,
         arrays: None,
+        literal_strings: Arc::default(),
         groups: Group::all(inputs, options.partition.as_deref().unwrap_or_default())?,
         columns: Arc::new(
             options

@@ -152,12 +152,17 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
                         field.data_type
                     )));
                 }
-                field.max_length = Some(parse_raised_limit(
-                    key,
-                    value,
-                    field.max_length,
-                    MAX_VARCHAR_LENGTH,
-                )?);
+                let limit = parse_limit(key, value, MAX_VARCHAR_LENGTH)?;
+                if let Some(holdfast_types::Value::Str(default)) = &field.default
+                    && default.len() > limit as usize
+                {
+                    return Err(Failure::invalid(format!(
+                        "{key} {limit} is too small for the field's default value, which has {} bytes",
+                        default.len()
+                    )));
+                }
+                // A lower limit takes effect through the type parameter: see `FieldSchema::length_limit`.
+                field.max_length = field.max_length.max(Some(limit));
             }
             MAX_CAPACITY => {
                 if !field.data_type.is_array() {
@@ -172,8 +177,12 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
                         "the maximum capacity specified for a Array should be in (0, {MAX_ARRAY_CAPACITY}], but {key} is {value}"
                     )));
                 }
-                let capacity =
-                    parse_raised_limit(key, value, field.max_capacity, MAX_ARRAY_CAPACITY)?;
+                let capacity = parse_limit(key, value, MAX_ARRAY_CAPACITY)?;
+                if let Some(now) = field.max_capacity.filter(|now| capacity < *now) {
+                    return Err(Failure::invalid(format!(
+                        "{key} may only grow: {capacity} is less than {now}"
+                    )));
+                }
                 field.max_capacity = Some(capacity);
             }
             MMAP | WARMUP => check_field(key, value)?,
@@ -197,8 +206,8 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
     Ok(())
 }
 
-/// Parses a limit that may only be raised, because stored rows may have reached it.
-fn parse_raised_limit(key: &str, value: &str, now: Option<u32>, max: u32) -> Result<u32, Failure> {
+/// Parses the value of the limit `key`, which must be from 1 to `max`.
+fn parse_limit(key: &str, value: &str, max: u32) -> Result<u32, Failure> {
     let new: u32 = value
         .parse()
         .map_err(|_| Failure::invalid(format!("{key} should be an integer, but got {value}")))?;
@@ -207,11 +216,8 @@ fn parse_raised_limit(key: &str, value: &str, now: Option<u32>, max: u32) -> Res
             "{key} {new} exceeds the maximum allowed value {max}"
         )));
     }
-    if let Some(now) = now.filter(|&now| new < now) {
-        let unit = if key == MAX_LENGTH { " bytes" } else { "" };
-        return Err(Failure::invalid(format!(
-            "{key} may only grow: {new} is less than {now}{unit}"
-        )));
+    if new == 0 {
+        return Err(Failure::invalid(format!("{key} must be at least 1")));
     }
     Ok(new)
 }

@@ -44,7 +44,7 @@ impl Queue {
     fn new<'m>(ready: impl IntoIterator<Item = &'m MissingIndex>) -> Self {
         let mut queue = Self::default();
         for (place, MissingIndex { job, is_small, .. }) in ready.into_iter().enumerate() {
-            if is_small {
+            if *is_small {
                 queue.small.push_back((place, job.clone()))
             } else {
                 queue.large.push_back((place, job.clone()))

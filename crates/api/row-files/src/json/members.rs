@@ -89,7 +89,10 @@ pub(super) fn for_fields<'r>(
     let read = each_member::<serde_json::Error>(row, |key, value| {
         if let Some(field) = source.field_for(&key) {
             let comma = if text.len() > 1 { "," } else { "" };
-            let is_string = schema.field(field).is_some_and(is_json) && is_plain_string(value);
+            let is_string = schema.field(field).is_some_and(is_json)
+                && value.starts_with('"')
+                && (source.literal_strings.iter().any(|column| *column == *key)
+                    || is_plain_string(value));
             let encoded = is_string.then(|| Value::from(value).to_string());
             let is_vector = schema
                 .field(field)
@@ -111,5 +114,5 @@ pub(super) fn for_fields<'r>(
 /// mixed values, other strings must stay strings, also `"123"`.
 fn is_plain_string(value: &str) -> bool {
     let is_encoded = |text: &str| text.starts_with(['"', '[', '{', 'n']) && checked(text).is_ok();
-    value.starts_with('"') && plain(value).is_ok_and(|it| !is_encoded(&it))
+    plain(value).is_ok_and(|it| !is_encoded(&it))
 }

@@ -27,6 +27,7 @@ pub(super) fn take(
     // Rows stay as they are stored, whatever the field demands of new ones.
     let stored = FieldSchema {
         default: None,
+        type_params: Vec::new(),
         max_length: field.max_length.and(Some(MAX_VARCHAR_LENGTH)),
         max_capacity: field.max_capacity.and(Some(MAX_ARRAY_CAPACITY)),
         ..field.clone()

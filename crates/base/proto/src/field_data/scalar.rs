@@ -46,7 +46,7 @@ pub(super) fn to_column(
         DataType::Float => reader.numbers::<Float32Type, _>(floats, finite, as_f32),
         DataType::Double => reader.numbers::<Float64Type, _>(doubles, finite, Value::as_float),
         DataType::VarChar => {
-            let max = field.max_length.unwrap_or(0) as usize;
+            let max = field.length_limit().unwrap_or(0) as usize;
             reader.texts(strings, |row, text: &String| {
                 if text.len() <= max {
                     return Ok(());
@@ -240,7 +240,7 @@ impl<'a> Reader<'a> {
             DataType::Float => lists.numbers::<Float32Type, _>(floats, finite),
             DataType::Double => lists.numbers::<Float64Type, _>(doubles, finite),
             DataType::VarChar => {
-                let max = field.max_length.unwrap_or(0) as usize;
+                let max = field.length_limit().unwrap_or(0) as usize;
                 let total = Cell::new(0_usize);
                 lists.column(
                     strings,

@@ -213,8 +213,8 @@ async fn the_bounds_of_a_field_only_grow() {
     for (field, change, message) in [
         (
             "name",
-            set("max_length", "127"),
-            "max_length may only grow: 127 is less than 128 bytes",
+            set("max_length", "0"),
+            "max_length must be at least 1",
         ),
         (
             "name",
