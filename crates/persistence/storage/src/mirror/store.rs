@@ -145,6 +145,10 @@ struct Outbox {
 }
 
 impl Outbox {
+    fn has_only_notes(&self) -> bool {
+        self.changes.iter().all(is_note_of_restore) && self.copies_owed == self.copies_made
+    }
+
     fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.copies_owed == self.copies_made
     }
@@ -288,6 +292,17 @@ impl Shared {
         let shared = Arc::clone(self);
         let store = Arc::clone(&sink.mirror.store);
         in_task(async move { store.unless_down(PATIENCE, shared.settle()).await }).await?
+    }
+
+    /// Waits until a read can see no unmirrored definition. The note that a restore has begun is none, so it does not
+    /// make other calls depend on the object store.
+    async fn settle_for_read(self: &Arc<Self>) -> Result<(), MetaError> {
+        if self.outbox.lock().has_only_notes() {
+            return Ok(());
+        }
+        self.settle_for_call()
+            .await
+            .map_err(MirrorError::of_refusal)
     }
 
     /// Whether followers of this prefix wait until changes are mirrored.
@@ -444,16 +459,14 @@ fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
 impl MetaStore for MirroredStore {
     async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
         if is_mirrored(key) && key != NEXT_ID {
-            let settled = self.0.settle_for_call().await;
-            settled.map_err(MirrorError::of_refusal)?;
+            self.0.settle_for_read().await?;
         }
         self.0.inner.get(key).await
     }
 
     async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
         if self.0.holds_back(prefix) {
-            let settled = self.0.settle_for_call().await;
-            settled.map_err(MirrorError::of_refusal)?;
+            self.0.settle_for_read().await?;
         }
         self.0.inner.range(prefix).await
     }
