@@ -8,8 +8,8 @@
 
 pub(crate) mod remote;
 pub(crate) mod schedules;
-pub(crate) mod shown;
 
+pub(crate) use holdfast_admin::text::backups as shown;
 use std::time::Duration;
 
 use anyhow::Context;

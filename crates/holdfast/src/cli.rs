@@ -49,6 +49,14 @@ pub(crate) enum Command {
     },
     /// Run one or more roles of a cluster in this process.
     Server(ServerFlags),
+    /// Set up a secure cluster, and add, replace or remove its machines.
+    Cluster {
+        /// The folder with the cluster's settings and keys.
+        #[arg(long, value_name = "DIR", default_value = "cluster", global = true)]
+        dir: PathBuf,
+        #[command(subcommand)]
+        command: crate::cluster::Command,
+    },
     /// Load files into a collection, with an inferred schema. Run it again to continue after an
     /// interruption.
     Import {
@@ -192,6 +200,12 @@ pub(crate) enum Command {
             default_value = "127.0.0.1:9091"
         )]
         http_address: SocketAddr,
+        /// File with `user:password`, an API key or a JWT. With logins, the reason is shown only to a user.
+        #[arg(long, value_name = "FILE")]
+        token_file: Option<PathBuf>,
+        /// CAs of the process's certificate, in PEM. With TLS, --token-file needs it.
+        #[arg(long, value_name = "FILE")]
+        ca_file: Option<PathBuf>,
     },
     /// Make certificates for TLS.
     Certs {
@@ -439,6 +453,9 @@ pub(crate) struct ClusterFlags {
     /// --config, --etcd and --http-address. A Unix socket is named as unix:PATH.
     #[arg(long, value_name = "HOST:PORT", global = true, help_heading = backups::CONNECTION)]
     pub(crate) server: Option<String>,
+    /// The value of --server if no flag says where the cluster is.
+    #[arg(long, hide = true, env = "HOLDFAST_SERVER")]
+    pub(crate) default_server: Option<String>,
     #[command(flatten)]
     pub(crate) login: backups::LoginFlags,
     /// Print JSON.
@@ -453,6 +470,7 @@ impl From<RemoteFlags> for ClusterFlags {
             etcd: None,
             http_address: None,
             server: Some(remote.server),
+            default_server: None,
             login: remote.login,
             json: remote.json,
         }
@@ -460,6 +478,19 @@ impl From<RemoteFlags> for ClusterFlags {
 }
 
 impl ClusterFlags {
+    /// Uses the server in the environment, unless a flag says where the cluster is.
+    pub(crate) fn or_default_server(mut self) -> Self {
+        if !self.uses_etcd() {
+            self.server = self.server.or(self.default_server.take());
+        }
+        self
+    }
+
+    /// Whether a flag asks for the way through etcd or the HTTP port.
+    pub(crate) fn uses_etcd(&self) -> bool {
+        self.config.is_some() || self.etcd.is_some() || self.http_address.is_some()
+    }
+
     pub(crate) fn sources(&self) -> Sources {
         Sources::new(self.config.as_deref())
             .flag("etcd.endpoints", self.etcd.as_ref())
@@ -478,6 +509,13 @@ pub(crate) enum CtlCommand {
         /// bucket, zones, second-bucket, standby or synchronous.
         #[arg(long, value_name = "safe|TIER")]
         expect: Option<Expected>,
+    },
+    /// Write an archive for a bug report: status and verdict, and the settings, metrics and recent warnings of
+    /// all nodes. It has no secret and no row.
+    Bundle {
+        /// The ZIP file to write.
+        #[arg(default_value = "holdfast-bundle.zip")]
+        file: PathBuf,
     },
     /// Move all work from a node to others, and give it no new work until this is cancelled.
     Drain {

@@ -1,8 +1,6 @@
 //! `holdfast ctl`: commands for operators of a cluster, with answers as text or JSON.
 
 mod check;
-mod status;
-pub(crate) mod table;
 mod wal;
 
 use std::io::Write;
@@ -10,6 +8,7 @@ use std::io::Write;
 use anyhow::{Context, anyhow, ensure};
 use holdfast_admin::verdict::Verdict;
 use holdfast_admin::{ClusterClient, status::Status};
+use holdfast_admin::{bundle::Bundle, text::status};
 use holdfast_client::Client;
 use holdfast_proto::admin::{self as pb, method, method::Method};
 use prost::Message;
@@ -23,13 +22,15 @@ pub(crate) async fn run(
     flags: &ClusterFlags,
     command: CtlCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let uses_etcd = flags.config.is_some() || flags.etcd.is_some() || flags.http_address.is_some();
     match flags.server {
         Some(_) => ensure!(
-            !uses_etcd,
+            !flags.uses_etcd(),
             "--server replaces --etcd, --config and --http-address"
         ),
-        None => ensure!(flags.login.ca_file.is_none(), "--ca-file needs --server"),
+        None => ensure!(
+            flags.login.ca_file.is_none() || flags.default_server.is_some(),
+            "--ca-file needs --server"
+        ),
     }
     let mut complete = Ok(());
     let answer = match command {
@@ -66,6 +67,36 @@ pub(crate) async fn run(
             let (answer, verdict) = check::run(flags, expect).await?;
             complete = verdict;
             answer
+        }
+        CtlCommand::Bundle { file } => {
+            let bundle: Bundle = match flags.server {
+                Some(_) => serde_json::from_value(
+                    flags.call(method::CLUSTER_GET_BUNDLE, pb::Empty {}).await?,
+                )?,
+                None => {
+                    Box::pin(Bundle::read(
+                        &flags.sources().load_client(None)?,
+                        flags.authorization()?,
+                    ))
+                    .await?
+                }
+            };
+            std::fs::write(&file, bundle.to_zip()?)
+                .with_context(|| format!("cannot write {}", file.display()))?;
+            if !bundle.missing.is_empty() {
+                complete = Err(anyhow!(
+                    "the archive is usable, but lacks:\n{}",
+                    bundle.missing.join("\n")
+                ));
+            }
+            Answer {
+                text: format!(
+                    "wrote {} files into {}\n",
+                    bundle.files.len(),
+                    file.display()
+                ),
+                json: json!({ "files": Vec::from_iter(bundle.files.keys()), "missing": bundle.missing }),
+            }
         }
         CtlCommand::Drain { node, cancel, wait } => {
             let how = pb::DrainNode {
@@ -177,13 +208,20 @@ impl ClusterFlags {
 
     /// The `Authorization` header for the HTTP port.
     fn authorization(&self) -> anyhow::Result<Option<String>> {
-        let Some(file) = &self.login.token_file else {
-            return Ok(None);
-        };
-        let text = std::fs::read_to_string(file);
-        let text = text.with_context(|| format!("--token-file: {}", file.display()))?;
-        Ok(Some(format!("Bearer {}", text.trim())))
+        authorization(self.login.token_file.as_deref())
     }
+}
+
+/// Reads the file of `--token-file`, and returns its token as an `Authorization` header.
+pub(crate) fn authorization(
+    token_file: Option<&std::path::Path>,
+) -> anyhow::Result<Option<String>> {
+    let Some(file) = token_file else {
+        return Ok(None);
+    };
+    let text = std::fs::read_to_string(file)
+        .with_context(|| format!("--token-file: {}", file.display()))?;
+    Ok(Some(format!("Bearer {}", text.trim())))
 }
 
 fn list(value: &Value) -> &[Value] {

@@ -4,6 +4,7 @@ use std::{cell::Cell, path::PathBuf};
 
 use anyhow::Context;
 use clap::Args;
+use holdfast_admin::text::Table;
 use holdfast_client::server::Server;
 use holdfast_import::Conversions;
 use holdfast_import::{Event, Options, Plan, Report, Stage, collection_name};
@@ -13,7 +14,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
     cli::{RemoteFlags, split_collection},
-    ctl::table::Table,
     program::print,
 };
 

@@ -4,6 +4,7 @@ use std::{fmt::Write, time::Duration};
 
 use anyhow::{bail, ensure};
 use clap::Subcommand;
+use holdfast_admin::text::Table;
 use holdfast_proto::{
     admin::{JobId, JobInfo, ListJobs, method},
     backup,
@@ -12,7 +13,7 @@ use holdfast_runtime::escape::one_line;
 use holdfast_types::{Timestamp, backup::BackupOutcome};
 use serde_json::{Value, json};
 
-use crate::{backups::shown, cli::RemoteFlags, ctl::table::Table};
+use crate::{backups::shown, cli::RemoteFlags};
 
 /// Polling interval for a job that is being cancelled.
 const ASK_PERIOD: Duration = Duration::from_millis(100);

@@ -21,6 +21,7 @@
 //! | `store_check`       | what a bucket supports                                            |
 //! | `trim`              | gives up history                                                  |
 //! | `certs`             | certificates for trying out TLS                                   |
+//! | `cluster`           | sets up a cluster on plain machines                               |
 //! | `kubernetes`        | the steps of the Helm chart                                       |
 //! | `standalone`        | a process with all roles, over embedded stores                    |
 //! | `server`            | a process with one or more roles of a cluster, over etcd          |
@@ -38,6 +39,7 @@ mod bootstrap;
 mod certs;
 mod changes;
 mod cli;
+mod cluster;
 mod copy;
 mod ctl;
 mod export;

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use anyhow::Context;
 use clap::FromArgMatches;
 use futures::future;
+use holdfast_admin::http;
 use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
 
@@ -55,7 +56,12 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Server(flags) => serve(host, &flags.sources(), Kind::Node, |config| {
             server::run(host, config)
         }),
-        cli::Command::Ctl { cluster, command } => answer(ctl::run(&cluster, command)),
+        cli::Command::Cluster { dir, command } => {
+            runtime(Some(1))?.block_on(crate::cluster::run(&dir, command))
+        }
+        cli::Command::Ctl { cluster, command } => {
+            answer(ctl::run(&cluster.or_default_server(), command))
+        }
         cli::Command::Store {
             command: cli::StoreCommand::Scrub(flags),
         } => answer(scrub::run(&flags)),
@@ -111,8 +117,16 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Health {
             http_address,
             restart,
+            token_file,
+            ca_file,
         } => {
-            print(&runtime(Some(1))?.block_on(holdfast_admin::http::check(http_address, restart))?)
+            let tls = holdfast_tls::Options {
+                ca_file: ca_file.unwrap_or_default(),
+                ..Default::default()
+            };
+            let client = http::HttpClient::new(&tls)?
+                .authorized_by(ctl::authorization(token_file.as_deref())?);
+            print(&runtime(Some(1))?.block_on(http::check_with(&client, http_address, restart))?)
         }
         cli::Command::Certs {
             command: cli::CertsCommand::Dev(flags),
@@ -129,7 +143,13 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
             config.check_certificates().context("configuration")?;
             let unlikely = machine::budget_warning(config.memory_budget);
             let mut text = String::new();
-            for warning in flags.sources().warnings()?.into_iter().chain(unlikely) {
+            for warning in flags
+                .sources()
+                .warnings()?
+                .into_iter()
+                .chain(unlikely)
+                .chain(config.security_warnings())
+            {
                 text += &format!("warning: {warning}\n");
             }
             print(&(text + "the configuration is valid\n"))
@@ -150,7 +170,11 @@ fn serve<F: Future<Output = anyhow::Result<()>>>(
     let _traces = host.start_logging(&config)?;
     let reloading = reload::run(host, sources, config.clone(), host.reload_signals()?);
     drop(inside);
-    for warning in sources.warnings()? {
+    for warning in sources
+        .warnings()?
+        .into_iter()
+        .chain(config.security_warnings())
+    {
         tracing::warn!("{warning}");
     }
     let both = future::select(Box::pin(run(config)), Box::pin(reloading));

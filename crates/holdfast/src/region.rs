@@ -3,11 +3,12 @@
 use anyhow::{Context, anyhow};
 use bytesize::ByteSize;
 use clap::Subcommand;
+use holdfast_admin::text::Table;
 use holdfast_proto::admin::{RegionCommand as Request, method::REGIONS_RUN};
 use holdfast_region::{Applied, GroupStatus, Role, RoleChange, SalvageList, SiteStatus, Verified};
 use serde_json::{Value, json};
 
-use crate::{cli::RemoteFlags, ctl::table::Table};
+use crate::cli::RemoteFlags;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionCommand {

@@ -180,6 +180,9 @@ impl Process<'_> {
         let mut services = Services {
             clock: Some(Arc::clone(&self.clock)),
             pool: Some(Arc::clone(&pool)),
+            probes: cluster
+                .map(|cluster| cluster.probes.clone())
+                .unwrap_or_default(),
             ..Services::default()
         };
         let mut streams = None;
@@ -506,6 +509,7 @@ fn alone(config: &Config) -> Members {
         http_address: "".into(),
         weight: 1.0,
         leaving: false,
+        connectivity: None,
         version: VERSION.into(),
         memory_budget: 0,
         format_level: holdfast_meta::FormatLevel::NEWEST.number(),

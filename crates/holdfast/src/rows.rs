@@ -4,14 +4,12 @@ use std::io::Write;
 
 use clap::Args;
 use holdfast_admin::rows::{self, Row, Selection};
+use holdfast_admin::text::Table;
 use holdfast_client::server::{Collection, Server};
 use holdfast_meta::DEFAULT_DATABASE;
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{RemoteFlags, split_collection},
-    ctl::table::Table,
-};
+use crate::cli::{RemoteFlags, split_collection};
 
 /// Longer values are cut in a table, unless --fields names them.
 const CELL_CHARS_MAX: usize = 120;

@@ -10,6 +10,7 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use holdfast_admin::requirements::{log_node_problems, restart_blockers};
+use holdfast_members::connectivity::Connectivity;
 use holdfast_members::{Member, Registration, occupant::take_name};
 use holdfast_node_rpc as rpc;
 use holdfast_process::log_node;
@@ -161,6 +162,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
             let place = log_node::Place {
                 version: crate::VERSION,
                 advertised: &address,
+                http_address: &reachable(http_address, &address),
                 listener: &listener,
                 connector: &transport.connector,
             };
@@ -175,7 +177,8 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
         let watched = quorum.clone();
         endpoints.set_restart_blockers(move || restart_blockers(&watched));
         let Some(rpc) = rpc else {
-            endpoints.set_missing(move || log_node_problems(&quorum));
+            let name = config.node.clone();
+            endpoints.set_missing(move || log_node_problems(&name, &quorum));
             return Ok(());
         };
         let me = Member {
@@ -188,6 +191,10 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
             http_address: reachable(http_address, &config.rpc_advertised).into(),
             weight: config.weight,
             leaving: false,
+            connectivity: Some(Connectivity {
+                takes_calls: config.takes_calls(),
+                ..Connectivity::default()
+            }),
             version: VERSION.into(),
             memory_budget: holdfast_settings::machine::memory_budget(config.memory_budget),
             format_level: holdfast_meta::FormatLevel::NEWEST.number(),

@@ -1,12 +1,10 @@
 //! `holdfast upgrade`: shows the format level of a server, or raises it.
 
+use holdfast_admin::text::Table;
 use holdfast_proto::admin::{UpgradeRequest, UpgradeStatus, method};
 use serde_json::json;
 
-use crate::{
-    cli::{RemoteFlags, UpgradeCommand},
-    ctl::table::Table,
-};
+use crate::cli::{RemoteFlags, UpgradeCommand};
 
 /// Runs the command. Returns its output.
 pub(crate) async fn run(flags: &RemoteFlags, command: UpgradeCommand) -> anyhow::Result<String> {

@@ -12,6 +12,7 @@
 //! | [`backoff`]       | the pauses between retries                                           |
 //! | [`reloadable`]    | settings that can change while the process runs                      |
 //! | [`secret`]        | texts of settings that must never be shown                            |
+//! | [`recent_warnings`] | the latest warnings, for bug reports |
 //! | [`telemetry`]     | logs on standard error, as text or JSON                              |
 //! | [`escape`]        | text from outside, in a log line or on a terminal                    |
 //! | [`traces`]        | the export of spans to a collector                                   |
@@ -24,6 +25,7 @@ pub mod cpu_pool;
 pub mod escape;
 pub mod hlc;
 pub mod memory;
+pub mod recent_warnings;
 pub mod reloadable;
 pub mod secret;
 pub mod shutdown;

@@ -19,6 +19,7 @@ use tracing_subscriber::{
     util::{SubscriberInitExt, TryInitError},
 };
 
+use crate::recent_warnings::Recorder;
 use crate::{
     escape, trace_context,
     traces::{Export, ExportError, Traces},
@@ -98,7 +99,7 @@ impl std::fmt::Debug for LogFilter {
 pub fn init(format: LogFormat, filter: &str) -> Result<LogFilter, TelemetryError> {
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     tracing_subscriber::registry()
-        .with(log_layer(format))
+        .with(log_layer(format).and_then(Recorder))
         // On top of everything, so that a line that is not logged costs nothing.
         .with(filter)
         .try_init()
@@ -125,7 +126,7 @@ pub fn init_with_traces(
         .with_tracer(traces.tracer())
         .with_filter(Targets::new().with_target("holdfast", tracing::Level::INFO));
     tracing_subscriber::registry()
-        .with(log_layer(format).with_filter(filter))
+        .with(log_layer(format).and_then(Recorder).with_filter(filter))
         .with(spans)
         .try_init()
         .map_err(TelemetryError::AlreadySetUp)?;

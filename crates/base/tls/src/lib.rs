@@ -10,8 +10,10 @@
 //! | [`connector`]    | [`Connector`]: connections to other processes of the cluster       |
 //! | [`connection`]   | [`Connection`]: the bytes of one connection                        |
 //! | [`status`]       | short requests of an operator to the HTTP port of a process        |
+//! | [`authority`]    | issues certificates                                                |
 //! | [`dev`]          | a set of certificates for trying things out                        |
 
+pub mod authority;
 pub mod certificates;
 pub mod connection;
 pub mod connector;

@@ -8,6 +8,8 @@
 //! | [`name`]      | whether a name is free, or belongs to a process that is alive   |
 //! | [`occupant`]  | which process listens at the address that a name had            |
 //! | [`list`]      | the list of all members                                         |
+//! | [`probes`]    | probes the links between this process and the other members     |
+//! | [`connectivity`] | which members get no work because their links fail           |
 //! | [`owners`]    | which stream-node owns which channel                            |
 //! | [`active`]    | which coordinator is active                                     |
 //! | [`overrides`] | what an operator set at run time: drained nodes, chosen owners  |
@@ -18,6 +20,7 @@
 //! fenced by epochs.
 
 pub mod active;
+pub mod connectivity;
 mod follow;
 pub mod list;
 pub mod member;
@@ -26,6 +29,7 @@ pub mod occupant;
 pub mod overrides;
 pub mod owners;
 pub mod placement;
+pub mod probes;
 pub mod register;
 
 pub use active::{ActiveCoordinator, CoordinatorElection, CoordinatorWatch};

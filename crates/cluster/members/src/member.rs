@@ -6,6 +6,8 @@ use holdfast_meta::{MetaError, envelope, keys};
 use holdfast_proto::persisted::member as pb;
 use prost::Message;
 
+use crate::connectivity::Connectivity;
+
 /// Prefix of all members.
 pub(crate) const PREFIX: &str = keys::MEMBERS;
 
@@ -52,6 +54,8 @@ pub struct Member {
     pub memory_budget: u64,
     /// The highest format level that its release knows.
     pub format_level: u32,
+    /// The results of its probes of other members. `None` if its release makes no probes.
+    pub connectivity: Option<Connectivity>,
 }
 
 impl Member {
@@ -87,6 +91,7 @@ impl Member {
             // A process writes only its own entry.
             format_level: self.format_level,
             memory_budget: self.memory_budget,
+            connectivity: self.connectivity.as_ref().map(Into::into),
         };
         envelope::seal(&self.key(), &message.encode_to_vec())
     }
@@ -121,6 +126,7 @@ impl Member {
             version,
             format_level,
             memory_budget,
+            connectivity,
         } = message;
         if !(weight.is_finite() && weight > 0.0) {
             return Err(damaged(format!(
@@ -140,6 +146,7 @@ impl Member {
             version: version.into(),
             memory_budget,
             format_level,
+            connectivity: connectivity.map(Into::into),
         })
     }
 }
@@ -156,6 +163,7 @@ pub(crate) fn example(node: &str, incarnation: u64) -> Member {
         http_address: "127.0.0.1:9091".into(),
         weight: 1.5,
         leaving: false,
+        connectivity: None,
         version: "0.0.0".into(),
         memory_budget: 0,
         format_level: holdfast_meta::FormatLevel::NEWEST.number(),

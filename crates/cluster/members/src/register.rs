@@ -80,7 +80,11 @@ impl Registration {
 
     /// Changes the entry. It is written as soon as the store accepts it.
     pub fn change(&self, change: impl FnOnce(&mut Member)) {
-        self.wanted.send_modify(change);
+        self.wanted.send_if_modified(|entry| {
+            let before = entry.clone();
+            change(entry);
+            *entry != before
+        });
     }
 
     /// Waits until the last [change](Self::change) is in the store, where other processes can read

@@ -38,6 +38,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use clock::ProbeTarget;
 pub use failure::{from_status, to_status};
 pub use handshake::PROTOCOL;
 pub use remote::RemoteNodes;

@@ -1,5 +1,6 @@
 //! The client: a [`NodeClients`] over gRPC.
 
+use std::{collections::BTreeSet, pin::pin};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering},
@@ -21,6 +22,7 @@ use holdfast_runtime::{blocking::SHORT_MESSAGE_BYTES_MAX, steady_clock::Reading,
 use holdfast_tls::Connector;
 use holdfast_types::{Code, CollectionId, Failure};
 use holdfast_wal_protocol::messages::ClusterId;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Status, client::Grpc, codegen::Bytes};
 
@@ -39,6 +41,9 @@ use crate::{
 const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Larger requests use a separate connection, so that small ones do not wait behind them.
 const SMALL_BYTES_MAX: usize = 256 << 10;
+
+/// A node whose answer takes longer than this becomes a [suspect](RemoteNodes::suspects).
+const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 
 /// Calls the services of other processes.
 ///
@@ -61,6 +66,8 @@ struct KnownPeer {
 struct Caller {
     handshake: Handshake,
     catalog_sync: CatalogSync,
+    /// The addresses of the calls that have broken or were slow.
+    suspects: watch::Sender<BTreeSet<Arc<str>>>,
 }
 
 impl RemoteNodes {
@@ -87,6 +94,7 @@ impl RemoteNodes {
             caller: Arc::new(Caller {
                 handshake,
                 catalog_sync,
+                suspects: watch::Sender::default(),
             }),
             connector: Connector::default(),
             peers: Mutex::default(),
@@ -104,7 +112,26 @@ impl RemoteNodes {
     /// # Errors
     /// `Unavailable` if it does not answer, or is of a version that does not know the call.
     pub async fn clock(&self, address: &str) -> Result<Reading, Failure> {
-        crate::clock::read(&self.peer(address)).await
+        crate::clock::read(&self.peer(address), None).await
+    }
+
+    /// Checks that the process with this incarnation answers at this address.
+    ///
+    /// # Errors
+    /// `Unavailable` if no process answers, or another one.
+    pub async fn probe(&self, address: &str, incarnation: u64) -> Result<(), Failure> {
+        crate::clock::read(&self.peer(address), Some(incarnation))
+            .await
+            .map(drop)
+    }
+
+    /// Waits until a call has broken or is slow, and returns the addresses of all such calls since the last
+    /// time. Cancel safe.
+    pub async fn suspects(&self) -> BTreeSet<Arc<str>> {
+        let suspects = &self.caller.suspects;
+        // The wait can't fail, because `self` holds the sender.
+        drop(suspects.subscribe().wait_for(|all| !all.is_empty()).await);
+        suspects.send_replace(BTreeSet::new())
     }
 
     /// The part that the worker at this address has in imports.
@@ -248,6 +275,7 @@ impl Peer {
         let Caller {
             handshake,
             catalog_sync,
+            suspects: _,
         } = &*self.caller;
         let mut request = Request::new(message);
         handshake.write_to(request.metadata_mut());
@@ -270,7 +298,14 @@ impl Peer {
         let mut grpc = Grpc::with_origin(call, origin())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let answer = grpc.unary(request, path, AnyCodec::default()).await;
+        let mut answering = pin!(grpc.unary(request, path, AnyCodec::default()));
+        let answer = match tokio::time::timeout(SUSPECT_AFTER, &mut answering).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                self.suspect();
+                answering.await
+            }
+        };
 
         let metadata = match &answer {
             Ok(response) => response.metadata(),
@@ -312,12 +347,19 @@ impl Peer {
 
     /// The failure of a call whose answer did not arrive.
     fn broken(&self, may_have_effect: bool, status: &Status) -> Failure {
+        self.suspect();
         let code = if may_have_effect {
             Code::OutcomeUnknown
         } else {
             Code::Unavailable
         };
         self.failure(code, format_args!("{}", status.message()))
+    }
+
+    fn suspect(&self) {
+        self.caller
+            .suspects
+            .send_if_modified(|all| all.insert(Arc::clone(&self.address)));
     }
 
     fn failure(&self, code: Code, why: std::fmt::Arguments<'_>) -> Failure {

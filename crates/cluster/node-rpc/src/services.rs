@@ -12,6 +12,7 @@ use holdfast_wal_protocol::messages::ClusterId;
 use tonic::{Response, Status, metadata::MetadataMap, service::Routes, transport::Server};
 use tracing::Instrument;
 
+use crate::ProbeTarget;
 use crate::{
     catalog_sync::CatalogSync,
     clock::ClockService,
@@ -41,6 +42,8 @@ pub struct Services {
     pub importer: Option<Arc<dyn Importer>>,
     /// The clock, which other processes compare with their own.
     pub clock: Option<Arc<SteadyClock>>,
+    /// Answers the probes of other members, which arrive as calls to the clock.
+    pub probes: ProbeTarget,
     /// The pool of these services, in which databases take turns.
     pub pool: Option<Arc<CpuPool>>,
 }
@@ -73,6 +76,7 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
         worker,
         importer,
         clock,
+        probes,
         pool,
     } = services;
     let gate = Arc::new(Gate {
@@ -90,7 +94,11 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
     }
     serve!(stream_node, query_node, coordinator, worker, importer);
     if let Some(clock) = clock {
-        routes.add_service(ClockServer::new(ClockService { clock, cluster }));
+        routes.add_service(ClockServer::new(ClockService {
+            probes,
+            clock,
+            cluster,
+        }));
     }
     routes.routes()
 }

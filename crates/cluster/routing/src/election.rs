@@ -8,8 +8,14 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use holdfast_members::{ActiveCoordinator, CoordinatorWatch, Members, active::COORDINATOR};
+use holdfast_members::{
+    MemberRole,
+    connectivity::has_successor,
+    probes::{Findings, Reachability},
+};
 use holdfast_meta::{Expect, MetaError, Session, Sessions, Txn, TxnOutcome, campaign};
 use holdfast_node_api::{Coordinator, NodeClients};
+use tokio::sync::watch;
 
 use holdfast_runtime::Shutdown;
 use holdfast_types::{Code, Failure};
@@ -60,7 +66,7 @@ pub type OpenCoordinator = Box<
 impl<S: Sessions + 'static> ElectionParticipant<S> {
     /// Takes part in the election until shutdown. Runs a coordinator whenever this process is
     /// elected.
-    pub async fn run(self, local: &LocalCoordinator, shutdown: &Shutdown) {
+    pub async fn run(&self, local: &LocalCoordinator, shutdown: &Shutdown) {
         loop {
             let mut session = tokio::select! {
                 () = shutdown.triggered() => return,
@@ -101,6 +107,52 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
             tracing::info!(node = %self.me.node, drained, "this coordinator is no longer active");
             if shutdown.is_triggered() {
                 return self.resign(&*session).await;
+            }
+        }
+    }
+
+    /// Like [`Self::run`], but stays out of the election while the other members can't reach this process,
+    /// unless it is the only coordinator.
+    pub async fn run_while_reachable(
+        &self,
+        findings: watch::Receiver<Findings>,
+        local: &LocalCoordinator,
+        shutdown: &Shutdown,
+    ) {
+        let stop = shutdown.token();
+        while stop
+            .run_until_cancelled(self.until_eligible(findings.clone(), true))
+            .await
+            .is_some()
+        {
+            let candidacy = shutdown.child();
+            let withdrawing = async {
+                stop.run_until_cancelled(self.until_eligible(findings.clone(), false))
+                    .await;
+                candidacy.trigger();
+            };
+            tokio::join!(self.run(local, &candidacy), withdrawing);
+        }
+    }
+
+    /// Waits until this process may be elected, or if `wanted` is false, until it may not.
+    async fn until_eligible(&self, mut findings: watch::Receiver<Findings>, wanted: bool) {
+        let mut members = self.members.clone();
+        loop {
+            members.mark_seen();
+            let is_eligible = match findings.borrow_and_update().reachability {
+                Reachability::Unknown => false,
+                Reachability::Reachable => true,
+                Reachability::Excluded(_) => {
+                    !has_successor(&members.now(), &self.me.node, MemberRole::Coordinator)
+                }
+            };
+            if is_eligible == wanted {
+                return;
+            }
+            tokio::select! {
+                () = members.changed() => {}
+                Ok(()) = findings.changed() => {}
             }
         }
     }

@@ -4,6 +4,7 @@ use std::{fmt::Write, time::Duration};
 
 use anyhow::{bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
+use holdfast_admin::text::Table;
 use holdfast_meta::{Retention, Timing};
 use holdfast_proto::{
     admin::{self as pb, method},
@@ -17,7 +18,6 @@ use serde_json::json;
 
 use crate::{
     cli::{CreateFlags, RemoteFlags},
-    ctl::table::Table,
     jobs::utc,
 };
 

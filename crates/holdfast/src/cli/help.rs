@@ -4,7 +4,7 @@ use clap::{Command, Subcommand};
 
 /// Commands that no group names come last.
 const GROUPS: [(&str, &str); 4] = [
-    ("Run a server", "standalone server config certs"),
+    ("Run a server", "standalone server cluster config certs"),
     (
         "Work with data",
         "import search query export copy changes drop",

@@ -4,11 +4,13 @@
 mod tests;
 
 use anyhow::anyhow;
+use holdfast_admin::text::Table;
+use holdfast_admin::text::status::print_damaged;
 use holdfast_admin::wal::DamagedLog;
 use holdfast_proto::admin::{self as pb, method};
 use serde_json::Value;
 
-use super::{Answer, cell, list, table::Table};
+use super::{Answer, cell, list};
 use crate::cli::{ClusterFlags, WalCommand};
 
 /// Maximum number of segments that are listed by number.
@@ -88,7 +90,13 @@ fn cells(object: &Value, keys: &str) -> impl Iterator<Item = String> {
 fn status(summary: &Value) -> anyhow::Result<String> {
     let mut text = String::new();
     let mut table = Table::new(&[
-        "LOG-NODE", "ZONE", "ADDRESS", "STATE", "FREE", "STARTS", "DISK",
+        "LOG-NODE",
+        "ZONE",
+        "ADDRESS",
+        "STATE",
+        "FREE",
+        "GENERATION",
+        "DISK",
     ]);
     for node in list(&summary["nodes"]) {
         let disk = node["free_bytes"].as_u64().zip(node["disk_bytes"].as_u64());
@@ -117,15 +125,6 @@ fn status(summary: &Value) -> anyhow::Result<String> {
     let damaged: Vec<DamagedLog> = serde_json::from_value(summary["damaged"].clone())?;
     print_damaged(&damaged, &mut text);
     Ok(text)
-}
-
-/// Appends the logs whose metadata are damaged to `text`.
-pub(super) fn print_damaged(damaged: &[DamagedLog], text: &mut String) {
-    for DamagedLog { log, problem } in damaged {
-        text.push_str(&format!(
-            "log {log} cannot be read, and nothing is done with it until that is repaired: {problem}\n"
-        ));
-    }
 }
 
 fn inspect(log: &Value) -> String {

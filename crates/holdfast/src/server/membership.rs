@@ -1,18 +1,25 @@
 //! A process as a member of a cluster: how it starts its roles, reaches the others, joins and leaves.
 
+use std::collections::BTreeSet;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use anyhow::Context;
+use futures::{TryFutureExt, future::BoxFuture};
 use holdfast_admin::requirements::Requirements;
 use holdfast_members::{
     ActiveCoordinator, CoordinatorWatch, Member, MemberRole, Members, OverridesWatch, Owners,
     Registration,
 };
+use holdfast_members::{
+    connectivity::has_successor,
+    probes::{Findings, Monitor, Prober, Reachability},
+};
 use holdfast_meta::Catalog;
 use holdfast_node_api::{Coordinator, NodeClients, QueryNode, StreamNode, Worker};
+use holdfast_node_rpc::ProbeTarget;
 use holdfast_node_rpc::{RemoteNodes, Services};
 use holdfast_process::timekeeping::{self, Peers};
 use holdfast_quorum_wal::{QuorumWal, TcpConnect, write_quorum::WriteQuorum};
@@ -54,6 +61,8 @@ pub(crate) struct Cluster {
     active: CoordinatorWatch,
     remote: Arc<RemoteNodes>,
     session_ttl: Duration,
+    pub(crate) probes: ProbeTarget,
+    findings: watch::Sender<Findings>,
     /// Stops the coordinator before the other roles.
     coordinator_shutdown: Shutdown,
 }
@@ -130,7 +139,12 @@ impl Cluster {
             open,
         };
         let stopping = self.coordinator_shutdown.clone();
-        let running = async move { election.run(&elected, &stopping).await };
+        let findings = self.findings.subscribe();
+        let running = async move {
+            election
+                .run_while_reachable(findings, &elected, &stopping)
+                .await;
+        };
         drop(self.coordinator_shutdown.spawn(running));
     }
 
@@ -175,6 +189,23 @@ impl NodeClients for LocalFirst {
     fn worker(&self, address: &str) -> Arc<dyn Worker> {
         let local = self.own(address).and_then(|own| own.worker.clone());
         local.unwrap_or_else(|| self.remote.worker(address))
+    }
+}
+
+/// Sends probes over the connections that all other calls use.
+struct RemoteProber(Arc<RemoteNodes>);
+
+impl Prober for RemoteProber {
+    fn probe<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(
+            self.0
+                .probe(&member.address, member.incarnation)
+                .map_err(|failure| failure.message),
+        )
+    }
+
+    fn suspects(&self) -> BoxFuture<'_, BTreeSet<Arc<str>>> {
+        Box::pin(self.0.suspects())
     }
 }
 
@@ -246,6 +277,14 @@ impl Node {
         let channels = process.reserve_log_memory(&budget, size).await?;
         let count = channels.count();
         let cluster = Cluster {
+            probes: ProbeTarget {
+                incarnation: me.incarnation,
+                ..ProbeTarget::default()
+            },
+            findings: watch::Sender::new(Findings {
+                connectivity: me.connectivity.clone().unwrap_or_default(),
+                reachability: Reachability::Unknown,
+            }),
             me,
             metadata,
             members,
@@ -266,6 +305,7 @@ impl Node {
         let roles = process.start_roles(backends, Some(&cluster)).await?;
         let requirements = Requirements {
             me: cluster.me.clone(),
+            is_log_node: config.has(ConfiguredRole::LogNode),
             channels: count,
             members: cluster.members.clone(),
             owners: cluster.owners.clone(),
@@ -274,6 +314,7 @@ impl Node {
             queries: roles.admin.reporter.queries.clone(),
             is_announced: Arc::default(),
             rival: Arc::default(),
+            findings: cluster.findings.subscribe(),
         };
         Ok(Self {
             roles,
@@ -290,17 +331,35 @@ impl Node {
         shutdown: &Shutdown,
     ) -> anyhow::Result<Registration> {
         let cluster = &self.cluster;
-        let me = Member {
-            leaving: self.is_drained(),
-            roles: self.available_roles(),
+        // A leaving member gets no work, so that is what this process is until the others have reached it.
+        let mut me = Member {
+            leaving: true,
             ..cluster.me.clone()
         };
-        let has_all_roles = me.roles == cluster.me.roles;
+        me.roles.retain(|role| *role != MemberRole::QueryNode);
         let store = Arc::clone(&cluster.metadata.etcd);
         let members = cluster.members.clone();
         let joining =
             Registration::new(store, members, me, replaces, cluster.session_ttl, shutdown);
         let registered = joining.await.context("registering in etcd")?;
+        let monitor = Monitor {
+            me: cluster.me.clone(),
+            members: cluster.members.clone(),
+            prober: Arc::new(RemoteProber(Arc::clone(&cluster.remote))),
+            probed_by: cluster.probes.probed_by.subscribe(),
+            findings: cluster.findings.clone(),
+        };
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(monitor.run())));
+        let mut findings = cluster.findings.subscribe();
+        tokio::select! {
+            () = self.keep_entry_current(&registered) => {}
+            _ = findings.wait_for(|it| it.reachability != Reachability::Unknown) => {}
+        }
+        let roles = self.available_roles();
+        let has_all_roles = roles == cluster.me.roles;
+        self.update_entry(&registered);
+        registered.change(|me| me.roles = roles);
+        registered.wait_until_written().await;
         self.requirements
             .is_announced
             .store(has_all_roles, Ordering::Relaxed);
@@ -346,25 +405,38 @@ impl Node {
     /// Keeps the registration of this process up to date. Never returns.
     pub(super) async fn keep_registration_current<T>(&self, registration: &Registration) -> T {
         let (never, ()) = tokio::join!(
-            self.follow_drain_override(registration),
+            self.keep_entry_current(registration),
             self.announce_query_node(registration)
         );
         never
     }
 
-    /// Marks this process as leaving while an operator has it drained, so that others take over its
-    /// work. Never returns.
-    async fn follow_drain_override<T>(&self, registration: &Registration) -> T {
+    /// Calls [`Self::update_entry`] whenever the operator overrides or the results of probes change. Never returns.
+    async fn keep_entry_current<T>(&self, registration: &Registration) -> T {
         let mut overrides = self.cluster.overrides.clone();
-        let mut last = None;
+        let mut findings = self.cluster.findings.subscribe();
+        let mut was_drained = false;
         loop {
             let drained = self.is_drained();
-            if last.replace(drained) != Some(drained) {
-                registration.change(|me| me.leaving = drained);
+            if std::mem::replace(&mut was_drained, drained) != drained {
                 tracing::info!(drained, "operator overrides for this process");
             }
-            overrides.changed().await;
+            self.update_entry(registration);
+            tokio::select! {
+                () = overrides.changed() => {}
+                Ok(()) = findings.changed() => {}
+            }
         }
+    }
+
+    /// Publishes the results of probes. A process that is drained or unreachable is marked as leaving, so that
+    /// others take over its work.
+    fn update_entry(&self, registration: &Registration) {
+        let findings = self.cluster.findings.borrow().clone();
+        registration.change(|me| {
+            me.leaving = self.is_drained() || findings.reachability != Reachability::Reachable;
+            me.connectivity = Some(findings.connectivity);
+        });
     }
 
     /// Hands over the coordinator's election, then the channels. This process still answers calls
@@ -411,10 +483,10 @@ impl Node {
     }
 
     fn has_successor(&self) -> bool {
-        let owners = self.cluster.members.of(MemberRole::StreamNode);
-        let mut others = owners
-            .iter()
-            .filter(|other| other.node != self.cluster.me.node);
-        others.any(|other| !other.leaving)
+        has_successor(
+            &self.cluster.members.now(),
+            &self.cluster.me.node,
+            MemberRole::StreamNode,
+        )
     }
 }

@@ -82,7 +82,10 @@ pub struct WriteQuorum {
     /// Whether writes could be acknowledged at any time since this process started.
     pub was_available: bool,
     /// The log-nodes that should take writes and can't, even if the others are enough.
+    /// A log-node is left out once others have replaced it.
     pub failing: Vec<Arc<str>>,
+    /// The addresses of the log-nodes that do not answer, by name.
+    pub silent: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 impl WriteQuorum {
@@ -102,9 +105,15 @@ impl WriteQuorum {
             !writes && node.state != NodeState::Drain
         });
         let failing = failing.map(|(node, _)| Arc::clone(&node.node)).collect();
+        let silent = states
+            .iter()
+            .filter(|(_, state)| state.is_none())
+            .map(|(node, _)| (Arc::clone(&node.node), Arc::clone(&node.address)))
+            .collect();
         if suffices(&|state| state == DiskState::Writable) {
             return Self {
                 failing,
+                silent,
                 was_available: true,
                 ..Self::default()
             };
@@ -137,6 +146,7 @@ impl WriteQuorum {
             is_full: suffices(&|state| matches!(state, DiskState::Writable | DiskState::Full)),
             was_available: false,
             failing,
+            silent,
         }
     }
 }
@@ -197,7 +207,15 @@ async fn evaluate_reports(
             rule = AckRule::of(registry).await.unwrap_or(rule);
             quorum = WriteQuorum::evaluate(&states, rule);
         }
-        let has_problem = quorum.problem.is_some();
+        let mut has_problem = quorum.problem.is_some();
+        if !has_problem && !quorum.failing.is_empty() {
+            // The other results must not wait for an etcd that is down.
+            let replaced = timeout(ANSWER_TIMEOUT, are_replaced(&states, registry)).await;
+            if replaced == Ok(true) {
+                quorum.failing.clear();
+            }
+            has_problem = !quorum.failing.is_empty();
+        }
         sender.send_if_modified(|last| {
             let was_available = last.as_ref().is_some_and(|last| last.was_available);
             let quorum = Some(WriteQuorum {
@@ -211,10 +229,46 @@ async fn evaluate_reports(
         tokio::select! {
             Ok(()) = nodes.changed() => {}
             _ = reports.changed() => {}
-            // The rule may be another one by then.
+            // The rule or the copies may have changed by then.
             () = tokio::time::sleep(POLL_EVERY), if has_problem => {}
         }
     }
+}
+
+/// Whether the writable log-nodes have replaced all others: they hold every copy that a log needs, and
+/// could acknowledge writes without any one of them.
+async fn are_replaced(
+    states: &[(&NodeRegistration, Option<DiskState>)],
+    registry: &Registry,
+) -> bool {
+    let mut writable = states.to_vec();
+    writable.retain(|(_, state)| *state == Some(DiskState::Writable));
+    let Some(rule) = AckRule::of(registry).await else {
+        return false;
+    };
+    let can_spare = |index| {
+        let mut rest = writable.clone();
+        rest.remove(index);
+        WriteQuorum::evaluate(&rest, rule).problem.is_none()
+    };
+    if !(0..writable.len()).all(can_spare) {
+        return false;
+    }
+    let Ok(logs) = registry.logs().await else {
+        return false;
+    };
+    let segments = logs.values().flat_map(|log| log.segments.values());
+    segments
+        .filter(|segment| !segment.is_settled())
+        .all(|segment| {
+            let holders = &segment.copies.holders;
+            holders.len() > rule.quorum
+                && holders.iter().all(|holder| {
+                    writable
+                        .iter()
+                        .any(|(node, _)| node.storage == holder.storage)
+                })
+        })
 }
 
 /// Keeps the report of one log-node up to date.

@@ -124,7 +124,10 @@ impl ClusterClient {
 
     /// A client that may read the status of processes. Its token expires after a minute, so a
     /// command that waits gets a new client for each round.
-    pub(crate) async fn status_client(&self) -> anyhow::Result<HttpClient> {
+    ///
+    /// # Errors
+    /// etcd does not answer.
+    pub async fn status_client(&self) -> anyhow::Result<HttpClient> {
         let token = operator::token(&*self.store, SystemClock::new().unix_ms()).await?;
         Ok(self.http.clone().authorized_by(token))
     }

@@ -90,7 +90,23 @@ pub(crate) async fn body(answer: Response) -> anyhow::Result<String> {
 /// # Errors
 /// The process does not answer, or is not ready.
 pub async fn check(address: SocketAddr, for_restart: bool) -> anyhow::Result<String> {
-    let client = HttpClient::new(&tls::Options::default())?;
+    check_with(
+        &HttpClient::new(&tls::Options::default())?,
+        address,
+        for_restart,
+    )
+    .await
+}
+
+/// Like [`check`], with a client that may log in. With logins, only such a client learns why a process is not ready.
+///
+/// # Errors
+/// The process does not answer, or is not ready.
+pub async fn check_with(
+    client: &HttpClient,
+    address: impl ToString,
+    for_restart: bool,
+) -> anyhow::Result<String> {
     let path = if for_restart {
         "/readyz?restart=true"
     } else {

@@ -23,10 +23,13 @@
 //! | `row_counts`     | the live rows of one collection, or of all                     |
 //! | [`requirements`] | whether one process can do its work                            |
 //! | `process_status` | collects the reports of all processes                          |
+//! | [`bundle`]       | the files of a bug report                                      |
+//! | [`text`]         | tables and reports as text for people                          |
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
 
 mod api;
 mod api_keys;
+pub mod bundle;
 pub mod channels;
 pub mod check;
 mod client;
@@ -48,6 +51,7 @@ pub mod status;
 mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod text;
 pub mod upgrade;
 mod upload;
 pub mod verdict;

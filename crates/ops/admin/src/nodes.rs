@@ -182,7 +182,7 @@ pub async fn move_channel(
     );
     ensure!(
         named.is_some_and(|member| !member.leaving),
-        "{node} is stopping"
+        "{node} is stopping, or unreachable: see holdfast ctl status"
     );
     let known = holdfast_meta::keys::channel_epoch(ChannelId(channel));
     ensure!(

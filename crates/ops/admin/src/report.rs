@@ -201,6 +201,7 @@ impl From<MemberReport> for Member {
             http_address: report.http_address.into(),
             weight: report.weight,
             leaving: report.leaving,
+            connectivity: None,
             version: report.version.into(),
             memory_budget: 0,
             format_level: 0,

@@ -10,6 +10,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use holdfast_members::probes::{Findings, Reachability};
 use holdfast_members::{CoordinatorWatch, Member, MemberRole, Members, Owners};
 use holdfast_query_node::QueryNodeService;
 use holdfast_quorum_wal::write_quorum::WriteQuorum;
@@ -21,6 +22,8 @@ use tokio::sync::watch;
 pub struct Requirements {
     /// This process.
     pub me: Member,
+    /// Whether this process is a log-node too.
+    pub is_log_node: bool,
     /// Number of channels at its start. One that is added counts once it has had an owner, because
     /// all proxies would be unready until then.
     pub channels: u32,
@@ -36,6 +39,8 @@ pub struct Requirements {
     pub queries: Option<Arc<QueryNodeService>>,
     /// Set once its registration has all its roles, so that its query-node counts for replicas.
     pub is_announced: Arc<AtomicBool>,
+    /// Whether this process and the other members reach each other.
+    pub findings: watch::Receiver<Findings>,
     /// Set once this process is registered: the address of another process with the same name, if
     /// there is one.
     pub rival: Arc<OnceLock<watch::Receiver<Option<Arc<str>>>>>,
@@ -45,6 +50,12 @@ impl Requirements {
     /// Reasons why this process can't do its work.
     pub fn missing(&self) -> Vec<String> {
         let mut missing = Vec::new();
+        if let Reachability::Excluded(why) = &self.findings.borrow().reachability {
+            missing.push(why.clone());
+        }
+        if self.is_log_node {
+            missing.extend(own_log_node_problem(&self.me.node, &self.quorum));
+        }
         if let Some(address) = self.rival.get().and_then(|rival| rival.borrow().clone()) {
             missing.push(format!(
                 "another process has the name of this node, at {address}"
@@ -126,12 +137,26 @@ impl Requirements {
 
 /// Reasons why a process that is only a log-node can't do its work. It is ready even if it has
 /// never reached enough other log-nodes: when a cluster starts, one log-node must be the first.
-pub fn log_node_problems(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<String> {
+pub fn log_node_problems(node: &str, quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<String> {
+    let own = own_log_node_problem(node, quorum);
     let quorum = quorum.borrow();
     let lost = quorum.as_ref().filter(|quorum| quorum.was_available);
     lost.and_then(|quorum| quorum.problem.clone())
         .into_iter()
+        .chain(own)
         .collect()
+}
+
+/// Says so if the log-node with the name of this process does not answer at its advertised address.
+fn own_log_node_problem(
+    node: &str,
+    quorum: &watch::Receiver<Option<WriteQuorum>>,
+) -> Option<String> {
+    let quorum = quorum.borrow();
+    let address = quorum.as_ref()?.silent.get(node)?;
+    Some(format!(
+        "log-node {node} does not answer at {address}: check log_node_advertised, the firewall and the certificates in [peer_tls]"
+    ))
 }
 
 /// Reasons why a rolling restart must wait, although the cluster may serve its clients.
@@ -140,7 +165,7 @@ pub fn restart_blockers(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<St
         return vec!["the log-nodes have not answered yet".to_owned()];
     };
     let failing = quorum.failing.iter();
-    let failing = failing.map(|node| format!("log-node {node} takes no writes"));
+    let failing = failing.map(|node| format!("log-node {node} takes no writes: bring it back, or start a successor and wait for its copies"));
     quorum.problem.iter().cloned().chain(failing).collect()
 }
 

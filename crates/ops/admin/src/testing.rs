@@ -127,6 +127,7 @@ pub fn member(node: &str, zone: &str, roles: &[MemberRole]) -> Member {
         http_address: format!("{node}:3").into(),
         weight: 1.0,
         leaving: false,
+        connectivity: None,
         version: "0.1.0".into(),
         memory_budget: 0,
         format_level: holdfast_meta::FormatLevel::NEWEST.number(),

@@ -19,6 +19,7 @@ use axum::{
     routing::get,
 };
 use holdfast_access::{Gate, credentials::HEADER_BYTES_MAX};
+use holdfast_admin::bundle::Diagnostics;
 use holdfast_admin::{
     AdminService, Api,
     report::{Report, Reporter},
@@ -79,6 +80,7 @@ impl Readiness {
 #[derive(Clone)]
 pub struct Endpoints {
     roles: Arc<str>,
+    config: Arc<Config>,
     version: &'static str,
     metrics: PrometheusHandle,
     readiness: watch::Sender<Readiness>,
@@ -123,6 +125,7 @@ impl Endpoints {
         let api = Api::default();
         Ok(Self {
             roles: roles.into(),
+            config: Arc::new(config.clone()),
             version,
             metrics,
             readiness: watch::Sender::default(),
@@ -244,7 +247,11 @@ impl Endpoints {
             .with_state(self.clone());
         let browsers = middleware::from_fn_with_state(self.clone(), console::browsers);
         let restricted = middleware::from_fn_with_state(self.public_port, commands::admit);
-        let commands = self.api.http_routes().route_layer(restricted);
+        let commands = self
+            .api
+            .http_routes()
+            .route("/diagnostics", get(diagnostics).with_state(self.clone()))
+            .route_layer(restricted);
         let guarded = middleware::from_fn_with_state(self.guard, guard::admit);
         let reading = middleware::from_fn(read_after_refusal);
         let app = console.merge(app.merge(commands).layer(guarded));
@@ -374,6 +381,24 @@ async fn status(
         (_, None) => Report::default(),
     };
     Json(report.only(|database, name| visitor.sees_collection(database, name)))
+}
+
+/// `/diagnostics`: this process's part of a bug report. It is no administrative call, because a process that is
+/// only a log-node, or can't finish its start, must answer too.
+async fn diagnostics(
+    State(endpoints): State<Endpoints>,
+    Extension(visitor): Extension<Visitor>,
+) -> Result<Json<Diagnostics>, (StatusCode, String)> {
+    if !visitor.is_admin() && !matches!(visitor, Visitor::Operator) {
+        return Err((
+            StatusCode::FORBIDDEN,
+            "the role admin is needed\n".to_owned(),
+        ));
+    }
+    let metrics = metrics(State(endpoints.clone()), Extension(visitor)).await;
+    Diagnostics::of_this_process(&endpoints.config, metrics)
+        .map(Json)
+        .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}\n")))
 }
 
 async fn version(State(endpoints): State<Endpoints>) -> Json<serde_json::Value> {

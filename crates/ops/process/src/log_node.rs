@@ -182,6 +182,8 @@ pub struct Place<'p> {
     pub version: &'static str,
     /// `host:port` under which others reach it.
     pub advertised: &'p str,
+    /// `host:port` of the HTTP endpoints of its process.
+    pub http_address: &'p str,
     /// The port on which it will serve.
     pub listener: &'p TcpListener,
     /// Opens connections to other processes.
@@ -314,7 +316,8 @@ pub async fn open(
         shutdown.clone(),
     ));
     Ok(Opened {
-        service: Service::new(node.clone(), zone, device).of_version(place.version),
+        service: Service::new(node.clone(), zone, device)
+            .in_process(place.version, place.http_address),
         node,
         registering,
         maintenance,

@@ -31,6 +31,11 @@ impl Transport {
         let peers = Certificates::for_peers(peer_tls).context("peer_tls")?;
         let connector = Connector::new(peers.clone(), peer_tls).map_err(anyhow::Error::msg);
         let connector = connector.context("peer_tls")?;
+        config.check_peer_certificate()?;
+        // Clients may use another name than the advertised one, so this does not stop the start.
+        if let Err(error) = config.check_public_certificate() {
+            tracing::warn!("{error:#}");
+        }
         Ok(Self {
             public: Acceptor::public(clients.clone(), tls.mode),
             http: Acceptor::http(clients.clone(), tls.mode),

@@ -285,6 +285,13 @@ impl Config {
         served.map(|(_, role)| *role).collect()
     }
 
+    /// Whether other processes call this one at `rpc_address`. Nobody calls a proxy there.
+    pub fn takes_calls(&self) -> bool {
+        self.member_roles()
+            .iter()
+            .any(|role| *role != MemberRole::Proxy)
+    }
+
     /// The configured roles, written as on the command line.
     pub fn role_names(&self) -> String {
         let name = |role| figment::value::Value::serialize(role).ok()?.into_string();
@@ -346,24 +353,6 @@ impl Config {
             store.retain(|key, it| !matches!(&**key, "gcs" | "azure") || *it != unused[key]);
         }
         toml::to_string(&shown).context("cannot convert the configuration to TOML")
-    }
-
-    /// Reads the certificates and checks everything that others will check when they connect.
-    ///
-    /// # Errors
-    /// A certificate can't be read, or would be refused.
-    pub fn check_certificates(&self) -> anyhow::Result<()> {
-        if let Some(clients) = Certificates::for_clients(&self.tls).context("tls")? {
-            clients.check(host(&self.grpc_advertised)).context("tls")?;
-        }
-        if let Some(peers) = Certificates::for_peers(&self.peer_tls).context("peer_tls")? {
-            table("peer_tls", Connector::new(None, &self.peer_tls).map(drop))?;
-            let name = Some(&*self.peer_tls.server_name).filter(|name| !name.is_empty());
-            for address in [&self.rpc_advertised, &self.log_node_advertised] {
-                peers.check(name.or(host(address))).context("peer_tls")?;
-            }
-        }
-        Ok(())
     }
 
     pub(crate) fn validate(&self) -> anyhow::Result<()> {
@@ -467,12 +456,6 @@ fn remove_unset(keys: &mut serde_json::Map<String, serde_json::Value>) {
 /// Prefixes a problem with the name of its table.
 fn table(name: &'static str, checked: Result<(), String>) -> anyhow::Result<()> {
     checked.map_err(anyhow::Error::msg).context(name)
-}
-
-/// The host of `host:port`, without the brackets of an IPv6 address. `None` for an empty text.
-fn host(address: &str) -> Option<&str> {
-    let (host, _) = address.rsplit_once(':')?;
-    Some(host.trim_start_matches('[').trim_end_matches(']'))
 }
 
 /// Checks a name that becomes part of keys and labels.

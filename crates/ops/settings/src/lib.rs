@@ -5,6 +5,7 @@
 //! | `config`    | all settings, their defaults and their validation               |
 //! | `load`      | merges them: defaults, then a file, the environment, and flags  |
 //! | `reload`    | those that a running process takes over                         |
+//! | `security`  | checks of certificates, and warnings about open ports |
 //! | `telemetry` | settings of log lines and traces                                |
 //! | [`machine`] | the memory and cores from which some defaults follow            |
 
@@ -12,6 +13,7 @@ mod config;
 mod load;
 pub mod machine;
 mod reload;
+mod security;
 mod telemetry;
 #[cfg(test)]
 mod tests;

@@ -85,6 +85,8 @@ impl From<&Status> for Fault {
             return Self::NotApplied(message);
         }
         match status.code() {
+            // A member that is joining refuses requests until it is promoted. The code differs between versions.
+            _ if message.ends_with("rpc not supported for learner") => Self::NotApplied(message),
             Code::OutOfRange if message.contains("compacted") => Self::Compacted,
             Code::OutOfRange if message.contains("message length too large") => {
                 Self::AnswerTooLarge(message)

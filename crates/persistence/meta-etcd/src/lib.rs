@@ -14,7 +14,7 @@
 //! | [`store`]       | the [`EtcdStore`]                                                   |
 //! | `session`       | sessions as leases                                                  |
 //! | `compaction`    | compacts old history, and warns before etcd is full                 |
-//! | `replacement`   | replaces a member that has lost its data                            |
+//! | `membership`    | adds, replaces and removes etcd members                             |
 //! | `testing`       | real members on this machine (feature `testing`)                    |
 
 mod certificates;
@@ -23,10 +23,10 @@ mod fault;
 pub mod history;
 mod keyspace;
 mod members;
+mod membership;
 mod metrics;
 pub mod options;
 mod probe;
-mod replacement;
 mod session;
 pub mod store;
 #[cfg(feature = "testing")]
@@ -35,5 +35,6 @@ mod txn_assembler;
 mod watcher;
 
 pub use holdfast_runtime::Secret;
+pub use membership::EtcdMember;
 pub use options::{Options, Tls};
 pub use store::EtcdStore;

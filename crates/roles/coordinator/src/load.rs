@@ -29,7 +29,15 @@ impl CoordinatorService {
         let database = snapshot.database_by_id(meta.database);
         let change = || {
             self.parts.catalog.update_collection(meta.id, None, |old| {
-                let spec = new_spec(old, &with_default_replicas(old, database, load))?;
+                let spec = new_spec(
+                    old,
+                    &with_default_replicas(
+                        old,
+                        database,
+                        load,
+                        self.options.default_replicas.get(),
+                    ),
+                )?;
                 // Replicas that exist go on with fewer nodes, so they can take more partitions too.
                 let is_same =
                     |it: &LoadSpec| it.replicas == spec.replicas && it.groups == spec.groups;
@@ -158,17 +166,21 @@ impl CoordinatorService {
     }
 }
 
-/// Fills in the replicas and groups from properties, if this is the first load and the client did
-/// not choose any.
+/// Fills in the replicas and groups from properties, or else the `configured` number of replicas, if
+/// this is the first load and the client did not choose any.
 fn with_default_replicas(
     meta: &CollectionMeta,
     database: Option<&Arc<DatabaseMeta>>,
     load: &LoadRequest,
+    configured: u32,
 ) -> LoadRequest {
     let mut load = load.clone();
     if meta.load.is_none() && load.replicas == 0 && load.resource_groups.is_empty() {
         (load.replicas, load.resource_groups) =
             properties::default_replicas(meta, database.map(|d| &**d));
+        if load.replicas == 0 && load.resource_groups.is_empty() {
+            load.replicas = configured;
+        }
     }
     load
 }

@@ -1,5 +1,6 @@
 //! Settings of the coordinator.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use holdfast_runtime::Reloadable;
@@ -50,6 +51,8 @@ pub struct Options {
     pub iterator_age_max: Duration,
     /// Segments with fewer rows get no index, because comparing all rows is as fast.
     pub index_rows_min: u64,
+    /// Number of replicas with which a collection is loaded if neither the call nor a property says.
+    pub default_replicas: NonZeroU32,
     /// The memory for indexes on each query-node, by which `AUTOINDEX` chooses. With 0, as much as the
     /// node's `memory_budget`.
     pub index_memory_bytes: u64,
@@ -87,6 +90,7 @@ impl Default for Options {
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
             index_rows_min: 1_024,
+            default_replicas: NonZeroU32::MIN,
             index_memory_bytes: 0,
             index_builds_max: Reloadable::from(1),
             retry_min: Duration::from_secs(1),

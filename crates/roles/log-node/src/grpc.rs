@@ -50,6 +50,7 @@ pub struct Service {
     zone: Zone,
     device: Arc<dyn crate::device::Device>,
     version: &'static str,
+    http_address: Arc<str>,
     began: Instant,
 }
 
@@ -62,14 +63,19 @@ impl Service {
             zone,
             device,
             version: "",
+            http_address: Arc::default(),
             began: Instant::now(),
         }
     }
 
-    /// Sets the version that operators see.
+    /// Sets the version and the HTTP address of the process, which operators see.
     #[must_use]
-    pub fn of_version(self, version: &'static str) -> Self {
-        Self { version, ..self }
+    pub fn in_process(self, version: &'static str, http_address: &str) -> Self {
+        Self {
+            version,
+            http_address: http_address.into(),
+            ..self
+        }
     }
 
     /// Turns this into a service for a tonic server.
@@ -179,6 +185,7 @@ impl log_node_server::LogNode for Service {
             disk_free_bytes: space.free,
             logs: logs.iter().map(inspected_to_wire).collect(),
             version: self.version.to_owned(),
+            http_address: self.http_address.to_string(),
         }))
     }
 }

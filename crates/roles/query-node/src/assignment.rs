@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_members::MemberRole;
 use holdfast_members::{Member, Members, placement};
 use holdfast_meta::{CollectionMeta, ResourceGroups};
 use holdfast_node_api::placement::Placement;
@@ -38,7 +39,8 @@ impl Assignment {
         let mut all = members.now().to_vec();
         match all.iter_mut().find(|member| member.node == me.node) {
             // The list has this role only once the node is ready for it.
-            Some(listed) => listed.roles.clone_from(&me.roles),
+            Some(listed) if !listed.has(MemberRole::QueryNode) => listed.clone_from(me),
+            Some(_) => {}
             None => all.push(me.clone()),
         }
         Self::Shared {

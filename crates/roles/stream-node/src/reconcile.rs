@@ -42,8 +42,19 @@ impl StreamNodeService {
         let mut tick = tokio::time::interval(CHECK_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut changed_at = Instant::now();
+        let mut listed = Vec::new();
         let mut last_rebalance: Option<Instant> = None;
         loop {
+            // Entries also change with each failed probe, which must not delay a take-over.
+            let now: Vec<_> = members
+                .now()
+                .iter()
+                .map(|it| (it.incarnation, it.leaving))
+                .collect();
+            if now != listed {
+                listed = now;
+                changed_at = Instant::now();
+            }
             let is_settled = changed_at.elapsed() >= SETTLED_AFTER;
             let may_rebalance = last_rebalance.is_none_or(|at| at.elapsed() >= REBALANCE_EVERY);
             let overridden = overrides.now();
@@ -59,7 +70,7 @@ impl StreamNodeService {
             }
             tokio::select! {
                 () = shutdown.triggered() => return,
-                () = members.changed() => changed_at = Instant::now(),
+                () = members.changed() => {}
                 () = owners.changed() => {}
                 () = overrides.changed() => {}
                 _ = tick.tick() => {}

@@ -1,5 +1,6 @@
 //! TCP over IPv4 between the machines. Links have a latency, but no limit of bandwidth or buffers.
 
+use std::collections::BTreeSet;
 use std::{
     collections::{BTreeMap, VecDeque},
     ffi::c_int,
@@ -34,10 +35,21 @@ pub enum Link {
 pub fn set_link(from: Machine, to: Machine, link: Link) {
     kernel::with(|kernel| {
         kernel.network.links.insert((from, to), link);
-        for fd in kernel.sockets(|it| it.joins(to, from) && !it.in_flight.is_empty()) {
-            let at = kernel.arrival_time(from, to);
-            kernel.schedule(at, Event::Arrival(fd));
+        kernel.resume_deliveries(from, to);
+    });
+}
+
+/// Drops the packets of all connections that `from` opens to a port of `to`, as a firewall does, or lets them
+/// pass again. Connections in the other direction are not affected.
+pub fn set_blocked(from: Machine, to: Machine, port: u16, is_blocked: bool) {
+    kernel::with(|kernel| {
+        if is_blocked {
+            kernel.network.blocked.insert((from, to, port));
+        } else {
+            kernel.network.blocked.remove(&(from, to, port));
         }
+        kernel.resume_deliveries(from, to);
+        kernel.resume_deliveries(to, from);
     });
 }
 
@@ -53,6 +65,8 @@ pub fn reset_connections(a: Machine, b: Machine) {
 #[derive(Default)]
 pub(crate) struct Network {
     links: BTreeMap<(Machine, Machine), Link>,
+    /// The rules of [`set_blocked`].
+    blocked: BTreeSet<(Machine, Machine, u16)>,
     listeners: BTreeMap<(Machine, u16), Fd>,
 }
 
@@ -258,6 +272,13 @@ impl Kernel {
         }
     }
 
+    fn resume_deliveries(&mut self, from: Machine, to: Machine) {
+        for fd in self.sockets(|it| it.joins(to, from) && !it.in_flight.is_empty()) {
+            let at = self.arrival_time(from, to);
+            self.schedule(at, Event::Arrival(fd));
+        }
+    }
+
     fn remove_socket(&mut self, fd: Fd) {
         self.descriptors.open.remove(&fd);
         self.network.listeners.retain(|_, listener| *listener != fd);
@@ -291,7 +312,14 @@ impl Kernel {
         let Ok((machine, Some(peer))) = self.socket(fd).map(|it| (it.machine, it.peer)) else {
             return;
         };
-        if self.network.links.get(&(peer.machine, machine)) == Some(&Link::Down) {
+        let port = self.socket(fd).map_or(0, |it| it.address.port());
+        let rules = [
+            (peer.machine, machine, port),
+            (machine, peer.machine, peer.address.port()),
+        ];
+        if self.network.links.get(&(peer.machine, machine)) == Some(&Link::Down)
+            || rules.iter().any(|rule| self.network.blocked.contains(rule))
+        {
             return;
         }
         let now = self.now;

@@ -20,6 +20,10 @@ use crate::{Done, Settings, program, world::ROOT_LOGIN};
 
 /// The `roles` of a standalone server.
 pub const STANDALONE: &str = "standalone";
+/// The port at which the nodes of a cluster call each other.
+pub(crate) const RPC_PORT: u16 = 19_531;
+/// The port of a log-node.
+pub(crate) const LOG_PORT: u16 = 19_540;
 
 /// A standalone server, or a node of a cluster.
 pub struct Node {
@@ -65,8 +69,8 @@ impl Node {
         } else {
             node.set("node", name);
             node.set("roles", vec![roles]);
-            node.set("rpc_address", format!("{}:19531", machine.ip()));
-            node.set("log_node_address", format!("{}:19540", machine.ip()));
+            node.set("rpc_address", format!("{}:{RPC_PORT}", machine.ip()));
+            node.set("log_node_address", format!("{}:{LOG_PORT}", machine.ip()));
             node.set("shutdown_delay", "0s");
             node.set("log_node.journal.file_bytes", 1 << 20);
             node.set("log_node.journal.batch_bytes_max", 128 << 10);

@@ -179,6 +179,28 @@ impl World {
         result
     }
 
+    /// Lets a firewall drop the connections that the machines `from` open to a port of the machines `to`, while
+    /// `during` runs.
+    pub async fn block<T>(
+        &self,
+        from: &[Machine],
+        to: &[Machine],
+        port: u16,
+        during: impl Future<Output = T>,
+    ) -> T {
+        let set = |is_blocked| {
+            for from in from {
+                for to in to.iter().filter(|to| *to != from) {
+                    holdfast_sim_os::set_blocked(*from, *to, port, is_blocked);
+                }
+            }
+        };
+        set(true);
+        let result = during.await;
+        set(false);
+        result
+    }
+
     fn change_links(&self, from: &[Machine], to: &[Machine], change: &dyn Fn(&mut Vec<Duration>)) {
         let mut links = self.links.borrow_mut();
         for from in from {

@@ -132,6 +132,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("admin", "*"),
     // The only crate that knows Kubernetes.
     ("kubernetes", "meta meta-etcd admin"),
+    // The only crate that knows systemd and ssh.
+    ("machines", "proto tls meta-etcd members settings admin"),
     ("process", "*"),
     ("holdfast", "*"),
     // Servers for tests. They share no code with the product.

@@ -7,17 +7,22 @@ use holdfast_types::Failure;
 use super::{Malformed, WireMessage};
 
 /// The request for a [`Reading`].
-pub(crate) struct ReadClock;
+pub(crate) struct ReadClock {
+    /// The process that a probe expects to answer.
+    pub(crate) incarnation: Option<u64>,
+}
 
 impl WireMessage for ReadClock {
     type Wire = pb::ClockRequest;
 
     fn into_wire(self) -> Result<pb::ClockRequest, Failure> {
-        Ok(pb::ClockRequest {})
+        Ok(pb::ClockRequest {
+            incarnation: self.incarnation,
+        })
     }
 
-    fn from_wire(pb::ClockRequest {}: pb::ClockRequest) -> Result<Self, Malformed> {
-        Ok(Self)
+    fn from_wire(pb::ClockRequest { incarnation }: pb::ClockRequest) -> Result<Self, Malformed> {
+        Ok(Self { incarnation })
     }
 }
 

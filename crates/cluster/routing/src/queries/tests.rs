@@ -178,6 +178,7 @@ fn members(nodes: std::ops::Range<usize>) -> Arc<[Member]> {
         http_address: "".into(),
         weight: 1.0,
         leaving: false,
+        connectivity: None,
         version: "".into(),
         memory_budget: 0,
         format_level: holdfast_meta::FormatLevel::NEWEST.number(),

@@ -100,6 +100,7 @@ async fn time_without_owner() -> Duration {
         http_address: "".into(),
         weight: 1.0,
         leaving: false,
+        connectivity: None,
         version: "".into(),
         memory_budget: 0,
         format_level: holdfast_meta::FormatLevel::NEWEST.number(),

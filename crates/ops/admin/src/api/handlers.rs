@@ -10,6 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use super::{Api, Context, Refusal, started};
+use crate::bundle::Bundle;
 use crate::verdict::Verdict;
 use crate::{AdminService, ClusterClient, api_keys, channels, nodes, status::Status, upgrade, wal};
 
@@ -58,6 +59,7 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
         CLUSTER_GET_ROW_COUNT(it) => admin.row_count(&cx.caller, it).await?,
         CLUSTER_CHECK_TIER(_) => to_json(admin.check().await?),
         CLUSTER_GET_VERDICT(_) => to_json(Verdict::assess(region, &admin.config, false).await),
+        CLUSTER_GET_BUNDLE(_) => to_json(Bundle::read_in(admin).await?),
         CLUSTER_LIST_SLOW_REQUESTS(_) => to_json(admin.proxy.slow_requests()),
         CLUSTER_GROW_CHANNELS(it) => admin.add_channels(it.count).await.map(|()| it)?,
         CLUSTER_SCRUB_STORE(it) => pb::ScrubStoreReply { json: to_json(admin.scrub(it).await?).json },

@@ -5,6 +5,7 @@ use holdfast_proxy::SlowRequest;
 use holdfast_region::{Applied, NewGroup, Region, RoleChange, SalvageList, SiteStatus, Verified};
 use schemars::{Schema, SchemaGenerator, json_schema};
 
+use crate::bundle::Bundle;
 use crate::verdict::Verdict;
 use crate::{api_keys, check::Check, nodes, scrub::Scrubbed, status::Status, wal};
 
@@ -29,6 +30,7 @@ pub(super) fn answer(path: &str, types: &mut SchemaGenerator) -> Option<Schema> 
         CLUSTER_GET_STATUS => types.subschema_for::<Status>(),
         CLUSTER_CHECK_TIER => types.subschema_for::<Check>(),
         CLUSTER_GET_VERDICT => types.subschema_for::<Verdict>(),
+        CLUSTER_GET_BUNDLE => types.subschema_for::<Bundle>(),
         CLUSTER_LIST_SLOW_REQUESTS => types.subschema_for::<Vec<SlowRequest>>(),
         CLUSTER_SCRUB_STORE => types.subschema_for::<Scrubbed>(),
         NODES_DRAIN => types.subschema_for::<nodes::Drained>(),

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, ensure};
+use holdfast_members::connectivity::exclusion;
 use holdfast_members::{CoordinatorWatch, Member, Members, OperatorOverrides};
 use holdfast_meta_etcd::history::outdated_message;
 use holdfast_settings::{Config, Kind};
@@ -328,9 +329,11 @@ impl Cluster {
     fn node(&self, member: &Member, etcd: &EtcdState) -> NodeStatus {
         let drained = etcd.overrides.drained.contains(&member.node);
         let status = self.statuses[&member.node].as_ref();
+        let exclusion = exclusion(&self.members, &member.node);
         let state = match status {
             Err(_) => "does not answer",
             Ok(_) if drained => "drained",
+            Ok(_) if member.leaving && exclusion.is_some() => "unreachable",
             Ok(_) if member.leaving => "leaving",
             Ok(status) if status.not_ready.is_some() => "not ready",
             Ok(_) => "ok",
@@ -358,7 +361,13 @@ impl Cluster {
                 http_address: member.http_address.to_string(),
                 weight: member.weight,
                 answers: status.is_ok(),
-                problem: status.map_or_else(|why| Some(why.clone()), |s| s.not_ready.clone()),
+                problem: match status {
+                    Ok(status) => status.not_ready.clone(),
+                    Err(why) => Some(match exclusion.filter(|_| member.leaving) {
+                        Some(exclusion) => format!("{why}; {exclusion}"),
+                        None => why.clone(),
+                    }),
+                },
                 open_at: status.ok().and_then(|status| status.report.open_to_all),
             }),
         }

@@ -13,10 +13,10 @@ use holdfast_types::{
 };
 use serde_json::json;
 
-use crate::ctl::table::Table;
+use super::Table;
 
 /// One line about a task that is running.
-pub(crate) fn progress(progress: &BackupProgress) -> String {
+pub fn progress(progress: &BackupProgress) -> String {
     let BackupProgress {
         phase,
         bytes,
@@ -44,7 +44,7 @@ pub(crate) fn progress(progress: &BackupProgress) -> String {
 }
 
 /// How far an export is.
-pub(crate) fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> String {
+pub fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> String {
     let mut text = format!("exporting: {rows_done} of {rows} rows");
     if rows_done > 0 && elapsed.as_secs() > 0 {
         let left = rows.saturating_sub(rows_done) as f64 / rows_done as f64;
@@ -54,7 +54,7 @@ pub(crate) fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> Str
 }
 
 /// The report of a task, for people.
-pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
+pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
     let mut text = match task {
         BackupTask::Create(_) => report
             .backups
@@ -346,7 +346,7 @@ fn contents(backup: &BackupSummary) -> String {
 }
 
 /// The report of a task, for programs.
-pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
+pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
     let backups = report.backups.iter().map(|backup| {
         let collections = backup.collections.iter().map(|c| {
             json!({

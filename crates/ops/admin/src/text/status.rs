@@ -1,17 +1,18 @@
 //! The text of `holdfast ctl status`.
 
-use bytesize::ByteSize;
-use holdfast_admin::status::{
+use crate::status::{
     ChannelStatus, CollectionStatus, LogStatus, NodeStatus, ServedPart, Standby, Status,
     StorageStatus,
 };
+use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::escape::one_line;
 
-use super::{table::Table, wal::print_damaged};
+use super::Table;
+use crate::wal::DamagedLog;
 
 /// The status for people.
-pub(super) fn text(status: &Status) -> String {
+pub fn text(status: &Status) -> String {
     let mut text = String::new();
     if let Some(node) = &status.reported_by {
         let is_outdated = status
@@ -254,6 +255,15 @@ fn print_logs(logs: &[LogStatus], text: &mut String) {
         *text += &format!(
             "log {log}: segments that lack a copy: {count} (holdfast ctl wal inspect {log})\n"
         );
+    }
+}
+
+/// Appends the logs whose metadata are damaged to `text`.
+pub fn print_damaged(damaged: &[DamagedLog], text: &mut String) {
+    for DamagedLog { log, problem } in damaged {
+        text.push_str(&format!(
+            "log {log} cannot be read, and nothing is done with it until that is repaired: {problem}\n"
+        ));
     }
 }
 

@@ -5,25 +5,27 @@ use std::fmt::Write;
 use holdfast_runtime::escape::one_line;
 
 /// A table: a heading, and rows with the same number of cells.
-pub(crate) struct Table {
+pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    pub(crate) fn new(heading: &[&str]) -> Self {
+    /// Creates a table with these column names.
+    pub fn new(heading: &[&str]) -> Self {
         Self {
             rows: vec![heading.iter().map(|&cell| cell.to_owned()).collect()],
         }
     }
 
-    pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+    /// Adds a row. Line breaks and control characters in its cells are escaped.
+    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let cells = cells.into_iter().map(|cell| one_line(&cell).into_owned());
         self.rows.push(cells.collect());
     }
 
     /// Appends the table to `text`. Each column is as wide as its widest cell, and an empty cell
     /// shows a dash. A table without rows prints `none` instead.
-    pub(crate) fn print(&self, text: &mut String, none: &str) {
+    pub fn print(&self, text: &mut String, none: &str) {
         if self.rows.len() == 1 {
             text.push_str(none);
             text.push('\n');

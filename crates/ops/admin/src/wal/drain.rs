@@ -28,6 +28,13 @@ pub struct DrainedLogNode {
     needed_by: Vec<SegmentNumber>,
 }
 
+impl DrainedLogNode {
+    /// The number of log segments that still need the node.
+    pub fn segments_left(&self) -> usize {
+        self.needed_by.len()
+    }
+}
+
 /// A segment of a log.
 #[derive(Debug, Serialize, JsonSchema)]
 struct SegmentNumber {

@@ -76,7 +76,7 @@ impl PublicPort {
 
     /// What a caller of the HTTP port has not shown. At localhost, a login stands in for a certificate,
     /// as it does for the console.
-    fn why_closed(self, is_local: bool) -> Option<&'static str> {
+    pub(super) fn why_closed(self, is_local: bool) -> Option<&'static str> {
         let (is_open, why) = match self.restriction? {
             Restriction::Certificate => (
                 self.needs_login && is_local,

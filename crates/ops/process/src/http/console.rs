@@ -45,7 +45,7 @@ const FILE_HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-cache"),
 ];
 
-type Refusal = (StatusCode, &'static str);
+type Refusal = (StatusCode, String);
 
 /// The routes that need no login here: files, and calls that the public API admits itself.
 pub(super) fn routes() -> Router<Endpoints> {
@@ -102,36 +102,23 @@ fn public_api(
     peer: Option<SocketAddr>,
     is_for_localhost: bool,
 ) -> Result<Router, Refusal> {
-    let (Some(api), Some(admin)) = (endpoints.public_api.get(), endpoints.api.service.get()) else {
+    let Some(api) = endpoints.public_api.get() else {
         let why = "this process is starting, or is not a proxy: open the console of a proxy\n";
-        return Err((StatusCode::SERVICE_UNAVAILABLE, why));
+        return Err((StatusCode::SERVICE_UNAVAILABLE, why.to_owned()));
     };
     let is_local = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
-    match why_closed(&admin.config, is_local && is_for_localhost) {
-        Some(why) => Err((StatusCode::FORBIDDEN, why)),
-        None => Ok(api.clone()),
-    }
-}
-
-/// The HTTP port is often open to monitoring, and never asks for a client certificate.
-fn why_closed(config: &Config, is_local: bool) -> Option<&'static str> {
-    let needs_certificate = !config.tls.client_ca_file.as_os_str().is_empty();
-    if !config.auth.enabled && (needs_certificate || config.socket().is_some()) {
-        return Some(
-            "clients of this server need a certificate or its socket, so the console needs a \
-             login: set auth.enabled = true\n",
-        );
-    }
-    if !is_local && needs_certificate {
-        return Some(
-            "clients of this server need a certificate, so the console works only at localhost: \
-             forward the HTTP port with ssh or kubectl\n",
-        );
-    }
-    (!is_local && !config.auth.enabled).then_some(
-        "without logins the console works only at localhost: set auth.enabled = true, or forward \
-         the HTTP port with ssh or kubectl\n",
-    )
+    let is_local = is_local && is_for_localhost;
+    let why = if !is_local && !endpoints.guard.is_needed {
+        // Any web page could point its own name at this server.
+        "without logins the console works only at localhost: set auth.enabled = true, or forward the HTTP port with ssh or kubectl\n".to_owned()
+    } else if let Some(why) = endpoints.public_port.why_closed(is_local) {
+        format!(
+            "{why}, so the console needs a login at localhost: set auth.enabled = true, and forward the HTTP port with ssh or kubectl\n"
+        )
+    } else {
+        return Ok(api.clone());
+    };
+    Err((StatusCode::FORBIDDEN, why))
 }
 
 /// Whether a request names this machine. A page whose own name was pointed at it does not.

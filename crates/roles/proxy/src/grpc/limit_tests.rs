@@ -104,6 +104,7 @@ fn member(role: MemberRole) -> Member {
         http_address: "".into(),
         weight: 1.0,
         leaving: false,
+        connectivity: None,
         version: "".into(),
         memory_budget: 0,
         format_level: holdfast_meta::FormatLevel::NEWEST.number(),

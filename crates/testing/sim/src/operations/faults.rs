@@ -8,6 +8,7 @@ use holdfast_mock_s3::Faults as BucketFaults;
 use holdfast_sim_os::{Disk, Machine};
 use tokio::time::timeout;
 
+use crate::node::{LOG_PORT, RPC_PORT};
 use crate::{Context, Done, Etcd, Layout, Node, Operation, Shape, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -19,6 +20,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 15, isolate_node, applies: Layout::has_cluster),
     operation!(Fault, 40, cut_off_from_log, applies: |layout| layout.sites[0] == Shape::Separate),
     operation!(Fault, 15, cut_some_links, applies: has_links),
+    operation!(Fault, 20, wrong_firewall, applies: Layout::has_cluster),
     operation!(Fault, 12, cut_sites, applies: Layout::has_regions),
     operation!(Fault, 8, slow_links, applies: has_links),
     operation!(Fault, 6, reset_connections, applies: has_links),
@@ -113,6 +115,20 @@ async fn cut_off_from_log(cx: Context) -> Done {
         .chain(site.etcd.iter().map(|etcd| etcd.machine))
         .collect();
     cx.cut(&[owner.machine], &others, a_busy_while(&cx)).await;
+    Ok(())
+}
+
+/// Some or all nodes can't call one node, or that node can't call them. The other direction works, and so does etcd.
+async fn wrong_firewall(cx: Context) -> Done {
+    let mut from = some_machines(&cx, cx.pick([0.4, 1.0])?);
+    let mut to = vec![victim(&cx)?.machine];
+    if cx.chance(0.4) {
+        cx.note("only its own calls");
+        std::mem::swap(&mut from, &mut to);
+    }
+    let port = cx.pick([RPC_PORT, RPC_PORT, LOG_PORT])?;
+    cx.note(format_args!("port {port}"));
+    cx.block(&from, &to, port, a_busy_while(&cx)).await;
     Ok(())
 }
 

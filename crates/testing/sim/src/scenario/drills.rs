@@ -9,7 +9,9 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use self::load::Load;
+use crate::node::RPC_PORT;
 use crate::{Context, Done, Layout, Node, Scenario, Shape, now};
+use crate::{client::Client, rows};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(
@@ -23,6 +25,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario!(an_owner_that_wakes_from_a_pause_does_no_harm, cluster),
     scenario!(a_rolling_restart_stops_writes_for_a_second_at_most, cluster),
     scenario!(writes_resume_within_15_seconds_after_a_power_loss, cluster),
+    scenario!(a_node_has_work_only_while_the_others_reach_it, combined),
 ];
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -88,6 +91,89 @@ async fn writes_resume_within_three_seconds_after_a_zone_is_cut_off(cx: Context)
     let seen = load.during(Box::pin(fault)).await?;
     ensure!(seen.write_gap <= 3 * SECOND, "{seen:?}");
     Ok(())
+}
+
+fn combined() -> Layout {
+    Layout {
+        sites: vec![Shape::Combined],
+        ..cluster()
+    }
+}
+
+/// The node keeps its links with etcd and the log-nodes, so nothing else takes it for dead.
+async fn a_node_has_work_only_while_the_others_reach_it(cx: Context) -> Done {
+    let client = cx.client()?;
+    let table = client.create_table_with("default", load::SPEC).await?;
+    let wrong = owner(&cx).await?;
+    let mut others = cx.nodes();
+    others.retain(|node| node.name != wrong.name);
+    let machines: Vec<_> = others.iter().map(|node| node.machine).collect();
+    let client = Client::new(&cx, &others[0]);
+    let keys: Vec<_> = rows::keys_of(0).collect();
+    let is_excluded = async || {
+        let why = wrong
+            .ready()
+            .await
+            .err()
+            .context("it is ready")?
+            .to_string();
+        ensure!(
+            why.contains("gets no work") && why.contains(":19531"),
+            "{why}"
+        );
+        let status = status(&cx).await?;
+        let mut channels = status["channels"].as_array().into_iter().flatten();
+        ensure!(
+            status["coordinator"] != wrong.name && channels.all(|it| it["owner"] != wrong.name),
+            "{status}"
+        );
+        others[0].ready().await?;
+        others[1].ready().await
+    };
+
+    let losing_its_work = async {
+        let began = now();
+        client.write_keys(&table, &keys).await?;
+        cx.note(format_args!("the write took {:?}", now() - began));
+        ensure!(
+            now() - began <= 3 * SECOND,
+            "the write took {:?}",
+            now() - began
+        );
+        cx.retry(2 * SECOND, &is_excluded).await?;
+        // When it starts again, it must not get a channel even for a moment.
+        let epochs = async || {
+            anyhow::Ok([0, 1].map({
+                let status = status(&cx).await?;
+                move |channel| status["channels"][channel]["epoch"].clone()
+            }))
+        };
+        let before = epochs().await?;
+        wrong.kill();
+        wrong.start();
+        cx.retry(10 * SECOND, &is_excluded).await?;
+        ensure!(epochs().await? == before, "a channel has moved");
+        anyhow::Ok(())
+    };
+    cx.block(
+        &machines,
+        &[wrong.machine],
+        RPC_PORT,
+        Box::pin(losing_its_work),
+    )
+    .await?;
+    cx.retry(5 * SECOND, async || wrong.ready().await).await?;
+
+    // A node that can't call the others is excluded too, and they are not.
+    cx.block(
+        &[wrong.machine],
+        &machines,
+        RPC_PORT,
+        Box::pin(cx.retry(12 * SECOND, &is_excluded)),
+    )
+    .await?;
+    cx.history.disturb();
+    until_healed(&cx).await
 }
 
 async fn an_owner_that_wakes_from_a_pause_does_no_harm(cx: Context) -> Done {

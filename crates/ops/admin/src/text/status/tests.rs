@@ -1,6 +1,6 @@
 //! Checks what `holdfast ctl status` shows.
 
-use holdfast_admin::testing::{example_status, example_status_without_etcd};
+use crate::testing::{example_status, example_status_without_etcd};
 use serde_json::{Value, json};
 
 use super::*;

@@ -15,7 +15,7 @@ use crate::{
     now, rows,
 };
 
-const SPEC: Spec = Spec {
+pub(super) const SPEC: Spec = Spec {
     shards: 2,
     auto_id: false,
     partition_key: false,

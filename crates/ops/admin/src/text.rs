@@ -1,0 +1,7 @@
+//! Tables and reports as text for people.
+
+pub mod backups;
+pub mod status;
+mod table;
+
+pub use table::Table;

@@ -1,0 +1,265 @@
+//! The operator's folder, from which the folders of the machines are made.
+
+use std::{
+    fs::{self, File},
+    io::Write,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, bail, ensure};
+use holdfast_tls::authority::Authority;
+use rand::distr::{Alphanumeric, SampleString};
+use toml::{Table, Value};
+
+use crate::{
+    files::{self, INSTALLED},
+    inventory::{Inventory, Machine},
+};
+
+const INVENTORY: &str = "cluster.toml";
+/// The settings that all machines have in common. The operator may edit them.
+pub(crate) const SETTINGS: &str = "settings.toml";
+/// The folder with the files that every machine gets.
+pub(crate) const SHARED: &str = "shared";
+
+/// What an operator chooses for a new cluster.
+#[derive(Debug)]
+pub struct NewCluster {
+    /// The name or IP address of each machine.
+    pub hosts: Vec<String>,
+    /// The zone of each machine. If this is empty, each machine is a zone.
+    pub zones: Vec<String>,
+    /// A bucket as a URL, or the path of a folder that all machines share.
+    pub store: String,
+    /// A file with the credentials for the bucket.
+    pub credentials_file: Option<PathBuf>,
+    /// Further settings, each as `KEY=VALUE`.
+    pub settings: Vec<String>,
+    /// Further hosts at which clients reach the cluster.
+    pub public_hosts: Vec<String>,
+    /// The user as whom to install the machines over ssh.
+    pub ssh_user: Option<String>,
+}
+
+/// The operator's folder, locked against other commands.
+pub(crate) struct Folder {
+    pub(crate) path: PathBuf,
+    pub(crate) inventory: Inventory,
+    _lock: File,
+}
+
+impl Folder {
+    /// Creates the folder with those of all machines. It appears only when it is complete.
+    pub(crate) fn create(path: &Path, new: &NewCluster) -> anyhow::Result<Self> {
+        ensure!(
+            !path.exists(),
+            "{} exists: choose another --dir. To install the machines of that cluster again, run: holdfast cluster renew",
+            path.display()
+        );
+        let inventory = first_inventory(new)?;
+        let absolute = std::path::absolute(path)?;
+        let parent = absolute.parent().unwrap_or(&absolute);
+        let draft = tempfile::Builder::new()
+            .permissions(PermissionsExt::from_mode(0o700))
+            .tempdir_in(parent)
+            .with_context(|| format!("cannot create {}", path.display()))?;
+        let dir = draft.path();
+        let shared = dir.join(SHARED);
+        fs::create_dir(&shared)?;
+        for name in ["ca", "peer-ca"] {
+            Authority::open_or_create(dir, name, &format!("Holdfast {} {name}", inventory.id))?;
+        }
+        let password = Alphanumeric.sample_string(&mut rand::rng(), 32);
+        write(&dir.join("root.token"), format!("root:{password}\n"))?;
+        write(&shared.join("root-password"), password)?;
+        write(&shared.join("root.key"), rand::random::<[u8; 32]>())?;
+        if let Some(file) = &new.credentials_file {
+            write(&shared.join("store-credentials"), read(file)?)?;
+        }
+        write(
+            &dir.join(SETTINGS),
+            format!(
+                "# The settings of all machines. `holdfast cluster renew` installs changes.\n{}",
+                first_settings(new)?
+            ),
+        )?;
+        write(&dir.join(INVENTORY), toml::to_string(&inventory)?)?;
+        let folder = Self::open(dir)?;
+        files::write_all(&folder)?;
+        fs::rename(dir, path)?;
+        File::open(parent)?.sync_all()?;
+        Ok(Self {
+            path: path.to_owned(),
+            ..folder
+        })
+    }
+
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
+        let file = path.join(INVENTORY);
+        ensure!(
+            file.is_file(),
+            "there is no {}: set --dir to the folder that `holdfast cluster init` wrote",
+            file.display()
+        );
+        let lock = File::open(path)?;
+        lock.try_lock()
+            .with_context(|| format!("another command uses {}", path.display()))?;
+        let inventory: Inventory =
+            toml::from_slice(&read(&file)?).with_context(|| file.display().to_string())?;
+        inventory
+            .validate()
+            .with_context(|| file.display().to_string())?;
+        Ok(Self {
+            path: path.to_owned(),
+            inventory,
+            _lock: lock,
+        })
+    }
+
+    pub(crate) fn save(&self) -> anyhow::Result<()> {
+        write(
+            &self.path.join(INVENTORY),
+            toml::to_string(&self.inventory)?,
+        )
+    }
+
+    /// The folder with the files of one machine.
+    pub(crate) fn of(&self, machine: &Machine) -> PathBuf {
+        self.path.join(&machine.name)
+    }
+}
+
+fn first_inventory(new: &NewCluster) -> anyhow::Result<Inventory> {
+    ensure!(
+        new.zones.is_empty() || new.zones.len() == new.hosts.len(),
+        "--zones needs one zone for each of the {} hosts",
+        new.hosts.len()
+    );
+    let mut inventory = Inventory {
+        id: format!("{:016x}", rand::random::<u64>()),
+        ssh_user: new.ssh_user.clone(),
+        public_hosts: new.public_hosts.clone(),
+        machines_named: 0,
+        has_run: false,
+        machines: Vec::new(),
+    };
+    for (index, host) in new.hosts.iter().enumerate() {
+        let machine = inventory.add(host, new.zones.get(index).map(String::as_str), None)?;
+        inventory.update(Machine {
+            is_joining: false,
+            ..machine
+        });
+    }
+    ensure!(
+        inventory.has_enough_zones(None),
+        "a cluster needs three hosts in three zones. For one machine, run: holdfast standalone"
+    );
+    Ok(inventory)
+}
+
+fn first_settings(new: &NewCluster) -> anyhow::Result<Table> {
+    let mut settings = Table::new();
+    set(
+        &mut settings,
+        "channels",
+        (2 * new.hosts.len()).min(64) as i64,
+    )?;
+    set(&mut settings, "coordinator.default_replicas", 2)?;
+    set(&mut settings, "auth.enabled", true)?;
+    set(&mut settings, "auth.require_history_privilege", true)?;
+    set(
+        &mut settings,
+        "auth.root_password_file",
+        format!("{INSTALLED}/root-password"),
+    )?;
+    set(
+        &mut settings,
+        "encryption.key_file",
+        format!("{INSTALLED}/root.key"),
+    )?;
+    let (kind, place) = match new.store.split_once("://") {
+        Some(("s3", place)) => ("s3", place),
+        Some(("gs", place)) => ("gcs", place),
+        Some(("az", place)) => ("azure", place),
+        None if new.store.starts_with('/') => ("local", &*new.store),
+        _ => bail!(
+            "--store takes s3://BUCKET, gs://BUCKET or az://CONTAINER, with an optional prefix, or the absolute path of a shared folder"
+        ),
+    };
+    set(&mut settings, "store.kind", kind)?;
+    if kind == "local" {
+        ensure!(
+            new.credentials_file.is_none(),
+            "--credentials-file is for a bucket, and --store is a folder"
+        );
+        set(&mut settings, "store.path", format!("{place}/objects"))?;
+        set(
+            &mut settings,
+            "log_objects.dir",
+            format!("{place}/log-objects"),
+        )?;
+    } else {
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        set(&mut settings, &format!("store.{kind}.bucket"), bucket)?;
+        set(
+            &mut settings,
+            &format!("store.{kind}.prefix"),
+            prefix.trim_end_matches('/'),
+        )?;
+        if new.credentials_file.is_some() {
+            set(
+                &mut settings,
+                &format!("store.{kind}.credentials_file"),
+                format!("{INSTALLED}/store-credentials"),
+            )?;
+        }
+    }
+    for setting in &new.settings {
+        let (key, value) = setting
+            .split_once('=')
+            .with_context(|| format!("--set {setting:?} is not KEY=VALUE"))?;
+        set(
+            &mut settings,
+            key,
+            value.parse::<Value>().unwrap_or_else(|_| value.into()),
+        )?;
+    }
+    Ok(settings)
+}
+
+/// Sets the value at a dotted key, and returns the value that was there.
+pub(crate) fn set(
+    table: &mut Table,
+    key: &str,
+    value: impl Into<Value>,
+) -> anyhow::Result<Option<Value>> {
+    let Some((first, rest)) = key.split_once('.') else {
+        return Ok(table.insert(key.to_owned(), value.into()));
+    };
+    let inner = table.entry(first).or_insert_with(|| Table::new().into());
+    set(
+        inner
+            .as_table_mut()
+            .with_context(|| format!("the setting {first} has no key {rest}"))?,
+        rest,
+        value,
+    )
+}
+
+pub(crate) fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
+    fs::read(file).with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// Replaces a file durably and in one step. Only its owner can read it.
+pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    let writing = || {
+        let parent = file.parent().unwrap_or(file);
+        let mut draft = tempfile::NamedTempFile::new_in(parent)?;
+        draft.write_all(content.as_ref())?;
+        draft.as_file().sync_all()?;
+        draft.persist(file)?;
+        File::open(parent)?.sync_all()
+    };
+    writing().with_context(|| format!("cannot write {}", file.display()))
+}
