@@ -46,7 +46,7 @@ fn each<'m>(
     methods.into_iter().map(text).collect()
 }
 
-/// A type for each call, which implements `Call`.
+/// Generates one type that implements `Call` for each of the service's calls.
 fn call_types(service: &Service) -> String {
     let name = &service.name;
     let module = service.name.to_snake_case();
@@ -77,7 +77,7 @@ fn call_types(service: &Service) -> String {
     format!("/// The calls of [`crate::{name}`].\npub mod {module} {{\n{types}}}\n{impls}")
 }
 
-/// The trait, and its implementation for whatever handles all its calls.
+/// Generates the service's trait, and a blanket implementation for types that handle all its calls.
 fn service_trait(service: &Service) -> String {
     let Service {
         name,
@@ -114,8 +114,8 @@ fn service_trait(service: &Service) -> String {
     )
 }
 
-/// Lets `handler` answer each call with its method of the same name. With `has_once`, the handler has a
-/// method `once`, through which schema changes run.
+/// Generates `Handle` implementations that forward each call to `handler`'s method of the same
+/// name. With `has_once`, schema changes run through the handler's method `once`.
 fn handles(service: &Service, handler: &str, has_once: bool) -> String {
     each(service.all_methods(), |m| {
         let Method {
@@ -148,7 +148,7 @@ fn handles(service: &Service, handler: &str, has_once: bool) -> String {
     })
 }
 
-/// What a server needs to pass calls on to the trait object.
+/// Generates the code with which a server dispatches calls to the service's trait object.
 fn dispatch(service: &Service) -> String {
     let Service {
         name, full_name, ..
@@ -166,8 +166,9 @@ fn dispatch(service: &Service) -> String {
         )
 }
 
-/// A macro that implements the trait by inherent methods. The trait is not in scope in its module,
-/// so a missing method is an error, rather than infinite recursion.
+/// Generates a macro that implements the service's trait by forwarding to inherent methods. The
+/// trait is not in scope there, so a missing method is a compile error rather than infinite
+/// recursion.
 fn impl_macro(service: &Service) -> String {
     let name = &service.name;
     let module = service.name.to_snake_case();
@@ -184,7 +185,7 @@ fn impl_macro(service: &Service) -> String {
     )
 }
 
-/// A trait for fakes: a test implements only the calls that it expects.
+/// Generates a trait for fakes, of which a test implements only the calls that it expects.
 fn fake(service: &Service) -> String {
     let name = &service.name;
     let function = service.name.to_snake_case();

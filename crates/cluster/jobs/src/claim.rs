@@ -1,4 +1,4 @@
-//! One job in one process: who may save it, how it is retried, and how it ends.
+//! A process's claim on a job: saving the job's record, retrying its work, and finishing it.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -52,13 +52,14 @@ impl Claim {
         &self.job
     }
 
-    /// Whether an earlier attempt may have done some of the work, or all of it.
+    /// Whether an earlier attempt may have done some or all of the job's work.
     #[must_use]
     pub fn is_resumed(&self) -> bool {
         self.job.attempt > 1
     }
 
-    /// Lets another job run during a wait for a rate or a quota. Returns once this one may go on.
+    /// Frees the job's concurrency slot while awaiting `wait`, such as a rate limit or a quota.
+    /// Returns once the job has a slot again.
     pub async fn without_slot<T>(&self, wait: impl Future<Output = T>) -> T {
         self.slot.set(SlotState::Free);
         let outcome = wait.await;
@@ -66,19 +67,21 @@ impl Claim {
         outcome
     }
 
-    /// Takes a lock that other jobs hold for long, and lets another job run meanwhile.
+    /// Acquires a lock that other jobs may hold for a long time, and frees this job's concurrency
+    /// slot while waiting.
     pub async fn lock<'m>(&self, mutex: &'m Mutex<()>) -> MutexGuard<'m, ()> {
         if let Ok(guard) = mutex.try_lock() {
             return guard;
         }
         self.slot.set(SlotState::Free);
         let guard = mutex.lock().await;
-        // It does not wait for a slot, whose holder may need the lock. So one job more may run.
+        // Take a slot without waiting, because the jobs that hold slots may need the lock. This can
+        // exceed the concurrency limit by one.
         self.slot.set(SlotState::Held);
         guard
     }
 
-    /// Changes the record, and returns it.
+    /// Applies `change` to the job's record in the metadata store, and returns the updated record.
     ///
     /// # Errors
     /// `Conflict` if another process has claimed the job; any error of the store.
@@ -95,7 +98,8 @@ impl Claim {
         saved.ok_or_else(lost)
     }
 
-    /// What this attempt and earlier ones have added to the checkpoint.
+    /// Returns the values that this attempt and earlier attempts have added to the job's
+    /// checkpoint.
     ///
     /// # Errors
     /// Any error of the store.
@@ -104,20 +108,22 @@ impl Claim {
         Ok(job.map(|job| job.checkpoint).unwrap_or_default())
     }
 
-    /// Saves what later attempts need to recognise the next step's result.
+    /// Appends `values` to the job's checkpoint, so that a later attempt can recognise the result
+    /// of the next step.
     ///
     /// # Errors
-    /// As [`Self::save`]. The step must not be taken then.
+    /// As [`Self::save`]. After an error, the caller must not take the next step.
     pub async fn add_to_checkpoint(&self, values: &[u64]) -> Result<(), Failure> {
         let add = |job: &mut Job| job.checkpoint.extend(values);
         self.save(add).await.map(drop)
     }
 
-    /// Like [`Self::retry`] for a resumed job: after a crash, other nodes may need a moment too. A new
-    /// job gets one attempt, because a client that has just asked wants to know of an outage at once.
+    /// Retries `work` like [`Self::retry`] if the job was resumed, because other nodes may still be
+    /// recovering from the same crash. A new job gets one attempt, so that its client learns of an
+    /// outage at once.
     ///
     /// # Errors
-    /// That of the last attempt.
+    /// The error of the last attempt.
     pub async fn retry_if_resumed<T, F>(&self, work: impl Fn(Job) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -132,7 +138,8 @@ impl Claim {
     /// Calls `work` with the current record, and again after each transient failure.
     ///
     /// # Errors
-    /// A failure that is not transient, or the last of too many without progress.
+    /// The first permanent failure, or the last transient failure after too many retries without
+    /// progress.
     pub async fn retry<T, F>(&self, work: impl Fn(Job) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -153,7 +160,7 @@ impl Claim {
                 _ => pause.await,
             }
             let now = self.save_patiently(|_| {}).await?;
-            // Only progress that lasts resets `starts`.
+            // Only durable progress resets `starts`.
             failures = if now.starts == 0 && now.work != job.work {
                 0
             } else {
@@ -163,12 +170,12 @@ impl Claim {
         }
     }
 
-    /// Like [`Self::save`], but waits for a store that is down.
+    /// Like [`Self::save`], but retries while the metadata store is down.
     async fn save_patiently(&self, change: impl Fn(&mut Job)) -> Result<Job, Failure> {
         patiently(|| self.save(&change)).await
     }
 
-    /// Runs the job until it ends, or until `shutdown`. Returns its number.
+    /// Runs the job until it ends, or until `shutdown`. Returns the job's id.
     pub(crate) async fn run(
         mut self,
         executor: Arc<dyn Executor>,
@@ -195,7 +202,7 @@ impl Claim {
         id
     }
 
-    /// Claims the job and ends it, without running it.
+    /// Claims the job and ends it with `failure`, without running it.
     pub(crate) async fn fail(
         mut self,
         executor: &dyn Executor,
@@ -208,7 +215,7 @@ impl Claim {
         }
     }
 
-    /// Claims the job. False if it has ended.
+    /// Claims the job. Returns `false` if the job has already ended.
     async fn take(&mut self) -> Result<bool, Failure> {
         let claimed = self.catalog.update_job(&self.job, |job| {
             if !job.has_ended() {

@@ -1,4 +1,4 @@
-//! Decides which jobs run, and purges those that ended long ago.
+//! Schedules jobs, and purges the records of old finished jobs.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -18,7 +18,8 @@ use crate::{
     slot::{Slot, SlotState},
 };
 
-/// Maximum jobs of one kind that hold a slot, and that have started for one database. The others wait.
+/// Maximum number of jobs of one kind that hold a slot. Also the maximum number of started jobs of
+/// one kind per database. Further jobs wait.
 const RUNNING_MAX: usize = 4;
 /// Maximum finished jobs of one kind that are listed.
 const ENDED_MAX: usize = 1_000;
@@ -28,10 +29,11 @@ const LOOK_PERIOD: Duration = Duration::from_secs(60);
 /// Does the work of some kinds of job.
 #[async_trait]
 pub trait Executor: Send + Sync {
-    /// Whether it does this work.
+    /// Whether this executor handles `work`.
     fn executes(&self, work: &Work) -> bool;
 
-    /// Whether the work needs a model server. While that is down, others of its kind continue.
+    /// Whether the work needs a model server. Such jobs never get all slots, so other jobs of the
+    /// same kind continue while that server is down.
     fn needs_model(&self, _: &Work) -> bool {
         false
     }
@@ -41,20 +43,21 @@ pub trait Executor: Send + Sync {
         Duration::from_secs(24 * 3_600)
     }
 
-    /// Does the work, or what remains after earlier attempts. Returns its report, if it has one.
+    /// Does the job's work, or what remains after earlier attempts. Returns the job's report, if
+    /// any.
     ///
     /// # Errors
-    /// The job fails with any.
+    /// Any error fails the job.
     ///
     /// # Cancel safety
-    /// It is dropped when the job is cancelled or the process exits.
+    /// The future is dropped when the job is cancelled or the process exits.
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure>;
 
-    /// Cleans up after a job that has failed or is cancelled. Returns the reason for its record.
+    /// Cleans up after a failed or cancelled job. Returns the reason to store in the job's record.
     async fn give_up(&self, job: &Job, failure: &Failure) -> String;
 }
 
-/// Runs jobs until `shutdown`. Those still running then resume in the next process that calls this.
+/// Runs jobs until `shutdown`. Unfinished jobs resume in the next process that calls this function.
 pub async fn run(
     catalog: Arc<Catalog>,
     clock: Arc<dyn Clock>,
@@ -84,7 +87,7 @@ pub async fn run(
     runner.count(&BTreeMap::new());
 }
 
-/// A concurrency limit that a job counts against.
+/// A concurrency limit: its name, and the maximum number of jobs.
 type Limit = (&'static str, usize);
 
 /// A job that has started.
@@ -92,7 +95,7 @@ struct Running {
     cancel: Shutdown,
     kind: &'static str,
     database: Option<String>,
-    /// It counts against these while it holds its slot.
+    /// The concurrency limits that the job counts against while it holds its slot.
     limits: Vec<Limit>,
     slot: Slot,
 }
@@ -102,7 +105,7 @@ struct Runner {
     clock: Arc<dyn Clock>,
     executors: Vec<Arc<dyn Executor>>,
     shutdown: Shutdown,
-    /// Each returns the number of its job.
+    /// One task per running job. Each task returns its job's id.
     tasks: JoinSet<i64>,
     running: HashMap<i64, Running>,
     slots_changed: Arc<Notify>,
@@ -120,7 +123,7 @@ impl Runner {
         let mut look_again = std::pin::pin!(tokio::time::sleep(LOOK_PERIOD));
         loop {
             jobs.retain(|_, job| !job.has_ended());
-            // A free slot goes to the database that has the fewest, and there to the oldest job.
+            // A free slot goes to the oldest job of the database that holds the fewest slots.
             let mut in_turn: Vec<&Job> = jobs.values().collect();
             in_turn.sort_by_cached_key(|job| {
                 self.beside(job)
@@ -145,7 +148,8 @@ impl Runner {
         }
     }
 
-    /// `None` also for the work on a collection whose home is another site.
+    /// Returns the executor for a job. `None` if there is none, or if another site is the primary
+    /// of the job's collection.
     fn executor(&self, job: &Job) -> Option<Arc<dyn Executor>> {
         let collection = match &job.work {
             Work::Import(import) => Some(import.collection),
@@ -159,7 +163,7 @@ impl Runner {
         all.find(|executor| executor.executes(&job.work)).cloned()
     }
 
-    /// The jobs of the same kind and database that have started.
+    /// Returns the started jobs that have the same kind and database as `job`.
     fn beside<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Running> {
         let kind = job.work.kind();
         let database = job.work.database();

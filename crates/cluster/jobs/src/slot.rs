@@ -1,4 +1,5 @@
-//! A job's place among the few that run at once. It is free while the job waits for its tenant's limits.
+//! Concurrency slots, which limit how many jobs run at once. A job frees its slot while it waits
+//! for its tenant's rate limits or quotas.
 
 use std::sync::Arc;
 
@@ -9,11 +10,11 @@ pub(crate) enum SlotState {
     #[default]
     Held,
     Free,
-    /// Only the runner can make it held again.
+    /// The job is waiting to get a slot back. Only the runner can grant it.
     Wanted,
 }
 
-/// Shared by a job and the runner.
+/// The state of a job's concurrency slot, shared by the job and the runner.
 #[derive(Clone, Default)]
 pub(crate) struct Slot {
     state: watch::Sender<SlotState>,
@@ -21,7 +22,7 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// A slot that is held. Each change wakes the `runner`.
+    /// Creates a slot in the held state. Each state change wakes `runner`.
     pub(crate) fn new(runner: Arc<Notify>) -> Self {
         Self {
             runner,

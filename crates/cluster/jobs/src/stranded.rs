@@ -1,5 +1,5 @@
-//! Fails the jobs of a site that has stopped being their primary. Only imports move with the role.
-//! Any other job would keep its caller waiting, and take effect at a failback, however late that is.
+//! Fails the jobs of a site that is no longer their primary. Only imports move to the new primary.
+//! Any other job would keep its caller waiting, and then take effect at a failback, however late.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -13,7 +13,7 @@ use crate::{
     claim::{Claim, PAUSE_MIN},
 };
 
-/// Fails each job whose primary is another site, as soon as that is so. It never returns.
+/// Fails each job as soon as another site becomes its primary. Never returns.
 pub async fn fail_stranded(
     catalog: &Arc<Catalog>,
     clock: &Arc<dyn Clock>,
@@ -51,7 +51,8 @@ async fn follow(
                     claim.fail(&**executor, failure).await?;
                 }
             }
-            // A job that was accepted just before the change may be stored after it.
+            // A job that was accepted just before the primary changed may be stored after the
+            // change.
             tokio::select! {
                 changed = catalog.wait_for_topology(|now| homes(now) != seen) => break changed?,
                 next = saved.next() => match next {
@@ -63,7 +64,7 @@ async fn follow(
     }
 }
 
-/// For each group, whether this site is its primary.
+/// For each replication group, whether this site is its primary.
 fn homes(topology: Option<&Topology>) -> Vec<bool> {
     let of = |it: &Topology| it.groups.iter().map(|group| it.is_home(group)).collect();
     topology.map(of).unwrap_or_default()

@@ -11,10 +11,11 @@ use tokio::{sync::Semaphore, task::JoinHandle};
 
 use crate::{Claim, Executor};
 
-/// Each job takes a permit, and then fails with the next failure, if there is one.
+/// A test executor. Each job waits for a permit, and then fails with the next scripted failure, if
+/// any.
 struct Scripted {
     permits: Semaphore,
-    /// Each job passes it first.
+    /// A lock that each job must acquire before it does its work.
     lock: tokio::sync::Mutex<()>,
     failures: Mutex<Vec<Code>>,
     begun: Mutex<Vec<i64>>,

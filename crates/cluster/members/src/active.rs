@@ -1,4 +1,4 @@
-//! Which coordinator is active. The others wait to take over from it.
+//! Tracks which coordinator is active. The other coordinators wait to take over.
 
 use std::sync::Arc;
 
@@ -9,20 +9,20 @@ use tokio::sync::watch;
 
 use crate::follow::{changed, follow};
 
-/// Key of the active coordinator. It exists as long as that process holds it.
+/// Metadata key of the coordinator election. It exists as long as the active coordinator holds it.
 pub const COORDINATOR: &str = "coordinator/active";
 
 /// The coordinator that won the election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActiveCoordinator {
-    /// Its name as a member.
+    /// The coordinator's member name.
     pub node: Arc<str>,
-    /// Its incarnation as a member: distinguishes one start of the process from the next.
+    /// Distinguishes one start of the coordinator's process from the next.
     pub incarnation: u64,
 }
 
 impl ActiveCoordinator {
-    /// The value that it writes under the key of the election.
+    /// Encodes this coordinator as the value of the election key.
     #[must_use]
     pub fn value(&self) -> Bytes {
         format!("{}/{:016x}", self.node, self.incarnation).into()
@@ -42,7 +42,8 @@ impl ActiveCoordinator {
 pub struct CoordinatorElection {
     /// The winner; `None` while the key is absent.
     pub elected: Option<ActiveCoordinator>,
-    /// The revision at which it won. Without a winner, the revision at which the key was read.
+    /// The revision at which the winner was elected. Without a winner, the revision at which the
+    /// election key was read.
     pub revision: u64,
 }
 
@@ -56,7 +57,8 @@ impl CoordinatorElection {
     }
 }
 
-/// Follows which coordinator is active. A hint: the process may have failed since.
+/// Watches which coordinator is active. The result is only a hint: that process may have failed
+/// since.
 #[derive(Clone, Debug)]
 pub struct CoordinatorWatch(watch::Receiver<Arc<CoordinatorElection>>);
 
@@ -78,7 +80,7 @@ impl CoordinatorWatch {
         Ok(CoordinatorElection::of(&store.range(COORDINATOR).await?).elected)
     }
 
-    /// Takes the values from a channel instead of the store.
+    /// Creates a watch that gets election results from a channel instead of the metadata store.
     #[must_use]
     pub fn from_watch(active: watch::Receiver<Arc<CoordinatorElection>>) -> Self {
         Self(active)
@@ -90,7 +92,7 @@ impl CoordinatorWatch {
         self.0.borrow().elected.clone()
     }
 
-    /// The active coordinator if it was elected after this revision, as far as that is known.
+    /// Returns the active coordinator, if it is known to have been elected after `revision`.
     #[must_use]
     pub fn after(&self, revision: u64) -> Option<ActiveCoordinator> {
         let seated = self.0.borrow();

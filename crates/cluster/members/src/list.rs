@@ -33,7 +33,7 @@ impl Members {
         Ok(parse(&store.range(PREFIX).await?))
     }
 
-    /// Takes the lists from a channel instead of the store.
+    /// Creates a member list that is fed by a channel instead of the metadata store.
     #[must_use]
     pub fn from_watch(list: watch::Receiver<Arc<[Member]>>) -> Self {
         Self(list)
@@ -52,7 +52,7 @@ impl Members {
         all.iter().filter(|m| m.has(role)).cloned().collect()
     }
 
-    /// The member of this name.
+    /// Returns the member named `node`, if there is one.
     #[must_use]
     pub fn named(&self, node: &str) -> Option<Member> {
         self.now().iter().find(|m| &*m.node == node).cloned()

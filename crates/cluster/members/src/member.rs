@@ -1,4 +1,4 @@
-//! What is known of a process, and how it is stored.
+//! The record that describes a cluster member, and its encoding in the metadata store.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use holdfast_meta::{MetaError, envelope, keys};
 use holdfast_proto::persisted::member as pb;
 use prost::Message;
 
-/// Prefix of all members.
+/// Prefix of the members' keys in the metadata store.
 pub(crate) const PREFIX: &str = keys::MEMBERS;
 
 /// What a process does in the cluster.
@@ -27,35 +27,36 @@ pub enum MemberRole {
 /// A process of the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// Its name: unique in the cluster, and the same at every start.
+    /// The member's name: unique in the cluster, and stable across restarts.
     pub node: Arc<str>,
     /// Distinguishes one start of the process from the next.
     pub incarnation: u64,
     /// Failure domain: the rack, room or provider's zone that the process runs in.
     pub zone: Arc<str>,
-    /// Its roles.
+    /// The roles that the process runs.
     pub roles: Vec<MemberRole>,
-    /// `host:port` where other roles reach it.
+    /// `host:port` at which other processes call this member.
     pub address: Arc<str>,
     /// `host:port` of the public API; empty without [`MemberRole::Proxy`].
     pub public_address: Arc<str>,
-    /// `host:port` of health and metrics.
+    /// `host:port` of the health and metrics endpoints.
     pub http_address: Arc<str>,
-    /// Its share of the work, relative to that of other members with the same role; above 0.
+    /// The member's share of the work, relative to other members with the same role. Greater than
+    /// 0.
     pub weight: f64,
-    /// Whether it is about to stop: it gets no new work, and other members take over its existing
-    /// work.
+    /// Whether the member is about to stop. It then gets no new work, and other members take over
+    /// its existing work.
     pub leaving: bool,
     /// Version of the server program.
     pub version: Arc<str>,
-    /// Its memory budget in bytes; 0 if that is not known.
+    /// The member's memory budget in bytes; 0 if unknown.
     pub memory_budget: u64,
-    /// The highest format level that its release knows.
+    /// The highest format level that the member's release supports.
     pub format_level: u32,
 }
 
 impl Member {
-    /// Whether it has this role.
+    /// Whether the member runs `role`.
     #[must_use]
     pub fn has(&self, role: MemberRole) -> bool {
         self.roles.contains(&role)

@@ -1,4 +1,5 @@
-//! Whether a name is free. Two processes with the same name would receive each other's calls.
+//! Checks that a node name is unused. Two processes with the same name would receive each other's
+//! calls.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,9 +20,9 @@ pub enum NameError {
          node)"
     )]
     Taken {
-        /// The name.
+        /// The node name that is taken.
         node: Arc<str>,
-        /// Address of that process.
+        /// Address of the process that has the name.
         address: Arc<str>,
     },
     /// The metadata store failed.
@@ -38,7 +39,8 @@ impl NameError {
     }
 }
 
-/// The member that has a name, and its entry as it was read. A damaged entry counts as no member.
+/// Returns the raw entry stored for the name `node`, and the member decoded from it. A damaged
+/// entry decodes to `None`.
 pub(crate) async fn find_member(
     store: &dyn MetaStore,
     node: &str,
@@ -53,11 +55,11 @@ pub(crate) async fn find_member(
     Ok((read, member))
 }
 
-/// Waits until no live process has the name. When `is_dead` says that the process registered under
-/// it has died, returns that process's incarnation, because its entry may still exist.
+/// Waits until no live process has the name `node`. If `is_dead` reports that the registered
+/// process has died, returns that process's incarnation, because its entry may still exist.
 ///
-/// Processes that `is_dead` can't judge are judged by their entry: the entry of a dead process
-/// expires with its session. If an entry stays for `patience`, its process is alive.
+/// When `is_dead` can't tell, the entry decides: a dead process's entry expires with its session,
+/// so an entry that outlasts `patience` belongs to a live process.
 ///
 /// # Errors
 /// [`NameError::Taken`], or the store is unreachable.

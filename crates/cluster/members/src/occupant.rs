@@ -21,7 +21,7 @@ const ENTRY_GRACE: Duration = Duration::from_secs(3);
 /// The process that listens at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occupant {
-    /// None: the connection was refused.
+    /// Nothing listens at the address: the connection was refused.
     Nobody,
     /// This process.
     ThisProcess,
@@ -64,7 +64,7 @@ pub async fn who_listens(address: &str, listener: &TcpListener) -> Occupant {
 /// that this start replaces, if its entry still exists.
 ///
 /// # Errors
-/// Those of [`wait_for_free_name`].
+/// As [`wait_for_free_name`].
 pub async fn take_name(
     store: &dyn MetaStore,
     node: &str,

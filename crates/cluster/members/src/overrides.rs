@@ -1,5 +1,5 @@
-//! What an operator set at run time. An override stays until the operator removes it, even when
-//! nodes restart.
+//! Operator overrides: drained nodes and chosen channel owners. An override stays until the
+//! operator removes it, even when nodes restart.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,11 +13,11 @@ use tokio::sync::watch;
 
 use crate::follow::{changed, follow};
 
-/// Prefix of all overrides.
+/// Key prefix of all operator overrides.
 const PREFIX: &str = "wish/";
-/// Drained nodes.
+/// Key prefix of the overrides that drain nodes.
 const DRAIN: &str = "wish/drain/";
-/// Chosen owners of channels.
+/// Key prefix of the overrides that choose channel owners.
 const OWNER: &str = "wish/owner/";
 
 /// Key of the override that drains a node: it gets no new work, and its existing work moves to
@@ -38,12 +38,12 @@ pub fn owner_key(channel: ChannelId) -> String {
 pub struct OperatorOverrides {
     /// Nodes that get no new work, and whose work moves elsewhere.
     pub drained: BTreeSet<Arc<str>>,
-    /// The node that is to own a channel, whenever it is available.
+    /// The preferred owner of each channel, used whenever that node is available.
     pub owners: BTreeMap<ChannelId, Arc<str>>,
 }
 
 impl OperatorOverrides {
-    /// Reads them once.
+    /// Reads the overrides from the metadata store once.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -88,7 +88,7 @@ impl OverridesWatch {
         Ok(Self(follow(store, PREFIX, read, shutdown).await?))
     }
 
-    /// Takes the values from a channel instead of the store.
+    /// Creates a watch that gets overrides from a channel instead of the metadata store.
     #[must_use]
     pub fn from_watch(overrides: watch::Receiver<Arc<OperatorOverrides>>) -> Self {
         Self(overrides)

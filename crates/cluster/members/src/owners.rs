@@ -12,14 +12,14 @@ use crate::follow::{changed, follow};
 /// The node that claimed a channel last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The epoch that it claimed.
+    /// The epoch that the owner claimed.
     pub epoch: Epoch,
-    /// Its name as a member.
+    /// The owner's member name.
     pub node: Arc<str>,
 }
 
-/// Follows the owners of all channels that ever had one. A hint: an owner may not be ready yet, or
-/// may have failed.
+/// Watches the last known owner of each channel. The result is only a hint: an owner may not be
+/// ready yet, or may have failed.
 #[derive(Clone, Debug)]
 pub struct Owners(watch::Receiver<Arc<BTreeMap<ChannelId, Owner>>>);
 
@@ -32,7 +32,7 @@ impl Owners {
         Ok(Self(follow(store, keys::CHANNELS, parse, shutdown).await?))
     }
 
-    /// Reads the list once.
+    /// Reads the owners of all channels once.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -40,7 +40,7 @@ impl Owners {
         Ok(parse(&store.range(keys::CHANNELS).await?))
     }
 
-    /// Takes the lists from a channel instead of the store.
+    /// Creates an owner list that is fed by a `watch` channel instead of the metadata store.
     #[must_use]
     pub fn from_watch(list: watch::Receiver<Arc<BTreeMap<ChannelId, Owner>>>) -> Self {
         Self(list)

@@ -17,16 +17,16 @@ impl From<&Member> for Candidate {
     }
 }
 
-/// The query-nodes that can serve flushed segments: those that are not about to leave, or all if
-/// every one is about to leave.
+/// Returns the query-nodes that are not leaving the cluster, or all query-nodes if every one is
+/// leaving.
 pub fn available_query_nodes(members: &[Member]) -> impl Iterator<Item = &Member> {
     let nodes = members.iter().filter(|m| m.has(MemberRole::QueryNode));
     let all_leave = nodes.clone().all(|m| m.leaving);
     nodes.filter(move |m| all_leave || !m.leaving)
 }
 
-/// The query-nodes that serve the flushed segments of a collection, and how many copies of each
-/// segment they keep. `load` decides both. Without it there is one copy.
+/// Returns the query-nodes that serve a collection's flushed segments, and the number of copies of
+/// each segment. `load` decides both; with `None` there is one copy.
 #[must_use]
 pub fn placement(
     members: &[Member],
@@ -36,7 +36,8 @@ pub fn placement(
     let mut candidates: Vec<Candidate> = available_query_nodes(members)
         .map(Candidate::from)
         .collect();
-    // Most clusters have one group only, and this runs for every read.
+    // Most clusters have a single resource group and skip this step, which would run for every
+    // read.
     if let Some(load) = load
         && groups.iter().nth(1).is_some()
     {
@@ -53,8 +54,8 @@ pub fn placement(
         }
         candidates.retain(|candidate| group_of.contains_key(&*candidate.node));
         if serving.len() > 1 {
-            // One copy per group: copies are placed in different zones, so each group is made a
-            // zone.
+            // Copies are placed in different zones, so treating each resource group as a zone gives
+            // one copy per group.
             for candidate in &mut candidates {
                 candidate.zone = group_of[&*candidate.node].into();
             }

@@ -14,18 +14,19 @@ use crate::{
 
 /// Pause before another attempt to open a session.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Maximum pause before a name that another process has is checked again. A change of the list ends
-/// it early.
+/// Maximum pause before rechecking a name that another process has. A change of the member list
+/// ends the pause early.
 const CHECK_PERIOD_MAX: Duration = Duration::from_secs(1);
 
-/// The entry of this process. An expired session is replaced, and so is an entry that was removed:
-/// a process that was cut off joins again automatically.
+/// Keeps this process registered as a member. An expired session or a removed entry is replaced, so
+/// a process that was cut off rejoins automatically.
 #[derive(Debug)]
 pub struct Registration {
     wanted: watch::Sender<Member>,
     written: watch::Receiver<Option<Member>>,
     conflict: watch::Receiver<Option<Arc<str>>>,
-    /// Dropped to ask the task to remove the entry; `left` then ends when it has.
+    /// Dropping this sender asks the registration task to remove the entry. `left` completes once
+    /// it has.
     leave: oneshot::Sender<()>,
     left: oneshot::Receiver<()>,
 }
@@ -33,9 +34,10 @@ pub struct Registration {
 impl Registration {
     /// Registers the process, and keeps it registered until it [leaves](Self::leave) or shuts down.
     ///
-    /// The entry of a dead process expires `ttl` after its last heartbeat. The entry of the start
-    /// that `replaces` names is replaced at once: see [`wait_for_free_name`](crate::wait_for_free_name). `members` is
-    /// the list that this process follows.
+    /// The entry of a dead process expires `ttl` after its last heartbeat. An entry with the
+    /// incarnation `replaces` is overwritten at once: see
+    /// [`wait_for_free_name`](crate::wait_for_free_name). `members` is the list that this process
+    /// follows.
     ///
     /// # Errors
     /// The store is unreachable, or another process has the name.
@@ -78,7 +80,8 @@ impl Registration {
         })
     }
 
-    /// Changes the entry. It is written as soon as the store accepts it.
+    /// Changes this process's member entry. The change is written as soon as the metadata store
+    /// accepts it.
     pub fn change(&self, change: impl FnOnce(&mut Member)) {
         self.wanted.send_modify(change);
     }
@@ -93,7 +96,8 @@ impl Registration {
         drop(written.wait_for(|now| now.as_ref() == Some(&wanted)).await);
     }
 
-    /// Address of another process that is registered under this one's name, while there is one.
+    /// Watches for another process that is registered under this process's name. The value is its
+    /// address, or `None` if there is no conflict.
     #[must_use]
     pub fn name_conflict(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.conflict.clone()
@@ -155,8 +159,8 @@ impl<S: Sessions + 'static> RegistrationTask<S> {
         }
     }
 
-    /// Whether the entry under this process's name is its own. The list may lag; then the entry is
-    /// only written once more.
+    /// Whether the member list has this process's own entry under its name. The list may lag, which
+    /// only causes a redundant write.
     fn is_listed(&self) -> bool {
         let me = self.changes.borrow();
         let listed = self.members.named(&me.node);
@@ -217,8 +221,8 @@ impl<S: Sessions + 'static> RegistrationTask<S> {
     }
 }
 
-/// Writes the entry, unless another process has the name: then returns that process. An entry of
-/// this process, or of the start that it replaces, is overwritten.
+/// Writes the member entry. If another process has the name, returns that process instead. An entry
+/// of this incarnation, or of the incarnation `replaces`, is overwritten.
 async fn put(
     store: &dyn MetaStore,
     session: &dyn Session,

@@ -1,4 +1,5 @@
-//! Reads the services in proto/internal, with the options of `options.proto`, in terms of Rust.
+//! Reads the services in proto/internal and their `options.proto` options into a model of Rust
+//! names and types.
 
 use std::{error::Error, fs, path::Path};
 
@@ -12,7 +13,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 pub(crate) struct Service {
     pub(crate) name: String,
-    /// With its package.
+    /// The service's name, qualified with its protobuf package.
     pub(crate) full_name: String,
     pub(crate) docs: String,
     pub(crate) extends: Option<String>,
@@ -20,34 +21,36 @@ pub(crate) struct Service {
     pub(crate) plain_supertrait: Option<String>,
     pub(crate) methods: Vec<Method>,
     inherited: Vec<Method>,
-    /// The names of the messages in its file.
+    /// The names of the messages in the service's proto file.
     pub(crate) messages: Vec<String>,
 }
 
 pub(crate) struct Method {
-    /// The name on the wire.
+    /// The method's gRPC name.
     pub(crate) rpc: String,
-    /// The name in the trait.
+    /// The method's name in the Rust trait.
     pub(crate) name: String,
     /// The path of the type that stands for the call.
     pub(crate) call: String,
     pub(crate) docs: String,
     /// A variant of `Idempotency`.
     pub(crate) idempotency: &'static str,
-    /// Whether a repeat of a request that has taken effect skips the whole method.
+    /// Whether the whole method is skipped when a request that has already taken effect is
+    /// repeated.
     pub(crate) runs_once: bool,
     pub(crate) request: Shape,
     pub(crate) answer: Shape,
 }
 
-/// How the arguments of a method, or its result, make one value.
+/// How a method's arguments, or its result, are packed into a single value.
 pub(crate) struct Shape {
     /// The generated message that is sent.
     pub(crate) message: String,
     pub(crate) rust_type: String,
-    /// Destructures the value into the variables named in `values`, and also builds it from them.
+    /// A pattern that destructures the packed value into the variables in `values`. It is also the
+    /// expression that builds the value.
     pub(crate) pattern: String,
-    /// Names, and types as a method takes them.
+    /// The name and type of each value, as in the method's signature.
     values: Vec<(String, String)>,
 }
 
@@ -95,7 +98,7 @@ impl Service {
         })
     }
 
-    /// Its own methods, and those of the services that it extends.
+    /// Returns the service's own methods, and those of the services that it extends.
     pub(crate) fn all_methods(&self) -> impl Iterator<Item = &Method> {
         self.methods.iter().chain(&self.inherited)
     }
@@ -153,7 +156,8 @@ impl Method {
 }
 
 impl Shape {
-    /// Domain types, from a list like `shards: Shards, at: Timestamp`. Several make a tuple.
+    /// Builds a shape of domain types from a list like `shards: Shards, at: Timestamp`. Several
+    /// values are packed as a tuple.
     fn declared(message: &MessageDescriptor, list: &str) -> Result<Self> {
         let value = |text: &str| {
             let (name, ty) = text
@@ -174,8 +178,8 @@ impl Shape {
         })
     }
 
-    /// The generated message: nothing for `Done`, its fields if it is spread, otherwise the whole
-    /// message as `name`.
+    /// Builds a shape from a generated message: no value for `Done`, one value per field if the
+    /// message is spread, and otherwise the whole message as `name`.
     fn generated(message: &MessageDescriptor, name: &str) -> Result<Self> {
         let path = format!("pb::{}", message.name());
         let as_is = format!("AsIs<{path}>");
@@ -222,13 +226,13 @@ impl Shape {
         })
     }
 
-    /// The variable of an answer's pattern.
+    /// Returns the name of the single variable in the pattern of a call's result.
     pub(crate) fn only_value(&self) -> &str {
         self.values.first().map_or("()", |(name, _)| name)
     }
 }
 
-/// The type in which a method takes a field of a message that is spread.
+/// Returns the Rust type of a message field that is passed as a separate argument.
 fn argument_type(field: &FieldDescriptor) -> Result<String> {
     let unsupported = || {
         format!(
@@ -258,7 +262,7 @@ fn argument_type(field: &FieldDescriptor) -> Result<String> {
     })
 }
 
-/// The type that owns what an argument may borrow.
+/// Returns the owned counterpart of an argument type that may be a reference.
 fn owned(ty: &str) -> String {
     match ty
         .strip_prefix("&[")

@@ -1,7 +1,8 @@
 //! Calls as types, for code that treats all calls alike: clients, servers, routers and fakes.
 //!
-//! Whatever implements [`Handle`] for all calls of a service implements the trait of that service,
-//! and the trait object handles each of its calls. So one generic method forwards them all.
+//! A type that implements [`Handle`] for all calls of a service also implements that service's
+//! trait, and the trait object implements [`Handle`] for each call. So one generic method can
+//! forward every call.
 
 use std::fmt::Debug;
 
@@ -13,39 +14,39 @@ use crate::signatures::*;
 
 /// A call that proto/internal declares.
 pub trait Call: 'static {
-    /// Its name within its service.
+    /// The call's name within its service.
     const NAME: &'static str;
-    /// Whether it may be sent again.
+    /// Whether the call is safe to send again.
     const IDEMPOTENCY: Idempotency;
-    /// Its arguments, as one value.
+    /// The call's arguments, as one value.
     type Request: Clone + Debug + Send + Sync + 'static;
-    /// Its result.
+    /// The call's result.
     type Answer: Send + 'static;
-    /// The request between processes.
+    /// The protobuf message that carries the request between processes.
     type WireRequest: prost::Message + Measured + Default + 'static;
-    /// The answer between processes.
+    /// The protobuf message that carries the result between processes.
     type WireAnswer: prost::Message + Measured + Default + 'static;
 }
 
-/// What it does to send a call twice.
+/// The effect of sending a call twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Idempotency {
     /// The call only reads.
     NoSideEffects,
-    /// The second call succeeds, and changes nothing more.
+    /// Repeating the call succeeds, and changes nothing more.
     Idempotent,
-    /// The call carries a request id, by which the coordinator recognizes the second one.
+    /// The call carries a request id, by which the coordinator recognizes a repeat.
     ByRequestId,
-    /// The second call would fail, or do more than was asked.
+    /// Repeating the call would fail, or do more than was asked.
     NotIdempotent,
 }
 
 impl Idempotency {
-    /// Whether a call may be sent again after this failure, and may succeed then.
+    /// Whether retrying a call after `failure` is safe and may succeed.
     #[must_use]
     pub fn allows_retry(self, failure: &Failure) -> bool {
         match failure.code {
-            // Certainly nothing was done.
+            // These codes guarantee that the call had no effect.
             Code::NotOwner | Code::Unavailable => true,
             Code::OutcomeUnknown => self != Self::NotIdempotent,
             _ => false,
@@ -53,7 +54,7 @@ impl Idempotency {
     }
 }
 
-/// A generated message that is sent as it is.
+/// Wraps a generated message that is sent without conversion to a domain type.
 #[derive(Clone, Debug)]
 pub struct AsIs<M>(pub M);
 
@@ -63,25 +64,25 @@ pub trait Handle<C: Call>: Send + Sync {
     /// Makes the call.
     ///
     /// # Errors
-    /// Those of the call.
+    /// Any error that the call returns.
     async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure>;
 }
 
-/// The trait object of a role.
+/// Implemented by the trait object of each role's service.
 pub trait Service {
-    /// The name of its gRPC service.
+    /// The name of the role's gRPC service.
     const NAME: &'static str;
 }
 
 /// A service that exposes its calls to a visitor of type `V`.
 pub trait Calls<V>: Service {
-    /// Has `visitor` visit each call.
+    /// Calls `visitor` once for each call of the service.
     fn visit_all(visitor: &mut V);
 }
 
-/// Does something for the call `C`, such as giving it a route.
+/// A visitor's action for the call `C`, such as registering a route.
 pub trait Visit<C: Call> {
-    /// Does it.
+    /// Runs the visitor's action for the call `C`.
     fn visit(&mut self);
 }
 

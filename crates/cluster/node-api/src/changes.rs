@@ -8,7 +8,7 @@ use crate::{
     coordinator::{Change, ChangeKnownRequest},
 };
 
-/// Changes whatever has the name.
+/// Applies `change` to whichever collection or database currently has the name in it.
 pub fn by_name<'a>(
     coordinator: &'a dyn Coordinator,
     change: &'a Change,
@@ -27,10 +27,10 @@ pub fn by_name<'a>(
     }
 }
 
-/// Changes only the collection or database `id`.
+/// Applies `change` only if the name in it still refers to the collection or database `id`.
 ///
 /// # Errors
-/// Those of the change; not found if the name stands for another one.
+/// Any error of the change, or a not-found error if the name now refers to a different id.
 pub fn by_id(
     coordinator: &dyn Coordinator,
     id: i64,

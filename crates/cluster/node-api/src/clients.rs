@@ -8,12 +8,12 @@ use crate::{Coordinator, QueryNode, StreamNode, Worker};
 /// no call: if the service cannot be reached, the call through the client fails, with `Unavailable`
 /// if it certainly had no effect, otherwise with `OutcomeUnknown`.
 pub trait NodeClients: Send + Sync {
-    /// The stream-node at this address.
+    /// Returns a client for the stream-node at `address`.
     fn stream_node(&self, address: &str) -> Arc<dyn StreamNode>;
-    /// The query-node at this address.
+    /// Returns a client for the query-node at `address`.
     fn query_node(&self, address: &str) -> Arc<dyn QueryNode>;
-    /// The coordinator at this address.
+    /// Returns a client for the coordinator at `address`.
     fn coordinator(&self, address: &str) -> Arc<dyn Coordinator>;
-    /// The worker at this address.
+    /// Returns a client for the worker at `address`.
     fn worker(&self, address: &str) -> Arc<dyn Worker>;
 }

@@ -1,5 +1,5 @@
-//! The arguments and results of the coordinator's calls: the generated messages, and domain types for
-//! those that contain a schema in its stored format, or a state that must be checked.
+//! The arguments and results of the coordinator's calls. Most are generated messages. Domain types
+//! replace the messages that contain an encoded schema, or a state that must be validated.
 
 pub use holdfast_proto::internal::node::{
     Done, Pair, change_groups_request::Change as GroupChange, change_known_request::Change,
@@ -12,12 +12,12 @@ include!(concat!(env!("OUT_DIR"), "/coordinator.rs"));
 /// Keys and values as the client sent them.
 pub type Params = Vec<(String, String)>;
 
-/// A new collection.
+/// A request to create a collection.
 #[derive(Clone, Debug)]
 pub struct CreateCollection {
-    /// Its database and name.
+    /// The new collection's database and name.
     pub name: CollectionName,
-    /// Already checked, with field ids assigned.
+    /// The validated schema, with field ids assigned.
     pub schema: CollectionSchema,
     /// Number of shards, at least 1.
     pub shards: u32,
@@ -29,29 +29,32 @@ pub struct CreateCollection {
     pub key_partitions: Option<u32>,
 }
 
-/// An array of structs for an existing collection. The coordinator assigns other ids.
+/// A request to add an array of structs to an existing collection. The coordinator reassigns the
+/// field ids.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AddStruct {
     /// The collection.
     pub name: CollectionName,
-    /// Already checked.
+    /// The validated definition of the struct.
     pub parent: StructSchema,
-    /// Its fields, already checked.
+    /// The struct's validated fields.
     pub fields: Vec<FieldSchema>,
 }
 
-/// A function for an existing collection. It comes with the field that it fills, and an index on it.
+/// A request to add a function to an existing collection, together with its output field and an
+/// index on that field.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AddFunction {
     /// The collection.
     pub name: CollectionName,
-    /// The field that it fills. The coordinator assigns the id.
+    /// The function's output field. The coordinator assigns its id.
     pub output: FieldSchema,
-    /// Already checked. The coordinator assigns its id and that of the output.
+    /// The validated function. The coordinator assigns the ids of the function and its output
+    /// field.
     pub function: FunctionSchema,
-    /// Name of the index; empty: derived from the field's name.
+    /// Name of the output field's index. If empty, it is derived from the field's name.
     pub index: String,
-    /// As for [`CreateIndexRequest`].
+    /// Parameters of the output field's index, as in [`CreateIndexRequest`].
     pub index_params: Params,
 }
 
@@ -61,13 +64,13 @@ pub enum FunctionChange {
     /// Adds a function, which fills its field in subsequently written rows. Already validated; the
     /// coordinator assigns the id.
     Attach(FunctionSchema),
-    /// The same, in place of the function with this name.
+    /// Like [`Self::Attach`], but replaces the existing function of the same name.
     Replace(FunctionSchema),
     /// Drops the function with this name. Its field stays, with its values.
     Detach(String),
 }
 
-/// State of a load.
+/// Whether a collection or partition is loaded for searching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadState {
     /// No such collection or partition.
@@ -76,7 +79,7 @@ pub enum LoadState {
     NotLoaded,
     /// Loading, percent done.
     Loading(u8),
-    /// Answers searches.
+    /// Fully loaded and ready for searches.
     Loaded,
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::{Topology, calls::*, signatures::*};
 
-/// Gives a fake the trait of the real service.
+/// Adapts a fake so that it implements the real service's trait.
 struct Fake<F: ?Sized>(Arc<F>);
 
 #[async_trait]

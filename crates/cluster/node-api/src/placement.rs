@@ -18,11 +18,11 @@ use holdfast_types::{PinnedSegments, Pk, SegmentId};
 /// A query-node that segments can be placed on.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Candidate {
-    /// Its name, unique in the cluster.
+    /// The node's name, unique in the cluster.
     pub node: Arc<str>,
-    /// Its failure domain: what fails together.
+    /// The node's failure domain, such as a rack or an availability zone.
     pub zone: Arc<str>,
-    /// Its share of all segments, relative to the weights of the others; above 0.
+    /// The node's share of all segments, relative to the other nodes' weights. Greater than 0.
     pub weight: f64,
 }
 
@@ -46,7 +46,7 @@ impl Placement {
         self.prepare().holders(segment)
     }
 
-    /// The same for anything that has a number, such as a channel.
+    /// Like [`Self::holders`], for any item that is identified by a number, such as a channel.
     #[must_use]
     pub fn order(&self, item: u64) -> Vec<usize> {
         self.prepare().order(item, Vec::new())
@@ -62,7 +62,7 @@ impl Placement {
         }
     }
 
-    /// The same for callers that ask only about one node, which is much cheaper.
+    /// Like [`Self::prepare`], for callers that ask about only one node, which is much cheaper.
     #[must_use]
     pub fn of_node(&self, node: &str) -> NodePlacement<'_> {
         let copies = self.copies.min(self.candidates.len());
@@ -111,7 +111,7 @@ impl<'a> PreparedPlacement<'a> {
         self.order(segment.0.cast_unsigned(), placed)
     }
 
-    /// `holders` starts with the nodes that were chosen by hand.
+    /// Extends `holders`, the nodes that an operator chose, with the best other nodes for `item`.
     fn order(&self, item: u64, mut holders: Vec<usize>) -> Vec<usize> {
         let candidates = &self.placement.candidates;
         let scores = candidates.iter().zip(&self.hashes);
@@ -142,18 +142,18 @@ impl<'a> PreparedPlacement<'a> {
     }
 }
 
-/// A [`Placement`] as it concerns one node.
+/// A [`Placement`] that is specialized for questions about one node.
 ///
 /// The node is compared with others only until enough of them come before it. For a segment among
 /// `n` nodes, that takes about `ln n` comparisons for each copy, on average.
 #[derive(Clone, Debug)]
 pub struct NodePlacement<'a> {
     prepared: PreparedPlacement<'a>,
-    /// The node's index among the candidates, if it is one.
+    /// The node's index among the candidates; `None` if it is not a candidate.
     own: Option<usize>,
     /// Number of holders of each segment.
     copies: usize,
-    /// Number of zones among them.
+    /// Number of distinct zones among the holders of a segment.
     zones: usize,
 }
 
@@ -170,8 +170,8 @@ impl NodePlacement<'_> {
         turn.is_some_and(|turn| self.rank(segment, turn + 1) == Some(turn))
     }
 
-    /// The number of holders before the node, if it is one of the first `limit`. That is at most
-    /// `copies`.
+    /// Returns the node's position among the segment's holders, if that is below `limit`. `limit`
+    /// must not exceed `copies`.
     fn rank(&self, segment: SegmentId, limit: usize) -> Option<usize> {
         let PreparedPlacement { placement, hashes } = &self.prepared;
         let own = self.own.filter(|_| limit > 0)?;
@@ -182,7 +182,7 @@ impl NodePlacement<'_> {
         let node = &placement.candidates[own];
         let item = segment.0.cast_unsigned();
         let own_score = score(node.weight, hashes[own], item);
-        // Of the nodes with a better score: their number, and their zones.
+        // Count the nodes that have a better score, and collect their zones.
         let mut better = 0;
         let mut zones = Vec::new();
         let mut rank = 0;
@@ -198,7 +198,8 @@ impl NodePlacement<'_> {
             if !zones.contains(&&other.zone) {
                 zones.push(&other.zone);
             }
-            // The best node of each zone comes first, and then all others. So the rank never falls.
+            // The best node of each zone comes first, and then all other nodes. So the rank never
+            // decreases in this loop.
             rank = if zones.contains(&&node.zone) {
                 self.zones + better - zones.len()
             } else {
@@ -212,7 +213,8 @@ impl NodePlacement<'_> {
     }
 }
 
-/// The logarithmic method: the probability of coming first is proportional to the weight.
+/// Scores a node for an item by the logarithmic method of rendezvous hashing, so that its
+/// probability of ranking first is proportional to `weight`.
 fn score(weight: f64, node: u64, item: u64) -> f64 {
     let mixed = Pk::Int((node ^ item).cast_signed()).stable_hash();
     // 53 bits, in (0, 1).
@@ -220,29 +222,29 @@ fn score(weight: f64, node: u64, item: u64) -> f64 {
     -weight / uniform.ln()
 }
 
-/// A choice of one node per segment, and the node whose segments are meant.
+/// Assigns each segment to one node, and selects the segments that are assigned to `chosen`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Choice {
     /// The nodes as the sender of the request sees them.
     pub placement: Placement,
     /// Which of a segment's holders answers: an index, modulo their number.
     pub turn: u32,
-    /// Name of the node whose segments are meant.
+    /// Name of the node whose segments are selected.
     pub chosen: Arc<str>,
 }
 
-/// The segments that one node answers for: those that go to the chosen node in every choice.
-/// Without a choice, all segments.
+/// Selects the segments that one node must read: those that every [`Choice`] selects. Without
+/// choices, it selects all segments.
 ///
 /// Later choices redistribute the segments that a node left unanswered.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SegmentFilter {
-    /// The choices.
+    /// The choices that must all select a segment.
     pub choices: Vec<Choice>,
 }
 
 impl SegmentFilter {
-    /// Whether the node answers for the segment.
+    /// Whether the filter selects `segment`.
     #[must_use]
     pub fn contains(&self, segment: SegmentId) -> bool {
         self.prepare().contains(segment)
@@ -273,25 +275,27 @@ impl PreparedFilter<'_> {
     }
 }
 
-/// What recent filters have selected from one list of segments.
+/// Caches which segments of a fixed list each recent [`SegmentFilter`] selects.
 ///
-/// A filter looks at every segment of the list. Reads keep sending the same few filters, so with
-/// this a read costs a node only as much as it has segments.
+/// Evaluating a filter visits every segment of the list. Reads keep sending the same few filters,
+/// so with this cache a read's cost depends only on the node's own segments.
 #[derive(Debug, Default)]
 pub struct Selections(Mutex<Vec<(SegmentFilter, Arc<[usize]>)>>);
 
 impl Selections {
-    /// There is one filter for each replica, and more while nodes fail.
+    /// Maximum number of cached filters. Reads send one filter per replica, and more while nodes
+    /// fail.
     const FILTERS_MAX: usize = 16;
 
-    /// The places of the segments that the filter contains. `segments` must be the same in every
-    /// call.
+    /// Returns the positions in `segments` that `filter` selects. `segments` must be the same in
+    /// every call.
     pub fn of(
         &self,
         filter: &SegmentFilter,
         segments: impl Iterator<Item = SegmentId>,
     ) -> Arc<[usize]> {
-        // Held meanwhile, so that concurrent reads do not all do the same work.
+        // Hold the lock while evaluating the filter, so that concurrent reads do not repeat the
+        // work.
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, places)) = known.iter().find(|(other, _)| other == filter) {
             return Arc::clone(places);
@@ -381,7 +385,7 @@ mod tests {
             let mut candidates = all.candidates.to_vec();
             candidates[0].weight = 2.5;
             if number % 5 == 0 {
-                // Their scores overflow, and so are often equal.
+                // With this weight the scores overflow, which causes many ties.
                 candidates.iter_mut().for_each(|c| c.weight = f64::MAX);
                 candidates.reverse();
             }

@@ -7,35 +7,35 @@ use holdfast_types::{PartitionId, SegmentId};
 
 use crate::QueryNode;
 
-/// Progress of a load.
+/// How far a collection has been loaded, in segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadProgress {
-    /// Segments that answer searches.
+    /// Number of segments that are ready for searches.
     pub loaded: usize,
-    /// Segments of the newest manifests.
+    /// Number of segments in the newest manifests.
     pub total: usize,
 }
 
-/// A segment that answers searches.
+/// A flushed segment that is loaded and ready for searches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedSegment {
     /// The segment.
     pub id: SegmentId,
-    /// Its partition.
+    /// The segment's partition.
     pub partition: PartitionId,
-    /// Its shard.
+    /// The segment's shard.
     pub shard: u32,
-    /// Rows, including dead ones.
+    /// Number of rows, including deleted and replaced rows.
     pub rows: u64,
     /// Bytes mapped or held in memory.
     pub bytes: u64,
-    /// Names of the indexes that serve it.
+    /// Names of the indexes that serve the segment.
     pub indexes: Vec<String>,
-    /// Names of the nodes that have it open and serve it; empty where there is only one node.
+    /// Names of the nodes that serve the segment. Empty if the server has only one node.
     pub nodes: Vec<String>,
 }
 
-/// Names of the nodes that serve flushed rows, at least one: a single node has an empty name.
+/// Returns the names of the query-nodes. Never empty: a single-node server yields one empty name.
 #[must_use]
 pub fn node_names(queries: &dyn QueryNode) -> Vec<Arc<str>> {
     let nodes = queries.nodes();

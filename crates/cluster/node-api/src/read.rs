@@ -25,25 +25,27 @@ pub enum Guarantee {
     Strong,
     /// Every write with a timestamp up to this one; later ones may be seen.
     AtLeast(Timestamp),
-    /// The same for a timestamp that this cluster has issued. It is accepted even if it is ahead of
-    /// the clock, and so are all up to it from then on.
+    /// Like [`Self::AtLeast`], for a timestamp that this cluster has issued. The timestamp is
+    /// accepted even if it is ahead of the clock, and from then on so is every earlier timestamp.
     Issued(Timestamp),
     /// The state at exactly this timestamp: for the later pages of an iterator.
     Exactly(Timestamp),
 }
 
-/// The point of a read in one shard.
+/// The log position and manifest versions at which one shard can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardPoint {
     /// The shard, from 0.
     pub shard: u32,
-    /// A node must apply the log's deletes up to here before it answers.
+    /// A node must apply the log's deletes up to this position before it answers.
     pub lsn: Lsn,
-    /// The oldest manifest version for which the stream-node still has the remaining rows.
+    /// The oldest manifest version that can be read: the stream-node still has all rows that it
+    /// lacks.
     pub oldest: ManifestVersion,
     /// The newest manifest version.
     pub newest: ManifestVersion,
-    /// From this version on, manifests have all rows of the point. `None` if some may be in none.
+    /// Manifests from this version on contain every row of the read point. `None` if some rows may
+    /// not be flushed yet.
     pub flushed_in: Option<ManifestVersion>,
 }
 
@@ -63,18 +65,19 @@ pub struct ShardView {
     pub shard: u32,
     /// The manifest version that divides flushed rows from fresh ones.
     pub version: ManifestVersion,
-    /// Deletes up to here must have been applied.
+    /// The log position up to which deletes must have been applied.
     pub lsn: Lsn,
 }
 
-/// What both kinds of node read.
+/// The shards, manifest versions and partitions that a read uses, on both stream-nodes and
+/// query-nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadView {
     /// The collection.
     pub collection: CollectionId,
     /// The shards to read, each at one version.
     pub shards: Arc<[ShardView]>,
-    /// Only these partitions, if given.
+    /// The partitions to read; `None` means all.
     pub partitions: Option<Arc<[PartitionId]>>,
     /// Whether a stream-node answers for channels of which it is the standby. Only the router sets
     /// this, because it must fetch the fields of hits from the node that found them.
@@ -84,29 +87,29 @@ pub struct ReadView {
 /// A search of one node's part of a view. The timestamp is in `spec`.
 #[derive(Clone, Debug)]
 pub struct NodeSearch {
-    /// What to read.
+    /// The shards and manifest versions to search.
     pub view: ReadView,
     /// The flushed segments that the node answers for. Stream-nodes have none and ignore this.
     pub segment_filter: SegmentFilter,
-    /// What to find.
+    /// The parameters of the search.
     pub spec: Arc<SearchSpec>,
 }
 
 /// A query of one node's part of a view. The timestamp is in `spec`.
 #[derive(Clone, Debug)]
 pub struct NodeQuery {
-    /// What to read.
+    /// The shards and manifest versions to query.
     pub view: ReadView,
     /// The flushed segments that the node answers for. Stream-nodes have none and ignore this.
     pub segment_filter: SegmentFilter,
-    /// What to find.
+    /// The parameters of the query.
     pub spec: Arc<QuerySpec>,
     /// Beyond this size, the node may end its response and mark it as partial, instead of adding
     /// more rows. A node of an older version ignores this and returns everything.
     pub bytes_max: Option<u64>,
 }
 
-/// The first rows of a query in the order of some fields.
+/// A request for the first rows of a query, sorted by `keys`.
 #[derive(Clone, Debug)]
 pub struct NodeSort {
     /// The rows to sort, and how many of them to return.
@@ -115,23 +118,23 @@ pub struct NodeSort {
     pub keys: Arc<[SortKey]>,
 }
 
-/// Aggregates of the rows of a query.
+/// A request to aggregate the rows of a query.
 #[derive(Clone, Debug)]
 pub struct NodeAggregate {
-    /// The rows to aggregate. Its limit has no effect.
+    /// The query that selects the rows to aggregate. Its limit is ignored.
     pub query: NodeQuery,
-    /// What to compute.
+    /// The aggregates to compute.
     pub spec: Arc<AggregateSpec>,
 }
 
-/// The statistics of terms in one node's part of a view. The timestamp is in `spec`.
+/// A request for term statistics of one node's part of a view. The timestamp is in `spec`.
 #[derive(Clone, Debug)]
 pub struct NodeTerms {
-    /// What to read.
+    /// The shards and manifest versions to read.
     pub view: ReadView,
     /// The flushed segments that the node answers for. Stream-nodes have none and ignore this.
     pub segment_filter: SegmentFilter,
-    /// What to count.
+    /// The terms to count.
     pub spec: Arc<TermSpec>,
 }
 
@@ -139,7 +142,7 @@ impl NodeTerms {
     /// Adds up the answers of several nodes.
     ///
     /// # Errors
-    /// `Internal`: an answer is about other terms.
+    /// `Internal` if an answer does not match the requested terms.
     pub fn add_up(
         &self,
         answers: impl IntoIterator<Item = TermStatistics>,
@@ -159,7 +162,7 @@ impl NodeTerms {
     }
 }
 
-/// Fields of rows that a search of the same view returned.
+/// A request for the output fields of rows that a search of the same view returned.
 #[derive(Clone, Debug)]
 pub struct NodeFetch {
     /// The view that found the rows.
@@ -176,8 +179,8 @@ pub type HitLists = Vec<Vec<Hit>>;
 /// Matching rows in key order.
 pub type RowSet = Rows;
 
-/// The first rows that each node has, one list after the other.
+/// The top sorted rows of each node, concatenated but not merged.
 pub type SortedRows = Vec<SortedRow>;
 
-/// The groups that each node has, one list after the other.
+/// The partially aggregated groups of each node, concatenated but not merged.
 pub type PartialGroups = Vec<PartialGroup>;

@@ -10,18 +10,18 @@ use holdfast_types::{CollectionId, Failure, FieldId};
 
 use crate::read::{Guarantee, HitLists, NodeFetch, NodeSearch, ReadPoint};
 
-/// A search of a whole view.
+/// A request for one replica to search a whole view.
 #[derive(Clone, Debug)]
 pub struct ReplicaSearch {
-    /// What to find.
+    /// The search to run.
     pub search: NodeSearch,
-    /// Whether rows that the view's versions lack are searched too.
+    /// Whether to also search the fresh rows, which are not in the view's manifest versions.
     pub with_fresh: bool,
-    /// The fields that the caller needs of all hits.
+    /// The output fields to return for every hit.
     pub fields: Vec<FieldId>,
 }
 
-/// What one node has found.
+/// A node's answer to a [`ReplicaSearch`].
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaHits {
     /// The best hits of each query vector.
@@ -34,11 +34,12 @@ pub struct ReplicaHits {
     pub other_searches: u32,
 }
 
-/// How a proxy of a cluster saves calls to other processes.
+/// Read paths with which a cluster's proxy makes fewer remote calls: shared read points, and
+/// searches on a single replica.
 #[async_trait]
 pub trait Replicas: Send + Sync {
-    /// A point that satisfies `guarantee`, and that other reads may share. It has every write that
-    /// was acknowledged through this process.
+    /// Returns a read point that satisfies `guarantee`, and that other reads may share. It includes
+    /// every write that was acknowledged through this process.
     ///
     /// # Errors
     /// As [`crate::StreamNode::read_point`].
@@ -48,10 +49,11 @@ pub trait Replicas: Send + Sync {
         guarantee: Guarantee,
     ) -> Result<ReadPoint, Failure>;
 
-    /// Makes the next read of a collection ask for a new point.
+    /// Discards a collection's cached read points, so that the next read requests a new one.
     fn forget_points(&self, collection: CollectionId);
 
-    /// The hits of a search, and their fields if one node has found them all.
+    /// Returns the hits of a search. Also returns their output fields if a single node found all
+    /// hits.
     ///
     /// # Errors
     /// As [`crate::Reader::search`].
@@ -62,10 +64,11 @@ pub trait Replicas: Send + Sync {
 }
 
 impl NodeFetch {
-    /// Fetches each row from the kind of node that has it.
+    /// Fetches fresh rows with `fetch_fresh` and flushed rows with `fetch_flushed`, and combines
+    /// the results.
     ///
     /// # Errors
-    /// Those of the nodes.
+    /// Any error of either fetch.
     pub async fn split<A, B>(
         self,
         fetch_fresh: impl FnOnce(Self) -> A,

@@ -1,4 +1,5 @@
-//! The names that generated code uses, among them those in the `signature` options of proto/internal.
+//! The types that generated code refers to, including those in the `signature` options of
+//! proto/internal.
 
 pub use arrow_array::RecordBatch;
 pub use async_trait::async_trait;

@@ -17,7 +17,7 @@ use crate::StreamNode;
 /// The sum of [`StreamNode::count_shard`] over the shards of a collection, which are on `channels`.
 ///
 /// # Errors
-/// Those of that call.
+/// As [`StreamNode::count_shard`].
 pub async fn count_shards(
     streams: &dyn StreamNode,
     collection: CollectionId,
@@ -43,7 +43,7 @@ pub async fn count_shards(
 /// The result of a flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flushed {
-    /// Segments that it sealed and flushed.
+    /// The segments that the flush sealed and wrote.
     pub segments: Vec<SegmentId>,
     /// Every write with a timestamp up to this one is in a flushed segment.
     pub ts: Timestamp,
@@ -54,42 +54,43 @@ pub struct Flushed {
 pub struct FreshSegment {
     /// The segment.
     pub id: SegmentId,
-    /// Its partition.
+    /// The segment's partition.
     pub partition: PartitionId,
-    /// Its shard.
+    /// The segment's shard.
     pub shard: u32,
-    /// Rows, including dead ones.
+    /// Number of rows, including deleted and replaced rows.
     pub rows: u64,
     /// Bytes held in memory.
     pub bytes: u64,
-    /// Whether it still takes rows.
+    /// Whether the segment still accepts rows.
     pub growing: bool,
-    /// Timestamp of its oldest row; `None` while it is empty.
+    /// Timestamp of the segment's oldest row; `None` while the segment is empty.
     pub oldest: Option<Timestamp>,
 }
 
-/// A point in a channel: every record up to this timestamp is at or before this position, and no
-/// other will get such a timestamp.
+/// A point in a channel's log. Every record with a timestamp up to `ts` is at or before `lsn`, and
+/// no later record will get such a timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChannelPoint {
-    /// The position.
+    /// The position in the channel's log.
     pub lsn: Lsn,
-    /// The timestamp.
+    /// The timestamp up to which the log is complete at `lsn`.
     pub ts: Timestamp,
 }
 
 /// A shard as it was at a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportedShard {
-    /// Its number.
+    /// The shard's index in its collection.
     pub shard: u32,
-    /// A manifest of its rows, encoded as manifests are stored. `None` if it had no rows.
+    /// The encoded manifest of the shard's rows. `None` if the shard had no rows.
     pub manifest: Option<Bytes>,
 }
 
 /// The shards of one collection that a call applies to.
 ///
-/// A collection's shards may lie on channels of several owners. Each owner is asked for its own.
+/// A collection's shards may be on channels with different owners. Each owner is asked only for its
+/// own shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shards {
     /// The collection.

@@ -14,8 +14,8 @@ pub struct IndexJob {
     pub segment: SegmentId,
     /// The index definition in the catalog.
     pub index: IndexId,
-    /// The encoded `IndexKind` to build, which replaces a file of another kind. `None` means that of
-    /// the definition.
+    /// The encoded `IndexKind` to build, which replaces a file of another kind. `None` means the
+    /// kind in the index definition.
     pub kind: Option<String>,
 }
 
@@ -24,25 +24,26 @@ pub struct IndexJob {
 pub struct CompactionJob {
     /// The shard.
     pub shard: ShardId,
-    /// The segments, all of one partition unless the collection has a partition key. Without any, the
-    /// shard's delete logs are folded into the Deletes files of its segments.
+    /// The segments to merge, all of one partition unless the collection has a partition key. If
+    /// empty, the job folds the shard's delete logs into its segments' Deletes files.
     pub sources: Vec<SegmentId>,
     /// Rows that were deleted at or before this timestamp are dropped permanently.
     pub drop_deleted_before: Timestamp,
-    /// The rows that have expired. They are dropped too.
+    /// The cutoff for the time to live. Rows that have expired by it are dropped.
     pub expired_before: Option<TtlCutoff>,
-    /// With more than 1, the rows are divided into this many segments by the clustering key. Rows of
-    /// several partitions are divided by those, into segments with at most one in this many of them.
+    /// If above 1, the rows are split into this many segments by the clustering key. Rows of
+    /// several partitions are split by partition instead, so that a segment has at most `1 / parts`
+    /// of the partitions.
     pub parts: u32,
-    /// Whether a source with many deleted rows that can't be dropped yet stays for reads of the past,
-    /// so that these are not copied.
+    /// Whether to keep a source segment for reads of the past if it has many deleted rows that
+    /// can't be dropped yet. That avoids copying those rows.
     pub retires_sources: bool,
 }
 
 /// The outcome of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobOutcome {
-    /// The manifest has the result.
+    /// The job's result is committed to the manifest.
     Done,
     /// The job's target no longer exists (segment merged, index or collection dropped): there is
     /// nothing to do.
@@ -52,7 +53,7 @@ pub enum JobOutcome {
 /// The result of a compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compacted {
-    /// Whether it was done.
+    /// Whether the compaction was committed or had become obsolete.
     pub outcome: JobOutcome,
     /// The merged segment, or the first of several; `None` when no row was left.
     pub target: Option<SegmentId>,

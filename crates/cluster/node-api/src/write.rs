@@ -1,7 +1,7 @@
 //! What a proxy sends to the owner of a channel to change rows.
 
 use holdfast_types::{CollectionId, DatabaseId, ShardId, Timestamp};
-/// What a write consists of. The owner logs the encoded rows unchanged.
+/// The components of a write. The channel's owner logs the encoded rows unchanged.
 pub use holdfast_wal::record::{EncodedRows, Receipt, WritePart, rows_bytes};
 
 /// A change to rows that is acknowledged, and becomes visible, atomically.
@@ -14,36 +14,36 @@ pub struct WriteRequest {
     /// Refuse with `Conflict` if a key of this write was written after this timestamp. Protects the
     /// read-modify-write of a partial upsert.
     pub unchanged_since: Option<Timestamp>,
-    /// Client and sequence number of the request. One that is sent again, even to a later owner of
-    /// the channel, gets the first answer again and changes nothing. `None` for a request that is
-    /// never sent again.
+    /// The request id: client and sequence number. A repeated request gets the first answer again
+    /// and changes nothing, even at a later owner of the channel. `None` if the request is never
+    /// retried.
     pub request: Option<(u64, u64)>,
     /// One entry per changed shard and partition.
     pub parts: Vec<WritePart>,
 }
 
-/// A write that is durable and visible.
+/// Acknowledges that a write is durable and visible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteAck {
-    /// The write's timestamp: a read with a guarantee of at least this sees it.
+    /// The write's timestamp. A read that is guaranteed at least this timestamp sees the write.
     pub ts: Timestamp,
 }
 
-/// The first write with an idempotency key.
+/// The write that was first logged under a given idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoggedWrite {
-    /// Its timestamp.
+    /// The write's timestamp.
     pub ts: Timestamp,
-    /// What was logged with it.
+    /// The receipt that was logged with the write.
     pub receipt: Receipt,
 }
 
 /// Asks for a [`LoggedWrite`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteLookup {
-    /// Any shard on its channel.
+    /// Any shard on the channel that logged the write.
     pub shard: ShardId,
-    /// As [`WriteRequest::request`].
+    /// The write's request id, as in [`WriteRequest::request`].
     pub request: (u64, u64),
 }
 

@@ -20,10 +20,12 @@ use tokio::time::timeout;
 /// behind. If it takes longer, it has lost its connection to etcd.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// This process's catalog, and whether it is worth waiting for.
+/// Waits for this process's catalog to reach a peer's revision, unless the catalog is known to be
+/// stuck.
 pub(crate) struct CatalogSync {
     pub(crate) catalog: Arc<Catalog>,
-    /// A revision that did not arrive in time. Until the catalog has it, no other call waits.
+    /// A revision that did not arrive in time. Calls stop waiting for the catalog until it reaches
+    /// this revision.
     given_up: AtomicU64,
 }
 
@@ -40,8 +42,8 @@ impl CatalogSync {
         &self.catalog
     }
 
-    /// The revision that the other side must have for a call that depends only on this collection,
-    /// or for any call.
+    /// Returns the catalog revision that the peer must reach: that of the last change to the
+    /// collection `only`, or of the last change of any kind if `only` is `None`.
     pub(crate) fn revision(&self, only: Option<CollectionId>) -> u64 {
         match only {
             Some(collection) => self.catalog.last_change_revision_of(collection),
@@ -56,7 +58,7 @@ impl CatalogSync {
     /// `Unavailable` if that takes longer than [`WAIT_MAX`]. Otherwise the error with which the
     /// catalog stopped following its store.
     pub(crate) async fn wait_for(&self, revision: u64) -> Result<(), Failure> {
-        // Applies to later changes too: without etcd, none of them arrives.
+        // Do not wait for later revisions either: without etcd, none of them will arrive.
         let moves = self.catalog.snapshot().revision() >= self.given_up.load(Ordering::Relaxed);
         let wait = if moves { WAIT_MAX } else { Duration::ZERO };
         let Ok(reached) = timeout(wait, self.catalog.wait_for_revision(revision)).await else {

@@ -58,20 +58,22 @@ pub(crate) trait WireMessage: Sized {
     fn into_wire(self) -> Result<Self::Wire, Failure>;
 
     /// # Errors
-    /// No node of this version sends such a message.
+    /// The message is malformed: no node of this protocol version would send it.
     fn from_wire(wire: Self::Wire) -> Result<Self, Malformed>;
 
-    /// The collection of a read or a write of rows. Such a call depends on no other definition.
+    /// Returns the collection if this request reads or writes rows. Such a call depends only on
+    /// that collection's definition.
     fn only_collection(&self) -> Option<CollectionId> {
         None
     }
 
-    /// For a request: where to record the work that it takes, if the caller asked for that.
+    /// Returns the collector for this request's work statistics, if the caller asked for an
+    /// explanation.
     fn explanation(&self) -> Option<Explanation> {
         None
     }
 
-    /// For a response: its message, with the work that the node recorded.
+    /// Converts a response to its message, and attaches the work statistics that the node recorded.
     fn into_answer(self, _: Option<&Explanation>) -> Result<Self::Wire, Failure> {
         self.into_wire()
     }
@@ -82,7 +84,7 @@ pub(crate) trait WireMessage: Sized {
     }
 }
 
-/// A message that no node of this protocol version sends.
+/// The error for an invalid message, which no node of this protocol version would send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed {
     path: String,
@@ -97,7 +99,7 @@ impl Malformed {
         }
     }
 
-    /// Adds the path of the surrounding message.
+    /// Prefixes the error's field path with `parent`.
     fn within(mut self, parent: &str) -> Self {
         self.path = format!("{parent}.{}", self.path);
         self
@@ -110,23 +112,23 @@ impl std::fmt::Display for Malformed {
     }
 }
 
-/// A field that the message must have.
+/// Unwraps a required field, or fails with its `path`.
 fn present<T>(path: &str, part: Option<T>) -> Result<T, Malformed> {
     part.ok_or_else(|| Malformed::new(path, "absent, or of a kind that this version does not know"))
 }
 
-/// A nested message that must be present.
+/// Decodes a required nested message.
 fn required<T: WireMessage>(path: &str, wire: Option<T::Wire>) -> Result<T, Malformed> {
     T::from_wire(present(path, wire)?).map_err(|e| e.within(path))
 }
 
-/// A nested message that may be absent.
+/// Decodes an optional nested message.
 fn optional<T: WireMessage>(path: &str, wire: Option<T::Wire>) -> Result<Option<T>, Malformed> {
     let found = wire.map(T::from_wire).transpose();
     found.map_err(|e| e.within(path))
 }
 
-/// A list of nested messages.
+/// Decodes a list of nested messages.
 fn list<T: WireMessage, C: FromIterator<T>>(
     path: &str,
     wire: Vec<T::Wire>,
@@ -141,7 +143,7 @@ fn list_to_wire<T: WireMessage>(
     list.into_iter().map(T::into_wire).collect()
 }
 
-/// A count or size in memory.
+/// Converts a count or size to `usize`.
 fn size(path: &str, number: u64) -> Result<usize, Malformed> {
     usize::try_from(number).map_err(|_| Malformed::new(path, format!("{number} is out of range")))
 }

@@ -41,7 +41,8 @@ use crate::{
 
 /// A node that accepts no connection within this time is unreachable.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Enough for the message of a failure with every byte as `%xx`, and for the other headers.
+/// Maximum size of response headers, in bytes. It fits a fully percent-encoded failure message and
+/// the other headers.
 const HEADERS_MAX: u32 = 4 * failure::MESSAGE_BYTES_MAX as u32;
 
 /// A connection to one address.
@@ -61,12 +62,12 @@ struct State {
     last_failure: Option<(Instant, Arc<str>)>,
 }
 
-/// The origin in the HTTP requests. The connection knows the real address.
+/// Returns a placeholder origin for HTTP requests. The connection knows the real address.
 pub(crate) fn origin() -> http::Uri {
     http::Uri::from_static("http://holdfast")
 }
 
-/// Why there was no answer.
+/// A transport error that left a call without an answer.
 #[derive(Debug)]
 pub(crate) struct ConnectionError(String);
 
@@ -88,9 +89,9 @@ impl Connection {
         })
     }
 
-    /// The open connection and its number. Callers that wait while another one fails to connect
-    /// fail with it. So a call waits for at most two attempts: the one that was running when it
-    /// came, and one more.
+    /// Returns the connection and its sequence number, connecting if needed. Callers that queue
+    /// behind a failing attempt share its error. So a call waits for at most two attempts: the one
+    /// in progress when it arrived, and one more.
     async fn open(&self) -> Result<(SendRequest<TrackedBody>, u64), ConnectionError> {
         let called_at = Instant::now();
         let mut state = self.state.lock().await;
@@ -103,8 +104,8 @@ impl Connection {
         {
             return Err(ConnectionError(why.to_string()));
         }
-        // In a task of its own: while the caller's task computes, the time limit would run out although
-        // the node answers.
+        // Connect in a separate task. If the caller's task is busy computing, the timeout could
+        // otherwise expire although the node answers.
         let connector = self.connector.clone();
         let address = Arc::clone(&self.address);
         let connecting =
@@ -128,7 +129,8 @@ impl Connection {
         }
     }
 
-    /// Makes the next call open a new connection, unless there is one already.
+    /// Drops connection `number`, so that the next call reconnects. Does nothing if it was already
+    /// replaced.
     async fn discard(&self, number: u64) {
         let mut state = self.state.lock().await;
         if state.number == number {
@@ -172,8 +174,8 @@ async fn connect(
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .handshake(TokioIo::new(stream))
         .await?;
-    // Ends with the last sender and the last answer, or when the node stays silent. Each call that
-    // breaks gets the error.
+    // The task ends when all senders and answers are gone, or when the node stays silent. Its error
+    // is ignored here, because each broken call gets it.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }
@@ -205,8 +207,9 @@ impl CallConnection {
         }
     }
 
-    /// Set when a part of the message has been handed to the connection. As long as it is not set,
-    /// the other side can't have started, because a call starts when its message has arrived.
+    /// Returns a flag that is set once any part of the request has been handed to the connection.
+    /// While it is clear, the peer can't have started the call, because that takes the whole
+    /// message.
     pub(crate) fn sent(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.sent)
     }
@@ -233,7 +236,7 @@ impl tower::Service<http::Request<Body>> for CallConnection {
     }
 }
 
-/// The message of a call. Records when the connection takes a part of it.
+/// A request body that records when the connection first reads from it.
 struct TrackedBody {
     body: Body,
     sent: Arc<AtomicBool>,

@@ -57,7 +57,7 @@ where
     }
 }
 
-/// A service with the gate that its calls pass.
+/// Dispatches calls to a service after they pass the `Gate`.
 pub(crate) struct Dispatcher<S: ?Sized> {
     service: Arc<S>,
     gate: Arc<Gate>,

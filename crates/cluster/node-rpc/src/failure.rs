@@ -7,9 +7,9 @@
 use holdfast_types::{Code, Failure};
 use tonic::{Status, metadata::MetadataMap};
 
-/// The code of the failure, as a number that every version knows.
+/// Metadata key for a failure's code, as a number that every release knows.
 const CODE: &str = "holdfast-code";
-/// The exact code, if [`CODE`] contains only a fallback for versions that do not know it.
+/// Metadata key for the exact code, sent if [`CODE`] has only a fallback for older releases.
 const EXACT: &str = "holdfast-code-exact";
 /// Maximum length of a message in bytes; longer ones are cut. The client accepts headers of three
 /// times this length, because all but plain text is sent as `%xx`.
@@ -19,7 +19,7 @@ macro_rules! codes {
     ($($number:literal $code:ident)*) => {
         fn number(code: Code) -> u64 {
             match code {
-                // Only a proxy uses it, in answers to its clients.
+                // Only proxies use this code, in answers to their clients.
                 Code::SchemaForbids => number(Code::InvalidArgument),
                 $(Code::$code => $number,)*
             }
@@ -69,7 +69,7 @@ codes! {
     31 Locked
 }
 
-/// The code for processes that do not know this one.
+/// Returns the substitute for `code` that older releases understand, if it needs one.
 fn fallback(code: Code) -> Option<Code> {
     match code {
         // The caller then retries with a later view. That helps unless it needs exactly this timestamp.
@@ -117,8 +117,8 @@ pub fn from_status(status: &Status) -> Option<Failure> {
 /// What a client can do about a read that a node of an older release does not understand.
 pub(crate) const UPGRADE_FIRST: &str = "it runs an older release, which lacks a feature of this request: send it again when all nodes are upgraded";
 
-/// Whether the node has refused a request because a part of it is newer than its release. Released
-/// nodes say that only in words, and as an internal error, which no client would see.
+/// Whether a node refused a request because its release is too old for a part of it. Released nodes
+/// report that only in the text of an internal error, which clients would not see.
 pub(crate) fn is_too_new(failure: &Failure) -> bool {
     failure.code == Code::Internal
         && failure.message.starts_with("malformed request from ")

@@ -85,7 +85,7 @@ pub(crate) fn write_attempt(metadata: &mut MetadataMap) {
     }
 }
 
-/// What the caller has sent with [`write_attempt`].
+/// Reads the request id that the caller has sent with [`write_attempt`].
 pub(crate) fn attempt(metadata: &MetadataMap) -> Option<Attempt> {
     Some(Attempt {
         request: number(metadata, REQUEST_KEY)?,

@@ -25,7 +25,7 @@ pub(crate) fn is_marked<B>(request: &http::Request<B>) -> bool {
     request.headers().contains_key(LARGE_KEY)
 }
 
-/// A service whose marked calls do not block other calls.
+/// Wraps a service so that calls marked as large do not block other calls.
 #[derive(Clone)]
 pub(crate) struct LargeCalls<S>(pub(crate) S);
 

@@ -11,9 +11,9 @@ pub(crate) const CONNECTION_WINDOW: u32 = 64 << 20;
 /// Maximum size of a frame in bytes. With the minimum of the protocol, 16 KiB, a message of rows
 /// would be split into hundreds.
 pub(crate) const FRAME_BYTES_MAX: u32 = 1 << 20;
-/// A node that has calls to answer and is silent for this long is sent a ping ...
+/// A node with unanswered calls is pinged after it has been silent for this long.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// ... and its connection is closed if the reply takes longer than this.
+/// A connection is closed if the reply to a ping takes longer than this.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// A caller that is silent for this long is sent a ping. No failover waits for that: it only ends
 /// the calls of a lost caller.

@@ -34,8 +34,8 @@ use crate::{
     limits::MESSAGE_BYTES_MAX,
 };
 
-/// When a new node is contacted, nodes that were not called for this long and are not referenced
-/// are forgotten.
+/// Clients that are unreferenced and have been idle for this long are dropped when a new node is
+/// contacted.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Larger requests use a separate connection, so that small ones do not wait behind them.
 const SMALL_BYTES_MAX: usize = 256 << 10;
@@ -57,7 +57,7 @@ struct KnownPeer {
     last_call: Instant,
 }
 
-/// What this process sends about itself.
+/// The identity and catalog state that this process sends with its calls.
 struct Caller {
     handshake: Handshake,
     catalog_sync: CatalogSync,
@@ -102,12 +102,12 @@ impl RemoteNodes {
     /// Reads the clock of the process at this address.
     ///
     /// # Errors
-    /// `Unavailable` if it does not answer, or is of a version that does not know the call.
+    /// `Unavailable` if the process does not answer, or its release lacks this call.
     pub async fn clock(&self, address: &str) -> Result<Reading, Failure> {
         crate::clock::read(&self.peer(address)).await
     }
 
-    /// The part that the worker at this address has in imports.
+    /// Returns a client for the import service of the worker at `address`.
     #[must_use]
     pub fn importer(&self, address: &str) -> Arc<dyn Importer> {
         self.client::<dyn Importer>(address)
@@ -162,7 +162,7 @@ impl NodeClients for RemoteNodes {
     }
 }
 
-/// A service in another process.
+/// A client of a service in another process.
 struct Client {
     peer: Arc<Peer>,
     service: &'static str,
@@ -182,7 +182,7 @@ where
     }
 }
 
-/// Another process.
+/// The connections to another process.
 pub(crate) struct Peer {
     address: Arc<str>,
     small: Arc<Connection>,
@@ -228,7 +228,7 @@ impl Peer {
         })
     }
 
-    /// The part of a call that does not depend on its types.
+    /// Sends a request and returns the undecoded answer. This is the non-generic part of a call.
     async fn exchange(
         &self,
         path: String,
@@ -297,7 +297,7 @@ impl Peer {
                     self.failure(Code::Unsupported, format_args!("{UPGRADE_FIRST} ({why})"))
                 }
                 Some(failure) => failure,
-                // A process without this service or this call. Another node may have it.
+                // The peer lacks this service or method. Another node may have it.
                 None if status.code() == tonic::Code::Unimplemented => {
                     let why = match status.message() {
                         "" => "it does not know this call: if it runs an older release, upgrade it",

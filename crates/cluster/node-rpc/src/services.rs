@@ -37,11 +37,11 @@ pub struct Services {
     pub coordinator: Option<Arc<dyn Coordinator>>,
     /// The worker.
     pub worker: Option<Arc<dyn Worker>>,
-    /// The worker's part in imports.
+    /// The worker's service for bulk imports.
     pub importer: Option<Arc<dyn Importer>>,
     /// The clock, which other processes compare with their own.
     pub clock: Option<Arc<SteadyClock>>,
-    /// The pool of these services, in which databases take turns.
+    /// The CPU pool of these services, which databases share fairly.
     pub pool: Option<Arc<CpuPool>>,
 }
 
@@ -62,8 +62,9 @@ pub fn server() -> Server {
 
 /// The services as routes of a tonic server: `server().add_routes(routes(...))`.
 ///
-/// A call is refused if the caller belongs to another cluster or uses another protocol version. It
-/// waits until `catalog` is as new as the caller's, as far as the call depends on it.
+/// A call is refused if the caller belongs to another cluster or uses another protocol version.
+/// Otherwise it waits until `catalog` has caught up with the caller's changes that the call depends
+/// on.
 #[must_use]
 pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> Routes {
     let Services {
@@ -100,7 +101,7 @@ pub(crate) type Begin = Box<dyn FnOnce() -> Result<Work, Malformed> + Send>;
 
 /// A call of any type that has not been polled yet.
 pub(crate) struct Work {
-    /// The collection, if the call depends on no other definition.
+    /// Set if the call depends only on this collection's definition.
     pub(crate) only: Option<CollectionId>,
     pub(crate) answer: BoxFuture<'static, Result<Outgoing, Failure>>,
 }

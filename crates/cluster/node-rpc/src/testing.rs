@@ -27,7 +27,7 @@ use crate::codec::WireMessage;
 /// encoded.
 ///
 /// # Panics
-/// If it is not.
+/// If an accepted value is refused after it was encoded again.
 fn read<T: WireMessage>(bytes: &[u8]) -> bool {
     let Some(found) = T::Wire::decode(bytes)
         .ok()

@@ -25,7 +25,7 @@ use wire::Wire;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
-/// Nothing here takes long, so a test that waits has found a defect.
+/// Awaits `what` with a timeout. Nothing in these tests is slow, so a timeout means a bug.
 async fn in_time<T>(what: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(60), what)
         .await
@@ -40,7 +40,7 @@ async fn separate_catalog() -> Arc<Catalog> {
     catalog(Arc::new(MemoryStore::new())).await
 }
 
-/// A process, as far as others can tell. Dropping it kills it with all its connections.
+/// A simulated server process. Dropping it kills the server and all its connections.
 struct Process {
     runtime: Option<Runtime>,
     address: SocketAddr,

@@ -16,10 +16,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::retry::{Retries, RetryTimeout};
 
-/// A coordinator that is reachable and fails a call again after this time lacks something that it
-/// needs. No take-over helps then, and the client should learn the cause before it gives up.
+/// How long to retry a coordinator that is reachable but keeps failing a call. It then lacks
+/// something that it needs, so no takeover will help, and the client should learn the cause before
+/// timing out.
 const REFUSED_FOR_MAX: Duration = Duration::from_secs(2);
-/// Time for a coordinator to show that it is reachable.
+/// Timeout for checking that a coordinator is reachable.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 const OLDER_COORDINATOR: &str = "the answer was lost, and a coordinator of the previous release has taken over: check whether the change was made";
 
@@ -120,7 +121,8 @@ where
             let asked = self.active.now();
             let began = Instant::now();
             let answer = match self.active_coordinator() {
-                // That coordinator neither leaves a receipt nor looks for one, so the change could be made twice.
+                // An older coordinator does not deduplicate by request id, so a retry could apply
+                // the change twice.
                 Ok((coordinator, false)) if C::IDEMPOTENCY == Idempotency::ByRequestId => {
                     if attempt.is_repeat {
                         return Err(Failure::new(Code::OutcomeUnknown, OLDER_COORDINATOR));

@@ -20,11 +20,11 @@ use crate::LocalCoordinator;
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 /// Time between two checks of whether the active coordinator answers.
 const CHECK_EVERY: Duration = Duration::from_millis(150);
-/// The same after an answer, and after a miss of a coordinator that has answered before. Together,
-/// [`MISSES_MAX`] checks take no longer than at even intervals.
+/// Time until the next check after the active coordinator has answered. Misses are then rechecked
+/// sooner, so [`MISSES_MAX`] checks take no longer in total than at even intervals.
 const CHECK_AFTER_ANSWER: Duration = Duration::from_millis(420);
 const CHECK_AFTER_MISS: Duration = Duration::from_millis(60);
-/// Timeout for its answer.
+/// Timeout for the active coordinator's answer to a liveness check.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of consecutive missed answers after which the coordinator counts as dead.
 const MISSES_MAX: u32 = 4;
@@ -123,8 +123,8 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
         }
     }
 
-    /// Returns when another coordinator has been elected after revision `since`, at which this one
-    /// was.
+    /// Waits until another coordinator is elected. `since` is the revision at which this process
+    /// was elected.
     async fn until_replaced(&self, session: &mut Box<dyn Session>, mut since: u64) {
         let mut active = self.active.clone();
         loop {
@@ -188,14 +188,14 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
                 }
                 Some(false) => {
                     misses += 1;
-                    // One that is starting, or registering again, gets more time.
+                    // A coordinator that is starting, or registering again, gets more time.
                     if answered.as_ref() == Some(&active)
                         && self.members.named(&active.node).is_some()
                     {
                         pause = CHECK_AFTER_MISS;
                     }
                 }
-                // Its process has restarted and is not active any more.
+                // The coordinator's process has restarted and is no longer active.
                 None => misses = MISSES_MAX,
             }
             if misses < MISSES_MAX {
@@ -217,7 +217,7 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
         }
     }
 
-    /// Whether it answers. `None` if that process has certainly exited.
+    /// Whether the active coordinator answers. `None` if its process has certainly exited.
     async fn is_alive(&self, active: &ActiveCoordinator) -> Option<bool> {
         let Some(member) = self.members.named(&active.node) else {
             return Some(false);

@@ -43,8 +43,8 @@ mod segment_lists;
 
 /// Pause between two polls of what nodes serve.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// A collection that was not read for this long is only in one of [`QUIET_POLLS`] polls, which
-/// still renews the reports of all nodes before they expire.
+/// A collection that was not read for this long is polled only once in [`QUIET_POLLS`] rounds. That
+/// still renews all nodes' reports before they expire.
 const QUIET_AFTER: Duration = Duration::from_secs(3);
 const QUIET_POLLS: u32 = 3;
 /// How long a node may take to say what it serves, or to acknowledge a load.
@@ -53,10 +53,10 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 const OTHERS_WAIT_MAX: Duration = Duration::from_millis(50);
 /// Nodes are no longer polled about a collection that was not read for this long.
 const POLL_AFTER_READ_MAX: Duration = Duration::from_secs(60);
-/// Maximum time of a call, whatever its caller says.
+/// Maximum duration of a call, regardless of the caller's deadline.
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// All query-nodes, behind the interface of one.
+/// Presents all query-nodes as a single query-node, by routing each call and merging the answers.
 #[derive(Clone)]
 pub struct QueryRouter(Arc<RouterState>);
 
@@ -68,11 +68,12 @@ struct RouterState {
     retry_timeout: RetryTimeout,
     hedge_budget: Mutex<HedgeBudget>,
     node_states: Mutex<HashMap<CollectionId, NodeStates>>,
-    /// The process of this router.
+    /// The member in which this router runs.
     origin: OnceLock<Member>,
-    /// Counts all requests.
+    /// A counter of all requests, used to rotate among nodes.
     turn: AtomicU32,
-    /// Counts searches, so that they take turns evenly whatever requests lie between them.
+    /// A separate counter for searches, so that they rotate evenly among nodes whatever other
+    /// requests come between them.
     searches: AtomicU32,
 }
 
@@ -109,8 +110,8 @@ impl QueryRouter {
         Self(state)
     }
 
-    /// Sets the process of this router: reads prefer its own query-node, and then its zone. Only the
-    /// first call counts.
+    /// Sets the member in which this router runs. Reads prefer that member's query-node, and then
+    /// its zone. Only the first call has an effect.
     pub fn set_origin(&self, me: &Member) {
         self.0.origin.get_or_init(|| me.clone());
     }
@@ -186,7 +187,8 @@ impl RouterState {
         }
     }
 
-    /// Asks each process once what it offers. One of an earlier release does not answer.
+    /// Asks a node for its capabilities, once per incarnation. Nodes of earlier releases do not
+    /// answer.
     async fn describe(&self, node: &Member) {
         if self.is_replica(node) {
             return;
@@ -200,7 +202,7 @@ impl RouterState {
         }
     }
 
-    /// Whether a node is known to have the calls of a replica.
+    /// Whether a node is known to support the calls for reads on a single replica.
     fn is_replica(&self, node: &Member) -> bool {
         self.with_health(&node.node, |health, _| {
             health.described == Some(node.incarnation)
@@ -233,8 +235,9 @@ impl RouterState {
                 let is_read = now - states.last_read < QUIET_AFTER;
                 states.choose_versions(&any, now).filter(|_| is_read)
             });
-            // Reads stay at the version of a node that is behind. One that is ahead keeps that version
-            // only while it is asked for it, and no read may go there for a long time.
+            // Reads stay at the version of a lagging node. A node that is ahead keeps that version
+            // only while it is requested, and may get no read for a long time, so request the
+            // version here.
             for ((shard, read), served) in (0..).zip(read.unwrap_or_default()).zip(versions) {
                 if read < served {
                     let request = ListSegmentsRequest {
@@ -243,7 +246,8 @@ impl RouterState {
                         version: read.0,
                         limit: 0,
                     };
-                    // If the node lacks it already, the next read there moves on to the newest.
+                    // If the node has already dropped the version, the next read there moves on to
+                    // the newest.
                     drop(service.list_segments(&request).await);
                 }
             }
@@ -251,7 +255,7 @@ impl RouterState {
         Ok(())
     }
 
-    /// Whether nodes that all failed in this way may answer soon.
+    /// Whether a retry may soon succeed after all nodes have failed with `failure`.
     fn is_transient(&self, collection: CollectionId, failure: &Failure) -> bool {
         match failure.code {
             // If there is no node, one may be starting: it is listed once it can answer.
@@ -266,8 +270,9 @@ impl RouterState {
         }
     }
 
-    /// Versions that nodes serve, chosen by [`NodeStates::choose_versions`] among those that answer
-    /// soon. If a version was refused recently, only the newest will do.
+    /// Asks the nodes which manifest versions they serve, and picks from the timely answers with
+    /// [`NodeStates::choose_versions`]. If a version was refused recently, only the newest is
+    /// accepted.
     async fn ask_for_versions(
         &self,
         collection: CollectionId,

@@ -14,9 +14,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A call that has failed for this long is logged: its client may give up before it gets an answer.
 const LOG_AFTER: Duration = Duration::from_secs(3);
-/// Minimum time between two such log lines.
+/// Minimum time between two log lines about calls that keep failing.
 const LOG_EVERY: Duration = Duration::from_secs(1);
-/// When the last one was written.
+/// When a call that keeps failing was last logged.
 static LAST_LOGGED: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// How long a caller retries while a channel or the coordinator is being taken over.
@@ -24,7 +24,8 @@ static LAST_LOGGED: Mutex<Option<Instant>> = Mutex::new(None);
 pub struct RetryTimeout(pub Duration);
 
 impl Default for RetryTimeout {
-    /// Longer than a take-over after a lost session, shorter than clients wait.
+    /// The default is longer than a takeover after a lost session, and shorter than clients'
+    /// timeouts.
     fn default() -> Self {
         Self(Duration::from_secs(15))
     }
@@ -88,7 +89,7 @@ impl Retries {
         self.unknown = true;
     }
 
-    /// What the caller gets if this failure ends the call.
+    /// Converts the last attempt's failure to the error that the caller gets.
     pub(crate) fn final_failure(&self, failure: Failure) -> Failure {
         let code = match failure.code {
             _ if self.unknown => Code::OutcomeUnknown,

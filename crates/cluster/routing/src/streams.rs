@@ -48,14 +48,15 @@ mod replicas;
 mod shared_points;
 mod standbys;
 
-/// How long a former owner may still take to answer earlier calls: it decides the writes that are
-/// in flight.
+/// How long to keep waiting for a channel's former owner, which knows the outcome of the writes in
+/// flight.
 const FORMER_OWNER_MAX: Duration = Duration::from_millis(100);
 
 /// A write on its way to one node.
 type Writing = BoxFuture<'static, Result<WriteAck, Failure>>;
 
-/// All stream-nodes, behind the interface of one.
+/// Presents all stream-nodes as a single stream-node, by routing each call to the owners of its
+/// channels.
 pub struct StreamRouter {
     catalog: Arc<Catalog>,
     members: Members,
@@ -65,7 +66,7 @@ pub struct StreamRouter {
     clock: Arc<dyn Clock>,
     standbys: Arc<Standbys>,
     shared_points: SharedPoints,
-    /// Knows the query-nodes that answer for fresh rows.
+    /// The router of the query-nodes, if they may serve fresh rows.
     replicas: Option<QueryRouter>,
 }
 
@@ -136,8 +137,8 @@ impl StreamRouter {
         }
     }
 
-    /// The answer of the node at this address. Fails if the node is silent and another one takes
-    /// over a channel.
+    /// Awaits `answer` from the node at `address`. Fails if the node stays silent and another node
+    /// takes over one of `channels`.
     async fn unless_taken_over<T>(
         &self,
         (channels, address): (&[ChannelId], &str),
@@ -173,7 +174,7 @@ impl StreamRouter {
         let mut members = self.members.clone();
         let mut owners = self.owners.clone();
         loop {
-            // Marked as seen before they are read, so that no change is missed.
+            // Mark the lists as seen before reading them, so that no change is missed.
             members.mark_seen();
             owners.mark_seen();
             let meta = self.meta(collection);
@@ -215,7 +216,8 @@ impl StreamRouter {
                 Ok(_) => true,
                 Err(failure) => failure.code == Code::OutcomeUnknown,
             };
-            // The refusal of one owner must not pass for that of the whole call.
+            // If another owner may have done its part, one owner's refusal must not suggest that
+            // the whole call had no effect.
             if idempotency == Idempotency::NotIdempotent
                 && answered.iter().any(|(_, answer)| may_be_done(answer))
             {
@@ -314,7 +316,7 @@ impl StreamRouter {
         let Some(first) = request.parts.first() else {
             return Err(Failure::invalid("a write without any part"));
         };
-        // Without a number, an owner can't recognise a repeated write.
+        // Without a request id, an owner can't recognise a repeated write.
         let idempotency = match request.request {
             Some(_) => Idempotency::Idempotent,
             None => Idempotency::NotIdempotent,
@@ -355,7 +357,7 @@ fn answers<T>(answered: Vec<reads::Answered<T>>) -> Vec<T> {
     answered.into_iter().map(|(answer, _)| answer).collect()
 }
 
-/// Adds the shard to a hit of a stream-node whose version does not send it.
+/// Fills in a hit's shard, which stream-nodes of older releases do not send.
 fn name_shard(hit: &mut Hit, meta: &CollectionMeta) {
     if hit.row.holder == Holder::QueryNode {
         let shard = meta.shard_of(&hit.pk);
@@ -485,7 +487,8 @@ impl StreamNode for StreamRouter {
     }
 
     async fn drop_collection(&self, collection: CollectionId) -> Result<(), Failure> {
-        // Standbys have its rows as well. A node that does not answer finds out from the catalog.
+        // Standbys have the collection's rows too. A node that does not answer finds out from the
+        // catalog.
         let nodes = self.members.of(MemberRole::StreamNode).into_iter();
         let notified = nodes.map(|member| async move {
             let node = self.clients.stream_node(&member.address);
@@ -591,7 +594,8 @@ impl StreamNode for StreamRouter {
     }
 }
 
-/// An earlier release refuses a new call as `Unavailable`, which would be retried for long.
+/// Turns `Unavailable` into `Unsupported`. An earlier release refuses an unknown call as
+/// `Unavailable`, which would be retried for a long time.
 fn given_up(failure: Failure) -> Failure {
     if failure.code == Code::Unavailable {
         Failure::new(Code::Unsupported, failure.message)

@@ -1,4 +1,4 @@
-//! Routes jobs to the worker that has the fewest.
+//! Routes each job to the least loaded worker.
 
 use std::{
     collections::HashMap,
@@ -14,8 +14,8 @@ use holdfast_node_api::{
 use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 
-/// All workers, behind the interface of one. Jobs are idempotent, so a job whose worker failed goes
-/// to another one.
+/// Presents all workers as a single worker. Jobs are idempotent, so a job whose worker fails is
+/// sent to another worker.
 pub struct WorkerRouter {
     members: Members,
     clients: Arc<dyn NodeClients>,

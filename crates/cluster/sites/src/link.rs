@@ -1,4 +1,4 @@
-//! Connections to other sites, and failures that cross one.
+//! Connections to other sites, and the encoding of failures between sites.
 
 use std::{collections::HashMap, error::Error, path::Path, sync::Arc, time::Duration};
 
@@ -15,12 +15,13 @@ use crate::Options;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A connection that is silent for this long is sent a ping ...
+/// A connection is pinged after it has been silent for this long.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// ... and closed if the reply takes longer than this.
+/// A connection is closed if the reply to a ping takes longer than this.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes in flight: what 1 Gbit/s carries in a round trip of 60 ms, for each call.
+/// The HTTP/2 flow-control window of each call, in bytes: enough for 1 Gbit/s at a round trip of 60
+/// ms.
 const STREAM_WINDOW: u32 = 8 << 20;
 const CONNECTION_WINDOW: u32 = 64 << 20;
 
@@ -53,7 +54,7 @@ impl Link {
     /// A link with these settings.
     ///
     /// # Errors
-    /// A file that they name can't be read.
+    /// A file that `options` names can't be read.
     pub fn new(options: &Options) -> Result<Arc<Self>, Failure> {
         let link = Self {
             options: options.clone(),
@@ -78,8 +79,8 @@ impl Link {
         Ok(channel)
     }
 
-    /// The shared connection to a site. The login is read for each call of this, so that it can be
-    /// changed without a restart.
+    /// Returns the shared connection to a site, with this site's login. The login is reread every
+    /// time, so it can be changed without a restart.
     ///
     /// # Errors
     /// As [`Self::channel`], or the login can't be read.
@@ -88,7 +89,7 @@ impl Link {
         Ok(InterceptedService::new(channel, self.login()?))
     }
 
-    /// A connection of its own, for transfers that other calls must not wait for.
+    /// Opens a dedicated connection, for bulk transfers that must not delay other calls.
     ///
     /// # Errors
     /// As [`Self::connect`].
@@ -162,7 +163,7 @@ pub(crate) fn endpoint(url: &str) -> Result<Endpoint, String> {
         .ok_or_else(|| format!("{url:?} is not a URL such as http://primary:19530"))
 }
 
-/// The text of the file in a setting; `None` if that is not set.
+/// Reads the file that the setting `key` names. Returns `None` if the setting is empty.
 fn read(key: &str, file: &Path) -> Result<Option<String>, Failure> {
     if file.as_os_str().is_empty() {
         return Ok(None);
@@ -172,7 +173,7 @@ fn read(key: &str, file: &Path) -> Result<Option<String>, Failure> {
     Ok(Some(text))
 }
 
-/// The status with which a site answers a failed call of another.
+/// Converts a failure to the gRPC status that is returned to the calling site.
 #[must_use]
 pub fn status_of(failure: &Failure) -> Status {
     holdfast_node_rpc::to_status(failure.clone(), MetadataMap::new())

@@ -1,4 +1,4 @@
-//! Backups, and the shards in them. Tasks and jobs use the encoding of the admin API.
+//! Wire conversions for backups and their shards. Tasks and jobs use the encoding of the admin API.
 
 use holdfast_node_api::stream_node::{ChannelPoint, ExportedShard, Shards};
 use holdfast_proto::{admin, backup, internal::node as pb};

@@ -1,4 +1,4 @@
-//! The reading of a clock.
+//! Wire conversions for clock readings.
 
 use holdfast_proto::internal::node as pb;
 use holdfast_runtime::steady_clock::{Reading, Step};

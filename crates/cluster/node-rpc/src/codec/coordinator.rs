@@ -1,4 +1,4 @@
-//! The calls of the coordinator that do not take or return generated messages.
+//! Wire conversions for the coordinator's calls that use domain types.
 
 use holdfast_meta::{
     field_from_bytes, field_to_bytes, function_from_bytes, function_to_bytes, schema_from_bytes,

@@ -1,4 +1,4 @@
-//! The work of a search in each segment.
+//! Wire conversions for the per-segment work statistics of an explained search.
 
 use std::time::Duration;
 

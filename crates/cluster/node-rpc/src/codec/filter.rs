@@ -1,5 +1,5 @@
-//! The typed filter. Decoding enforces the invariants of [`Predicate`], because evaluation relies
-//! on them.
+//! Wire conversions for filters. Decoding enforces the invariants of [`Predicate`], because
+//! evaluation relies on them.
 
 mod parts;
 
@@ -22,7 +22,8 @@ use self::parts::{
 };
 use super::{Malformed, WireMessage, present};
 
-/// Converting a filter with more terms takes more than a millisecond.
+/// The most terms of a filter that counts as short. Converting a longer filter takes over a
+/// millisecond.
 const SHORT_TERMS_MAX: usize = 10_000;
 
 impl WireMessage for Predicate {
@@ -171,7 +172,7 @@ fn operand_to_wire(operand: &Operand, nodes: &mut Vec<pb::FilterNode>) {
     }
 }
 
-/// The nodes that have not been read yet.
+/// Decodes a filter from the flat list of its tree nodes.
 struct NodeReader(vec::IntoIter<pb::FilterNode>);
 
 impl NodeReader {
@@ -308,7 +309,7 @@ impl NodeReader {
         Ok(children)
     }
 
-    /// An operand that is not a literal.
+    /// Reads the next operand, and fails if it is a literal.
     fn non_literal(&mut self, of: &str, levels: usize) -> Result<Operand, Malformed> {
         match self.operand(levels)? {
             Operand::Literal(_) => Err(Malformed::new(of, "a literal on the left")),

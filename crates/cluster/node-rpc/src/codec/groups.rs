@@ -1,4 +1,4 @@
-//! How a search groups its hits, and the values of groups.
+//! Wire conversions for a search's grouping options and group values.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,8 +21,8 @@ impl WireMessage for GroupBy {
             group_size,
             strict,
         } = self;
-        // A node that knows neither must not group by the first field alone. Without `access` it
-        // refuses the search.
+        // An older node that knows neither `fields` nor `cast` must not group by the first field
+        // alone. Omitting `access` makes it refuse the search.
         let (access, fields) = if others.is_empty() && cast.is_none() {
             (Some(access.into_wire()?), Vec::new())
         } else {

@@ -1,4 +1,5 @@
-//! The hits of a search, by column: a list of numbers costs a fraction of a list of messages.
+//! Wire conversions for search hits. They are sent by column, because lists of numbers are much
+//! cheaper than lists of messages.
 
 use holdfast_proto::internal::node as pb;
 use holdfast_segment::{Explanation, FilterStep, Hit, RowRef, SearchWork};

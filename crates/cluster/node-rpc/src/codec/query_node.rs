@@ -1,4 +1,4 @@
-//! Messages of query-nodes only.
+//! Wire conversions for the messages that only query-nodes use.
 
 use holdfast_node_api::query_node::{LoadProgress, LoadedSegment};
 use holdfast_proto::internal::node as pb;

@@ -1,4 +1,4 @@
-//! Searches, queries and fetches, with the view that they read.
+//! Wire conversions for searches, queries, fetches and their views.
 
 use std::sync::Arc;
 

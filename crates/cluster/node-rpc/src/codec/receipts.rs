@@ -1,4 +1,4 @@
-//! Writes with an idempotency key.
+//! Wire conversions for writes with an idempotency key.
 
 use holdfast_node_api::write::{LoggedWrite, Receipt, WriteLookup, WriteRequest};
 use holdfast_proto::internal::node as pb;

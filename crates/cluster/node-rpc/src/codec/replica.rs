@@ -1,4 +1,4 @@
-//! A search that one node answers alone.
+//! Wire conversions for searches that a single replica answers.
 
 use arrow_array::RecordBatch;
 use holdfast_node_api::{

@@ -1,4 +1,4 @@
-//! Rows, keys, and references to rows.
+//! Wire conversions for rows, keys and row references.
 
 use arrow_array::RecordBatch;
 use holdfast_node_api::write::EncodedRows;
@@ -8,7 +8,7 @@ use holdfast_types::{Failure, Pk, PkList, RowIdx, SegmentId};
 
 use super::{Malformed, WireMessage, present};
 
-/// In place of the shard of a flushed row, in a list that also has fresh ones.
+/// The shard number that marks a flushed row in a list that also has fresh rows.
 const FLUSHED: u32 = u32::MAX;
 
 impl WireMessage for RecordBatch {

@@ -1,4 +1,4 @@
-//! Messages of stream-nodes only.
+//! Wire conversions for the messages that only stream-nodes use.
 
 use holdfast_node_api::write::ResolvedName;
 use holdfast_node_api::{

@@ -251,7 +251,8 @@ impl WireMessage for Accumulator {
     }
 }
 
-/// Refuses an answer that is too large to be sent. Otherwise the caller would take the node for failed.
+/// Refuses an answer that is too large to send. Otherwise the caller would conclude that the node
+/// has failed.
 fn within_limit<M: prost::Message>(wire: M, key: &str, remedy: &str) -> Result<M, Failure> {
     if wire.encoded_len() > MAX_MESSAGE_BYTES {
         Err(Failure::invalid(format!(

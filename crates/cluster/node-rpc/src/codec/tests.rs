@@ -104,7 +104,7 @@ proptest! {
     }
 }
 
-/// They would create the collection without its functions.
+/// Otherwise an older coordinator would create the collection without its functions.
 #[test]
 fn coordinators_that_do_not_know_functions_refuse_a_schema_with_some() {
     let input = FieldId(900);

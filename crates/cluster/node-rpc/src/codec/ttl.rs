@@ -1,4 +1,5 @@
-//! The rows that have expired. A message has a field for each kind of time to live.
+//! Wire conversions for time-to-live cutoffs. A message has one field for each kind of time to
+//! live.
 
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{FieldId, Timestamp, TtlCutoff};

@@ -1,4 +1,4 @@
-//! Query vectors, metrics, and the bounds of distances.
+//! Wire conversions for query vectors, metrics and distance bounds.
 
 use std::ops::Bound;
 

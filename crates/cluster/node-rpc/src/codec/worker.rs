@@ -1,4 +1,4 @@
-//! Jobs and their outcomes.
+//! Wire conversions for worker jobs and their outcomes.
 
 use holdfast_node_api::worker::{Compacted, CompactionJob, IndexJob, JobOutcome};
 use holdfast_proto::internal::node as pb;

@@ -15,8 +15,8 @@ use tokio::{sync::watch, time::Instant};
 use super::*;
 use crate::catalog_sync::CatalogSync;
 
-/// A catalog that is up to date, one over the same store that is not, and the sender that opens the
-/// gate of the second.
+/// Returns an up-to-date catalog, a lagging catalog over the same store, and a sender that lets the
+/// lagging one catch up.
 async fn early_and_late_catalogs() -> (Arc<Catalog>, Arc<Catalog>, watch::Sender<bool>) {
     let store = Arc::new(MemoryStore::new());
     let early = catalog(Arc::<MemoryStore>::clone(&store)).await;

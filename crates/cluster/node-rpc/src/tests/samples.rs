@@ -1,4 +1,4 @@
-//! One value of each type.
+//! A sample value of each request and response type.
 
 use std::{ops::Bound, sync::Arc};
 

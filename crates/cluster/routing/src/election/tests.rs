@@ -37,7 +37,7 @@ impl NodeClients for Clients {
             ));
         }
         assert!(self.members.now().iter().any(|m| &*m.address == address));
-        // It answers that it is not active, which is an answer.
+        // This coordinator replies that it is not active, which still shows that it is alive.
         Arc::new(LocalCoordinator::default())
     }
     fn stream_node(&self, _: &str) -> Arc<dyn StreamNode> {
@@ -137,7 +137,7 @@ async fn a_killed_coordinator_is_replaced_long_before_its_session_ends() {
     let first = world.election("a", &world.shutdown);
     world.becomes_active("a").await;
     let _second = world.election("b", &world.shutdown);
-    // While it answers, nothing changes.
+    // While the active coordinator answers, it is not replaced.
     let other = tokio::time::timeout(TTL * 2, world.becomes_active("b")).await;
     assert!(other.is_err());
     first.abort();

@@ -13,9 +13,10 @@ use holdfast_types::SegmentId;
 /// Nodes that are not asked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Excluded {
-    /// They did not answer this request.
+    /// Nodes that did not answer this request.
     pub(crate) failed: BTreeSet<Arc<str>>,
-    /// They failed other requests, or are not ready. Asked only when no other node is left.
+    /// Nodes that failed other requests, or are not ready. They are asked only when no other node
+    /// is left.
     pub(crate) avoided: BTreeSet<Arc<str>>,
 }
 
@@ -27,17 +28,17 @@ pub(crate) struct Division {
     turn: u32,
     /// How many holders of each segment in this placement did not answer.
     holders_passed: usize,
-    /// What narrowed all segments down to these.
+    /// The choices of earlier divisions, which select this division's segments.
     choices: Vec<Choice>,
-    /// All nodes, for when no other is left.
+    /// Every query-node, as a fallback when no node of the placement is left.
     all_nodes: Arc<[Candidate]>,
     /// Nodes that were already asked for these segments.
     asked: Vec<Arc<str>>,
     /// Whether avoided nodes are asked as well.
     asks_avoided: bool,
-    /// The segments, if they are known.
+    /// The ids of this division's segments, if they are known.
     needed: Option<Vec<SegmentId>>,
-    /// How many the whole request needs.
+    /// Number of segments that the whole request needs.
     needed_in_all: usize,
 }
 
@@ -58,7 +59,8 @@ impl Division {
         }
     }
 
-    /// Leaves out the nodes that have none of these segments. The request must read no others.
+    /// Restricts the division to nodes that have a `needed` segment. The request must read no other
+    /// segments.
     pub(crate) fn needing(self, needed: Option<Vec<SegmentId>>) -> Self {
         Self {
             needed_in_all: needed.as_ref().map_or(0, Vec::len),
@@ -78,13 +80,13 @@ impl Division {
         }))
     }
 
-    /// Whether a node's part should go to others without asking it.
+    /// Whether to reassign a node's segments without asking the node.
     pub(crate) fn skips(&self, node: &Arc<str>, excluded: &Excluded) -> bool {
         excluded.failed.contains(node) || (!self.asks_avoided && excluded.avoided.contains(node))
     }
 
-    /// Every node that may have some of the segments, each with its part. Together the parts are
-    /// all segments, and none occurs twice.
+    /// Returns each node to ask, with the filter for its share. Every segment is in exactly one
+    /// share.
     pub(crate) fn shares(&self) -> Vec<(Arc<str>, SegmentFilter)> {
         let segment_filter = |candidate: &Candidate| {
             let mut choices = self.choices.clone();

@@ -42,7 +42,7 @@ pub(super) struct FanOut<'c, T> {
     pub(super) nodes: &'c [Member],
     pub(super) call: Call<'c, T>,
     pub(super) excluded: Mutex<Excluded>,
-    /// How many more calls may be made: an upper limit, whatever fails.
+    /// Remaining budget of calls, which bounds the request however many nodes fail.
     pub(super) calls_left: AtomicUsize,
 }
 
@@ -93,7 +93,7 @@ impl<T: Send> FanOut<'_, T> {
         Division::new(placement, turn, all_nodes)
     }
 
-    /// The answers for all parts of a division.
+    /// Asks each node of a division for its share, and collects the answers.
     pub(super) fn ask_all(&self, division: Division) -> BoxFuture<'_, Result<Vec<T>, Failure>> {
         async move {
             let shares = division.shares().into_iter();
@@ -111,7 +111,8 @@ impl<T: Send> FanOut<'_, T> {
         .boxed()
     }
 
-    /// The answers for one part: from its node, or from others.
+    /// Asks `node` for its share of the segments, and falls back to other nodes if it fails or is
+    /// late.
     async fn ask_one(
         &self,
         division: &Division,
@@ -202,8 +203,8 @@ impl<T: Send> FanOut<'_, T> {
         }
     }
 
-    /// The outer `Ok` ends the request with this answer, or with this failure. The outer `Err` says
-    /// why others should be asked.
+    /// Classifies a node's answer. The outer `Ok` holds a final result, successful or not. The
+    /// outer `Err` holds a failure after which other nodes should be asked.
     fn check_answer(
         &self,
         node: &Arc<str>,
@@ -250,7 +251,7 @@ impl<T: Send> FanOut<'_, T> {
     }
 }
 
-/// Counts a request as load of its node.
+/// A guard that counts a request as in flight to a node until it is dropped.
 struct InFlight<'r>(&'r RouterState, &'r Arc<str>);
 
 impl<'r> InFlight<'r> {

@@ -1,4 +1,4 @@
-//! What the answers of a query-node say about it: whether it should be asked, and when it is late.
+//! Tracks a query-node's failures, latency and load, to decide whether to ask it and when to hedge.
 //!
 //! No clock is read here: the time is an argument.
 
@@ -11,12 +11,13 @@ use tokio::time::Instant;
 const AVOIDED_MIN: Duration = Duration::from_millis(500);
 /// Maximum time that a node is avoided without being tried.
 const AVOIDED_MAX: Duration = Duration::from_secs(10);
-/// After a node was avoided, one request tries it. Another one may do so after this time.
+/// One request at a time may probe a node that was avoided. The next probe is allowed after this
+/// time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Latency that is assumed before anything is known.
 const LATENCY_AT_FIRST: Duration = Duration::from_millis(100);
-/// How far one answer moves the estimate.
+/// How far one answer moves the latency estimate.
 const STEP: f64 = 0.1;
 
 /// A node that answers sooner than this is never late.
@@ -24,32 +25,34 @@ const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
 /// A node that answers within this time never counts as dead.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// How long others are preferred after a node was late. Each further time in a row doubles that.
+/// How long other nodes are preferred after a node was late. The time doubles with each consecutive
+/// late answer.
 const SLOW_MIN: Duration = Duration::from_millis(50);
 const SLOW_MAX: Duration = Duration::from_secs(5);
-/// How long a node's report of its load counts.
+/// How long a node's load report stays valid.
 const REPORT_VALID_MAX: Duration = Duration::from_millis(100);
 
-/// What is known of one node.
+/// The observed failures, latency and load of one query-node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
     /// Failures since the last answer.
     failures: u32,
-    /// It is not asked before this time.
+    /// The node is not asked before this time.
     avoided_until: Option<Instant>,
-    /// Estimated 95th percentile of its latency, in seconds.
+    /// Estimated 95th percentile of the node's latency, in seconds.
     latency_p95: f64,
-    /// How often it was late since it last answered in time.
+    /// How many times in a row the node was late.
     times_late: u32,
-    /// Others are preferred before this time.
+    /// Other nodes are preferred until this time.
     slow_until: Option<Instant>,
-    /// How many searches it was running for all routers, and when.
+    /// The number of running searches that the node last reported, from all routers, and the time
+    /// of the report.
     reported: Option<(u32, Instant)>,
-    /// Requests of this router that it has not answered yet.
+    /// Number of this router's requests that the node has not answered yet.
     pub(crate) in_flight: u32,
-    /// The incarnation that has described itself as a replica.
+    /// The node's incarnation that is known to support reads on a single replica.
     pub(crate) described: Option<u64>,
-    /// How many reads it can compute at once; at least 1.
+    /// How many reads the node can compute at once; at least 1.
     pub(crate) threads: u32,
 }
 
@@ -83,22 +86,24 @@ impl Health {
         }
     }
 
-    /// Whether the node is avoided. Unlike [`Self::may_be_asked`], this does not allow a try.
+    /// Whether the node is avoided after a failure. Unlike [`Self::may_be_asked`], this does not
+    /// start a probe.
     pub(crate) fn is_avoided(&self, now: Instant) -> bool {
         self.avoided_until.is_some_and(|until| until > now)
     }
 
-    /// Whether it has not answered since its last failure.
+    /// Whether the node has failed and has not answered since.
     pub(crate) fn has_failed(&self) -> bool {
         self.failures > 0
     }
 
-    /// Whether another node has overtaken it recently.
+    /// Whether another node has recently answered a hedged request before this node did.
     pub(crate) fn is_slow(&self, now: Instant) -> bool {
         self.slow_until.is_some_and(|until| until > now)
     }
 
-    /// 0 while it has a free thread, and one more whenever its queue doubles.
+    /// The node's load on a logarithmic scale: 0 while it has a free thread, plus 1 each time its
+    /// queue doubles.
     pub(crate) fn congestion(&self, now: Instant) -> u32 {
         let reported = self.reported.filter(|(_, at)| now - *at < REPORT_VALID_MAX);
         let running = self
@@ -107,12 +112,12 @@ impl Health {
         (running / self.threads).saturating_add(1).ilog2()
     }
 
-    /// The node said how many searches it is running.
+    /// Records the number of running searches that the node reported.
     pub(crate) fn report(&mut self, searches: u32, now: Instant) {
         self.reported = Some((searches, now));
     }
 
-    /// The node answered after this time.
+    /// Records a successful answer and its latency.
     pub(crate) fn answered(&mut self, took: Duration) {
         if took <= self.hedge_after() {
             self.times_late = 0;
@@ -122,9 +127,9 @@ impl Health {
         self.record_latency(took);
     }
 
-    /// The node had not answered after this time, when another one had.
+    /// Records that the node had not answered after `took`, when another node had.
     pub(crate) fn was_late(&mut self, took: Duration, now: Instant) {
-        // Checked first: afterwards this latency is part of the estimate.
+        // Compare with the timeout before this latency becomes part of the estimate.
         let is_dead = took >= self.timeout();
         self.record_latency(took);
         self.slow_until = Some(now + Backoff::new(SLOW_MIN, SLOW_MAX).pause_after(self.times_late));
@@ -134,25 +139,25 @@ impl Health {
         }
     }
 
-    /// The node did not answer, or could not.
+    /// Records a failed request, so that the node is avoided for a while.
     pub(crate) fn failed(&mut self, now: Instant) {
         let pause = Backoff::new(AVOIDED_MIN, AVOIDED_MAX).pause_after(self.failures);
         self.failures += 1;
         self.avoided_until = Some(now + pause);
     }
 
-    /// After this time, another node may be asked as well.
+    /// The delay after which a request may be hedged by also sending it to another node.
     pub(crate) fn hedge_after(&self) -> Duration {
         Duration::from_secs_f64(self.latency_p95).max(HEDGE_AFTER_MIN)
     }
 
-    /// After this time, another node must be asked.
+    /// How long to wait for this node before another node must be asked.
     pub(crate) fn timeout(&self) -> Duration {
         (self.hedge_after() * 4).max(TIMEOUT_MIN)
     }
 
-    /// Estimates the quantile without keeping samples: the estimate rises 19 times as fast as it
-    /// falls, so it rests where 5 of 100 answers take longer.
+    /// Updates the 95th percentile of latency without keeping samples. The estimate rises 19 times
+    /// as fast as it falls, so it settles where 5% of answers take longer.
     fn record_latency(&mut self, took: Duration) {
         let above = took.as_secs_f64() > self.latency_p95;
         self.latency_p95 *= 1.0 + STEP * if above { 0.95 } else { -0.05 };
@@ -166,12 +171,12 @@ impl Health {
 pub(crate) struct HedgeBudget(f64);
 
 impl HedgeBudget {
-    /// What each request adds: one in twenty may be sent twice.
+    /// The budget that each request earns: one request in twenty may be hedged.
     const EARNED: f64 = 0.05;
-    /// Maximum that can be saved up.
+    /// Maximum number of hedged requests that the budget can accumulate.
     const SAVED_MAX: f64 = 10.0;
 
-    /// A request was sent.
+    /// Adds the budget that one request earns.
     pub(crate) fn earn(&mut self) {
         self.0 = (self.0 + Self::EARNED).min(Self::SAVED_MAX);
     }

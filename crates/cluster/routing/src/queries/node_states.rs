@@ -1,8 +1,8 @@
 //! What query-nodes last reported about a collection: which versions they serve, and whether they
 //! have opened their segments.
 //!
-//! With this, a read need not ask first, and it goes to nodes that are ready. When nodes join or
-//! leave, reads are divided as before until all present nodes have opened their new segments.
+//! These reports let a read go straight to nodes that are ready. When nodes join or leave, reads
+//! keep the old placement until all current nodes have opened their new segments.
 //!
 //! No clock is read here: the time is an argument.
 
@@ -22,32 +22,33 @@ use super::segment_lists::SegmentLists;
 /// How long a node's report of its versions is used. Less than the time for which it keeps serving
 /// replaced versions.
 const REPORT_VALID_MAX: Duration = Duration::from_secs(2);
-/// Reads stay at the version of a node that is behind, until the newest version is this much
-/// younger than the first one that the node lacks.
+/// How far a node may lag before reads stop using its version: the time from the first version that
+/// it lacks to the newest version.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 /// For this long after a version was refused, only the newest one is read.
 const NEWEST_ONLY_FOR: Duration = Duration::from_secs(2);
-/// By then every node has heard of a change of the members.
+/// The time within which every node learns of a membership change.
 const MEMBERS_KNOWN_AFTER: Duration = Duration::from_secs(2);
-/// After this time reads are divided in the new way, even if some nodes are not ready.
+/// After this time, reads switch to a new placement even if some nodes are not ready.
 const READY_MAX: Duration = Duration::from_secs(600);
 
 /// What one node reported.
 #[derive(Clone, Debug, Default)]
 struct NodeState {
-    /// The version that it serves of each shard, and when it said so.
+    /// The manifest version that the node serves for each shard, and the time of that report.
     versions: Option<(Vec<ManifestVersion>, Instant)>,
-    /// When it reported that it has everything open; `None` if its last report said otherwise.
+    /// When the node reported that all its segments are open; `None` if its last report said
+    /// otherwise.
     ready: Option<Instant>,
-    /// Its incarnation when it last had everything open.
+    /// The node's incarnation when it last had all its segments open.
     warm: Option<u64>,
 }
 
-/// How reads are divided.
+/// The placement that reads currently use, and its pending replacement.
 #[derive(Clone, Debug)]
 struct CurrentPlacement {
     placement: Placement,
-    /// The placement that should replace it, and since when.
+    /// The placement that should replace the current one, and since when it has been pending.
     wanted: Option<(Placement, Instant)>,
 }
 
@@ -61,8 +62,8 @@ pub(crate) struct NodeStates {
     /// For each shard, its latest versions in ascending order, each with the time when the first
     /// node served it. Only versions at which reads may still wait for slower nodes are kept.
     newest: Vec<VecDeque<(ManifestVersion, Instant)>>,
-    /// For each shard, the newest version at the time when one was refused. Nothing older is read
-    /// again.
+    /// For each shard, the oldest version that may be read. It is raised to the newest version when
+    /// a node refuses a version.
     version_min: Vec<ManifestVersion>,
     /// When a version was last refused.
     refused: Option<Instant>,
@@ -82,7 +83,7 @@ impl NodeStates {
         }
     }
 
-    /// A node reported that it serves these versions.
+    /// Records the manifest versions that a node serves.
     pub(crate) fn set_versions(
         &mut self,
         node: &Arc<str>,
@@ -102,7 +103,7 @@ impl NodeStates {
         state.versions = Some((versions, now));
     }
 
-    /// A node reported how many of its segments it has open.
+    /// Records how many of its segments a node has open.
     pub(crate) fn set_progress(&mut self, node: &Member, progress: LoadProgress, now: Instant) {
         let state = self.nodes.entry(Arc::clone(&node.node)).or_default();
         state.ready = (progress.loaded >= progress.total).then_some(now);
@@ -111,7 +112,7 @@ impl NodeStates {
         }
     }
 
-    /// A node refused a version that it had reported.
+    /// Records that a node refused a version that it had reported.
     pub(crate) fn version_refused(&mut self, now: Instant) {
         self.refused = Some(now);
         self.require_newest();
@@ -132,11 +133,12 @@ impl NodeStates {
         self.refused.is_some_and(|at| now - at < NEWEST_ONLY_FOR)
     }
 
-    /// For each shard, the oldest version that is new enough and that a node serves. Then no node
-    /// has to open anything, because nodes keep serving a version while it is read. A version that
-    /// newer ones have left far behind does not count. If no other is left, the newest one is read,
-    /// and a node that is behind opens it when it is asked for it. `None` if no node is known to
-    /// serve a version that is new enough.
+    /// Chooses the manifest version to read for each shard: the oldest that a node serves and that
+    /// is not below `at_least`. Nodes keep a version while it is read, so no node has to open
+    /// anything.
+    ///
+    /// Versions that lag too far are skipped. If that leaves only the newest, a lagging node opens
+    /// it on demand. Returns `None` if no node is known to serve a version that is new enough.
     pub(crate) fn choose_versions(
         &self,
         at_least: &[ManifestVersion],
@@ -167,8 +169,8 @@ impl NodeStates {
         at_least.iter().enumerate().map(served).collect()
     }
 
-    /// The nodes among which a read is divided. `wanted` replaces the current ones once its nodes
-    /// are ready.
+    /// Returns the placement for a read. `wanted` replaces the current placement once its nodes are
+    /// ready.
     pub(crate) fn placement(
         &mut self,
         members: &[Member],

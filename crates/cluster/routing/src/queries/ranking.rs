@@ -19,11 +19,12 @@ enum Distance {
     OtherZone,
 }
 
-/// The lowest is the best. Fields are compared in this order.
+/// A node's sort key for routing. Lower is better, and fields are compared in declaration order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_last_resort: bool,
-    /// False for a node that is due to be tried after a failure, which ends only with an answer.
+    /// False from a node's failure until its next answer. False sorts first, so a node that is due
+    /// for a probe gets one.
     is_trusted: bool,
     congestion: u32,
     distance: Distance,
@@ -70,8 +71,8 @@ impl RouterState {
         ranked.into_iter().map(|(_, at)| at).collect()
     }
 
-    /// Lists the holders of each segment in one common order, so that the best node answers for all
-    /// that it keeps, and the next one for the rest.
+    /// Reorders each segment's holders by one common ranking. The best node then serves every
+    /// segment that it holds, and the next nodes serve the rest.
     pub(super) fn put_best_first(
         &self,
         placement: &mut Placement,
@@ -96,7 +97,8 @@ impl RouterState {
     }
 }
 
-/// Spreads the values of a counter, so that every second or third one does not choose the same node.
+/// Hashes a request counter, so that a periodic pattern of requests does not keep choosing the same
+/// node.
 pub(super) fn scramble(turn: u32) -> u32 {
     turn.wrapping_mul(0x9E37_79B9) >> 16
 }

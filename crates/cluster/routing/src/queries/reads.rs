@@ -1,4 +1,4 @@
-//! The reads of flushed rows: whom each one asks, and how the answers are merged.
+//! Reads of flushed rows: which query-nodes are asked, and how their answers are merged.
 
 use std::{
     collections::BTreeMap,
@@ -39,9 +39,9 @@ use crate::retry::Retries;
 #[derive(Clone, Copy)]
 enum Request<'r> {
     Search,
-    /// Any other read of a view.
+    /// A read of a view that is neither a search nor a fetch.
     Scan,
-    /// Rows in these segments.
+    /// A fetch of rows from these segments.
     Fetch(&'r [SegmentId]),
 }
 
@@ -96,7 +96,8 @@ impl RouterState {
         };
         if let Some(needed) = &mut needed {
             if needed.is_empty() {
-                // Any one node will do. It is chosen like the holder of a segment that all have.
+                // Any one node will do. Choose it as the holder of a dummy segment that every node
+                // has.
                 needed.push(SegmentId(0));
                 placement.copies = placement.candidates.len();
             }
@@ -170,8 +171,9 @@ impl QueryRouter {
             .collect()
     }
 
-    /// Searches the flushed rows. A node that answers alone is asked for the rest of the request too,
-    /// unless `lacks_fresh` says so of its address, and is returned.
+    /// Searches the flushed rows. If a single node serves them all, it is also asked for fresh rows
+    /// and output fields, and its address is returned. That is skipped if the request needs fresh
+    /// rows and `lacks_fresh` is true for the address.
     pub(crate) async fn search_with(
         &self,
         request: &ReplicaSearch,

@@ -1,4 +1,5 @@
-//! The segments of the versions that are read, so that nodes without any of them are not asked.
+//! Caches the segment lists of the manifest versions in use, so that a read skips nodes that hold
+//! none of its segments.
 //!
 //! A version never changes, so its list is fetched once. No read waits for it: until it is known, all
 //! nodes are asked.
@@ -18,12 +19,14 @@ use tokio::time::{Instant, timeout};
 
 use super::{NODE_TIMEOUT, POLL_EVERY, RouterState, ranking::scramble};
 
-/// A read of more segments needs all nodes anyway, and its requests would grow with them.
+/// Maximum number of segments for which a read selects its nodes. A larger read needs all nodes
+/// anyway, and its requests would grow with the segments.
 pub(super) const SEGMENTS_MAX: usize = 256;
-/// Maximum length of a shard's list. A read of some partitions needs only a part of it.
+/// Maximum length of a shard's cached segment list. A read of some partitions needs only a part of
+/// the list.
 const LISTED_MAX: u32 = 4_096;
 
-/// The last list of each shard of a collection.
+/// The latest segment list of each shard of a collection.
 #[derive(Debug, Default)]
 pub(super) struct SegmentLists(BTreeMap<u32, ShardList>);
 
@@ -34,7 +37,7 @@ struct ShardList {
 }
 
 impl RouterState {
-    /// The segments that a read may need; `None` if they are unknown or many.
+    /// Returns the segments that a read may need; `None` if they are unknown or too many.
     pub(super) fn segments_of(
         self: &Arc<Self>,
         view: &ReadView,
@@ -44,7 +47,7 @@ impl RouterState {
             .shards
             .iter()
             .map(|shard| self.list(view.collection, shard, nodes));
-        // All that are missing are requested at once.
+        // Collect first, so that all missing lists are requested at once.
         let lists: Vec<_> = lists.collect();
         let mut partitions = view.partitions.as_deref().map(<[_]>::to_vec);
         if let Some(partitions) = &mut partitions {
@@ -65,7 +68,8 @@ impl RouterState {
         (needed.len() <= SEGMENTS_MAX).then_some(needed)
     }
 
-    /// The list of a shard. If it is not known, it is requested for later reads.
+    /// Returns a shard's cached segment list. On a miss, returns `None` and requests the list for
+    /// later reads.
     fn list(
         self: &Arc<Self>,
         collection: CollectionId,

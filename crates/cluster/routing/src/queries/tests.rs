@@ -36,11 +36,11 @@ enum Behavior {
 struct Node {
     behavior: Mutex<Behavior>,
     asked: AtomicUsize,
-    /// Whether its release lists segments. Each is a partition of the same number.
+    /// Whether the node supports listing segments. Segment `n` is listed in partition `n`.
     lists: AtomicBool,
     version: Mutex<ManifestVersion>,
     progress: Mutex<LoadProgress>,
-    /// Collections with a file that it can't open.
+    /// Collections with a file that the node can't open.
     damaged: Mutex<HashSet<CollectionId>>,
 }
 
@@ -363,7 +363,8 @@ async fn when_a_node_is_late_others_are_asked_within_a_budget() {
     for _ in 0..100 {
         slow += u32::from(world.count_exactly().await >= MS * 300);
     }
-    // Ten were saved up, and the three requests of each count earn one in twenty.
+    // The budget starts with ten hedges, and each of a count's three requests earns a twentieth of
+    // one.
     assert!((70..=95).contains(&slow), "{slow}");
 }
 

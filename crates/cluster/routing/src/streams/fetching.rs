@@ -73,7 +73,7 @@ impl StreamRouter {
                     Ok(Err(failure)) => return Err(failure),
                     Err(_) => "no answer".to_owned(),
                 };
-                // No other node knows its segments, so the read must start over.
+                // No other node knows the standby's segment ids, so the read must start over.
                 let problem = format!("stream-node {address} did not return its hits: {why}");
                 Err(Failure::new(Code::Conflict, problem))
             });

@@ -1,9 +1,9 @@
 //! Divides reads of fresh rows among replicas, owners and standbys.
 //!
-//! The owner chooses the point of a read. The rows at that point are the same wherever the log is
-//! followed. A replica is asked for them if it has them; otherwise the owner, or its standby while the
-//! owner is busier. When an owner does not answer, a standby also supplies the point, if that
-//! satisfies the read's guarantee.
+//! The owner chooses the read point. Every node that follows the log has the same rows at that
+//! point. The read goes to a replica that has the rows, or else to the owner, or to the standby if
+//! the owner is busier. If an owner does not answer, a standby also supplies the point, provided
+//! that it satisfies the read's guarantee.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -28,16 +28,18 @@ use super::{StreamRouter, restrict, standbys::Side};
 
 /// Pause between two checks whether a standby can stand in for an owner.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// An owner that takes longer than this for a point is treated as failed.
+/// An owner that takes longer than this to return a read point is treated as failed.
 const POINT_WAIT: Duration = Duration::from_millis(300);
 /// If a standby takes longer than this, the owner is asked as well.
 const STANDBY_WAIT: Duration = Duration::from_secs(1);
-/// Timestamps are closed up to this long ago, so that the next owner's clock is beyond them.
+/// How far closed timestamps, at or below which nothing more is written, trail the clock. The lag
+/// keeps them behind the next owner's clock.
 const CLOSE_LAG: Duration = Duration::from_secs(1);
-/// How far a standby's point may be from the clock, unless it is the last record of the only channel.
+/// Maximum difference between a standby's read point and the clock, unless the point is the last
+/// record of the read's only channel.
 const DISTANCE_MAX_MS: u64 = 5_000;
 
-/// An answer, and the address of the standby or replica if it is from one.
+/// An answer, with the address of the standby or replica that gave it. `None` means the owner.
 pub(super) type Answered<T> = (T, Option<Arc<str>>);
 
 impl StreamRouter {
@@ -142,8 +144,8 @@ impl StreamRouter {
         }
     }
 
-    /// Addresses of the nodes that may be a channel's standby: the first two choices for it, except
-    /// its owner. One that is not says so.
+    /// Returns the addresses of a channel's likely standbys: the first two nodes in its placement
+    /// order, except the owner. A node that is not the standby says so when asked.
     fn standbys_of(&self, id: ChannelId) -> Vec<Arc<str>> {
         let mut nodes = self.members.of(MemberRole::StreamNode);
         nodes.retain(|node| !node.leaving);
@@ -160,7 +162,8 @@ impl StreamRouter {
         others.map(|node| Arc::clone(&node.address)).collect()
     }
 
-    /// `closed` is an earlier result from the same owners.
+    /// Asks the shards' owners for a common read point. `closed` is an earlier result from the same
+    /// owners, which saves a second round of calls if nothing has changed.
     pub(super) async fn point_of_owners(
         &self,
         wanted: &Shards,
@@ -220,7 +223,8 @@ impl StreamRouter {
         .await
     }
 
-    /// A point with every write up to `at_least`: that of the owners, or else that of standbys.
+    /// Returns a read point that includes every write up to `at_least`. Asks the owners, and falls
+    /// back to standbys.
     pub(super) async fn point_at_least(
         &self,
         wanted: &Shards,
@@ -240,7 +244,8 @@ impl StreamRouter {
         };
         let channels: Vec<(ChannelId, Shards)> = channels.into_iter().map(shards_of).collect();
         let started = Instant::now();
-        // The point is that of the slowest channel, and must not hide own writes to the others.
+        // The standbys' point is that of the slowest channel. It must not hide this router's writes
+        // to the other channels.
         let at_least = at_least.max(self.standbys.last_write(meta.id));
         let from_standbys = async {
             let has_failed =
@@ -266,7 +271,8 @@ impl StreamRouter {
         }
     }
 
-    /// The newest point that needs no answer from any one node. `None` if it is not new enough.
+    /// Returns the newest read point that is available from whichever owners or standbys answer.
+    /// `None` if it is not recent enough.
     async fn point_of_standbys(
         &self,
         channels: &[(ChannelId, Shards)],
@@ -306,7 +312,8 @@ impl StreamRouter {
         Some(ReadPoint { ts, shards })
     }
 
-    /// The applied point of whichever node with the channel's rows answers first, and its address.
+    /// Asks the nodes that have a channel's rows how far they have applied its log. Returns the
+    /// first answer and its node's address.
     async fn first_applied_point(
         &self,
         id: ChannelId,
@@ -329,8 +336,8 @@ impl StreamRouter {
         Ok(select_ok(asked).await?.0)
     }
 
-    /// Has the owner confirm, now and then, that no record is missing up to a moment ago. A standby
-    /// can't tell a channel without writes from one that it has lost touch with.
+    /// Periodically asks a channel's owner to confirm that the log is complete up to a recent
+    /// timestamp. A standby can't otherwise tell an idle channel from a lost connection.
     fn close_recent(&self, id: ChannelId, shards: &Shards) {
         if !self.standbys.begin_closing(id, Instant::now())
             || (self.replicas.is_none() && self.standbys_of(id).is_empty())

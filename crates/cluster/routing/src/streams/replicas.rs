@@ -27,17 +27,17 @@ use crate::QueryRouter;
 
 /// If a replica takes longer than this for fresh rows, stream-nodes are asked as well.
 const REPLICA_WAIT: Duration = Duration::from_millis(300);
-/// Maximum time for a report to an owner.
+/// Timeout for reporting reads to a channel's owner.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Routes the reads of a proxy, which need both kinds of rows.
+/// Routes a proxy's reads, which need both fresh and flushed rows.
 pub struct ReplicaRouter {
     streams: Arc<StreamRouter>,
     queries: QueryRouter,
 }
 
 impl ReplicaRouter {
-    /// Joins the two routers of a process.
+    /// Combines a process's routers for stream-nodes and query-nodes.
     #[must_use]
     pub fn new(mut streams: StreamRouter, queries: QueryRouter) -> Self {
         streams.replicas = Some(queries.clone());
@@ -178,7 +178,8 @@ impl StreamRouter {
         };
         tokio::select! {
             answers = from_stream_nodes => {
-                // If they fail too, the request may be at fault.
+                // Blame the replica only if the stream-nodes succeed. Otherwise the request may be
+                // at fault.
                 if answers.is_ok() {
                     self.standbys.set_lagging(&channels_of(meta, &shards), &address, Instant::now());
                 }
@@ -188,8 +189,8 @@ impl StreamRouter {
         }
     }
 
-    /// Tells owners now and then that their rows are read. They flush searched rows early, and keep
-    /// flushed ones until reads have moved to the new version.
+    /// Periodically tells owners that replicas are reading their rows. Owners flush searched rows
+    /// early, and keep flushed rows until reads have moved to the new version.
     pub(super) fn report_to_owners(&self, view: &ReadView, is_search: bool) {
         let is_due = self.replicas.is_some()
             && self
@@ -210,7 +211,7 @@ impl StreamRouter {
                 version: part.version.0,
                 is_search,
             };
-            // No answer depends on it, and the next report follows soon.
+            // Errors are ignored: no answer depends on the report, and the next one follows soon.
             drop(tokio::spawn(async move {
                 timeout(REPORT_TIMEOUT, owner.report_read(&report)).await
             }));

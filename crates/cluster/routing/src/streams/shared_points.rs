@@ -1,8 +1,9 @@
-//! Lets many reads use one point, so that the work of owners and log-nodes does not grow with reads.
+//! Lets many reads share one read point, so that the load on owners and log-nodes does not grow
+//! with the read rate.
 //!
-//! A point has every write that was acknowledged before it was requested. So a strong read may use
-//! any request that is sent after the read began, and no clock decides that. Other reads may use a
-//! recent one, unless this process has written since.
+//! A point includes every write that was acknowledged before the point was requested. So a strong
+//! read may share any request that is sent after the read began, without relying on a clock. Other
+//! reads may reuse a recent point, unless this process has written since.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -32,24 +33,26 @@ use tracing::Instrument;
 
 use super::StreamRouter;
 
-/// How long after its request a point is used. Users are promised 200 ms.
+/// How long a read point is reused, counted from its request. Users are promised 200 ms.
 const AGE_MAX: Duration = Duration::from_millis(190);
-/// A read that uses an older point requests the next one, so that no read has to wait for it.
+/// A read that uses a point older than this requests the next point in the background, so that no
+/// read has to wait.
 const REFRESH_AFTER: Duration = Duration::from_millis(150);
-/// How long strong reads gather behind an earlier request.
+/// Maximum time that strong reads wait for an earlier point request, in order to share the next
+/// request.
 const GATHER_MAX: Duration = Duration::from_millis(20);
 /// When neither owners nor standbys have answered for this long, reads use the last point if their
-/// level allows it.
+/// consistency level allows it.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
-/// Maximum age of that point for a read that names a time. Timestamps alone can't bound it, because
-/// they may be ahead of the clock.
+/// Maximum age of the fallback point for a read with bounded staleness. Timestamps alone can't
+/// bound the age, because they may be ahead of the clock.
 const STALE_MAX: Duration = Duration::from_millis(4_500);
 /// The points of a collection that is not read are forgotten after one or two of these periods.
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
 
 type Answer = Shared<BoxFuture<'static, Result<ReadPoint, Failure>>>;
 
-/// The recent requests for points.
+/// The recent requests for read points, by collection.
 #[derive(Default)]
 pub(super) struct SharedPoints(Mutex<State>);
 
@@ -59,17 +62,19 @@ struct State {
     swept: Option<Instant>,
 }
 
-/// The requests of one collection. They are dropped when its definition, the sites or an owner change.
+/// One collection's requests for read points. They are dropped when its definition, the site
+/// topology or an owner changes.
 struct Requests {
     revision: u64,
     topology: Option<Arc<Topology>>,
     owners: Arc<BTreeMap<ChannelId, Owner>>,
     last_read: Instant,
-    /// The last strong one, and whether it has been sent.
+    /// The latest request for strong reads, and whether it has been sent.
     strong: Option<(Answer, Arc<AtomicBool>)>,
-    /// The others since the last write of this process, oldest first.
+    /// The requests for weaker reads since this process's last write, oldest first.
     recent: Vec<Request>,
-    /// The highest timestamp that a strong read has seen. Later reads do not go back before it.
+    /// The highest timestamp that a strong read has seen. Later reads never use an earlier
+    /// timestamp.
     seen: Timestamp,
 }
 
@@ -89,7 +94,9 @@ impl Request {
         self.answer.peek().is_none()
     }
 
-    /// Only for a request that names a time does an owner check that it has not been replaced.
+    /// Whether this request was checked enough to serve a read of `at_least`. A read with a
+    /// wall-clock bound needs a request with such a bound, because only then does an owner verify
+    /// that it has not been replaced.
     fn is_checked_for(&self, at_least: Timestamp) -> bool {
         names_a_time(self.at_least) || !names_a_time(at_least)
     }
@@ -110,7 +117,8 @@ impl Requests {
         })
     }
 
-    /// Keeps the pending requests, and the last answer with and without a time.
+    /// Keeps only the pending requests, the latest answered request with a wall-clock bound, and
+    /// the latest without one.
     fn prune(&mut self) {
         let mut is_kept = [false; 2];
         self.recent.reverse();
@@ -123,7 +131,8 @@ impl Requests {
 }
 
 impl SharedPoints {
-    /// No later read uses a point that was requested until now.
+    /// Discards a collection's read points, including pending requests, so that no later read uses
+    /// them.
     pub(super) fn forget(&self, collection: CollectionId) {
         if let Some(requests) = self.0.lock().collections.get_mut(&collection) {
             requests.recent.clear();
@@ -141,7 +150,7 @@ impl StreamRouter {
         match guarantee {
             Guarantee::Strong => {
                 let point = self.strong_request(collection).await?;
-                // At a standby site, other reads use the timestamp of the slowest channel.
+                // At a standby site, weaker reads use the timestamp of the slowest channel.
                 if self.is_followed(collection) {
                     self.shared_points.forget(collection);
                 } else {
@@ -156,7 +165,8 @@ impl StreamRouter {
         }
     }
 
-    /// A request that has not been sent yet.
+    /// Joins the request for a strong read point that has not been sent yet, or starts a new
+    /// request.
     fn strong_request(self: &Arc<Self>, collection: CollectionId) -> Answer {
         self.with_requests(collection, |requests, _| {
             let earlier = match &requests.strong {
@@ -224,7 +234,7 @@ impl StreamRouter {
         }
     }
 
-    /// A recent request that is on its way, or else a new one.
+    /// Joins a recent pending request for a read point, or starts a new request.
     fn pending_request(
         self: &Arc<Self>,
         requests: &mut Requests,

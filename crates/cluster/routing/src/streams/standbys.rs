@@ -33,12 +33,12 @@ pub(super) struct Standbys(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     channels: HashMap<ChannelId, Channel>,
-    /// Segments in which a standby found hits, its address, and when it last did. Each node numbers
-    /// its segments in memory by itself.
+    /// For each segment in which a standby found hits: the standby's address, and the time of the
+    /// last hit. Each node assigns its own ids to segments in memory.
     segments: HashMap<SegmentId, (Arc<str>, Instant)>,
     /// The last write to each collection that was acknowledged through this router.
     written: HashMap<CollectionId, Timestamp>,
-    /// The collections whose searches, or other reads, were reported since `reported_since`.
+    /// The reads that were reported to owners since `reported_since`, as `(collection, is_search)`.
     reported: HashSet<(CollectionId, bool)>,
     reported_since: Option<Instant>,
 }
@@ -60,7 +60,7 @@ struct Channel {
     written: Timestamp,
 }
 
-/// The node that a read goes to.
+/// Whether a read goes to a channel's owner or to its standby.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
     Owner,
@@ -167,7 +167,8 @@ impl Standbys {
         })
     }
 
-    /// Whether it is time to report a collection's reads. It is true once for each time.
+    /// Whether a report of a collection's reads is due. If so, marks it as sent, so that only one
+    /// caller reports.
     pub(super) fn begin_report(&self, id: CollectionId, is_search: bool, now: Instant) -> bool {
         let mut state = self.0.lock();
         if state
@@ -212,7 +213,8 @@ impl Standbys {
             .unwrap_or_default()
     }
 
-    /// Whether it is time to have the owner close a timestamp. It is true once for each time.
+    /// Whether a request to close a channel's timestamps is due. If so, marks it as sent, so that
+    /// only one caller asks the owner.
     pub(super) fn begin_closing(&self, id: ChannelId, now: Instant) -> bool {
         self.with(id, |channel| {
             let is_due = channel.closing.is_none_or(|at| now >= at + CLOSE_EVERY);
@@ -231,8 +233,8 @@ impl Standbys {
         });
     }
 
-    /// The timestamp up to which a node at this point has every record. `None` if it lacks a write
-    /// that this router has seen acknowledged.
+    /// Returns the timestamp up to which a node that has reached `applied` has every record. `None`
+    /// if the node lacks a write that was acknowledged through this router.
     pub(super) fn complete_upto(&self, id: ChannelId, applied: ChannelPoint) -> Option<Timestamp> {
         self.with(id, |channel| {
             let closed = (applied.lsn >= channel.closed.lsn).then_some(channel.closed.ts);
@@ -256,7 +258,7 @@ impl Standbys {
         }
     }
 
-    /// The node that has a segment, if it has found hits in it as a standby.
+    /// Returns the address of the standby that found hits in `segment`, if any.
     pub(super) fn holder(&self, segment: SegmentId) -> Option<Arc<str>> {
         let state = self.0.lock();
         let (address, _) = state.segments.get(&segment)?;

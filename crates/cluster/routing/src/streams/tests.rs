@@ -41,26 +41,26 @@ struct State {
     writes: Vec<Option<(u64, u64)>>,
     /// How many more writes lose their answers.
     answers_to_lose: u32,
-    /// It accepts writes and never answers.
+    /// Whether the node accepts writes and never answers.
     silent: bool,
-    /// Its version does not send the shards of hits.
+    /// Whether the node omits the shards of hits, like an older release.
     hides_shards: bool,
     points: Vec<Guarantee>,
-    /// How long a point is on its way back.
+    /// The delay before a read point reaches the caller.
     points_in: Option<Duration>,
-    /// It refuses to close recent timestamps, which would move `applied`.
+    /// Whether the node refuses to close recent timestamps, which would move `applied`.
     refuses_closing: bool,
     /// The last record of channels that get no more writes.
     last_record: Option<ChannelPoint>,
     /// The applied points of shards whose channel has another last record.
     applied_points: BTreeMap<u32, ChannelPoint>,
-    /// How long it takes to count.
+    /// How long the node takes to answer a count.
     counts_in: Duration,
-    /// For each count, whether it was asked as a standby.
+    /// For each count request, whether the node was asked as a standby.
     counts: Vec<bool>,
     is_dead: bool,
     is_taking_over: bool,
-    /// How many more writes it refuses because it takes its site for a standby.
+    /// How many more writes the node refuses as if it were at a standby site.
     refusals_as_standby: u32,
 }
 

@@ -1,4 +1,4 @@
-//! The values, field paths, operators and functions in the nodes of a filter.
+//! Wire conversions for a filter's values, field paths, operators and functions.
 
 use std::vec;
 
@@ -11,12 +11,12 @@ use holdfast_types::{DataType, Failure, FieldId, Value};
 
 use crate::codec::{Malformed, WireMessage, present, size, unknown};
 
-/// Number of children or values in a list. In a parsed filter it is limited to far less.
+/// Returns a list's length as `u32`. The parser limits lists to far less than `u32::MAX`.
 pub(super) fn length<T>(list: &[T]) -> u32 {
     u32::try_from(list.len()).expect("a filter has at most 2 million operands")
 }
 
-/// The number of levels left below this one.
+/// Takes one level from the remaining nesting depth. Fails if none is left.
 pub(super) fn next_level(levels: usize) -> Result<usize, Malformed> {
     let left = levels.checked_sub(1);
     left.ok_or_else(|| Malformed::new("node", format!("nested deeper than {MAX_DEPTH} levels")))

@@ -428,7 +428,7 @@ pub(crate) fn query() -> impl Strategy<Value = NodeQuery> {
     })
 }
 
-/// A row that a stream-node has, if `in_memory`, or else a query-node.
+/// Generates a reference to a fresh row if `in_memory`, and otherwise to a flushed row.
 pub(crate) fn row_ref(in_memory: bool) -> impl Strategy<Value = RowRef> {
     any::<(i64, u32, u32)>().prop_map(move |(segment, row, shard)| RowRef {
         segment: SegmentId(segment),

@@ -118,7 +118,7 @@ pub(super) fn partial_groups() -> impl Strategy<Value = PartialGroups> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Such a node skips the fields that it does not know, and requires `access`.
+    /// An older node skips the message fields that it does not know, and requires `access`.
     #[test]
     fn a_node_that_groups_by_one_field_refuses_other_groups(group_by in group_by()) {
         let is_known = group_by.others.is_empty() && group_by.cast.is_none();

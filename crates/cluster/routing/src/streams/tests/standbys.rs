@@ -114,7 +114,7 @@ async fn bounded_reads_of_idle_channels_continue_with_what_the_owner_has_confirm
     assert_eq!(bounded().await, Err(Code::Unavailable));
 }
 
-/// The point would be that of the other channel, and hide rows of any age.
+/// The read point would be that of the slower channel, and could hide rows of any age.
 #[tokio::test(start_paused = true)]
 async fn a_standby_supplies_no_point_if_one_channel_is_ahead_of_the_clock() {
     let world = world().await;
