@@ -33,7 +33,7 @@ pub struct CompactionJob {
     pub expired_before: Option<TtlCutoff>,
     /// If above 1, the rows are split into this many segments by the clustering key. Rows of
     /// several partitions are split by partition instead, so that a segment has at most `1 / parts`
-    /// of the partitions.
+    /// of the rows.
     pub parts: u32,
     /// Whether to keep a source segment for reads of the past if it has many deleted rows that
     /// can't be dropped yet. That avoids copying those rows.

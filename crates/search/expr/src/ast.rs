@@ -48,7 +48,7 @@ pub(crate) enum Kind<'a> {
     And(Vec<Expr<'a>>),
     Or(Vec<Expr<'a>>),
     Compare(CompareOp, Box<[Expr<'a>; 2]>),
-    /// `low < access < high`, or the same downwards
+    /// `low < access < high`, or `high > access > low`
     Range(Box<Range<'a>>),
     Arith(ArithOp, Box<[Expr<'a>; 2]>),
     Power(Box<[Expr<'a>; 2]>),
@@ -75,14 +75,14 @@ pub(crate) enum Kind<'a> {
     TextMatch(Box<TextMatch<'a>>),
 }
 
-/// A function, with as many arguments as it takes.
+/// A call of a built-in function, with the right number of arguments.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
     pub(crate) function: Builtin,
     pub(crate) arguments: Vec<Expr<'a>>,
 }
 
-/// The functions whose arguments have no names, and whose own names may have any case.
+/// The built-in functions that take only positional arguments. Their names are case-insensitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Builtin {
     Empty,

@@ -50,7 +50,8 @@ enum Typed {
 
 struct Checker<'s> {
     schema: &'s CollectionSchema,
-    /// Inside a condition on elements: their struct, and the function.
+    /// Set while checking a condition on struct elements: the struct, and the quantifier of the
+    /// enclosing function.
     within: Option<(&'s StructSchema, Quantifier)>,
 }
 
@@ -60,7 +61,8 @@ impl Checker<'_> {
         self.condition_in(expr, None)
     }
 
-    /// The same, with the logical operator that it is an operand of.
+    /// Like [`Self::condition`]. `operator` names the enclosing logical operator, for error
+    /// messages.
     fn condition_in(&self, expr: Expr<'_>, operator: Option<&str>) -> Result<Predicate, ExprError> {
         let at = expr.at;
         match self.typed(expr)? {
@@ -189,7 +191,7 @@ impl Checker<'_> {
         }
     }
 
-    /// A list of constants.
+    /// Checks a list, whose elements must be constants.
     fn list(&self, values: Vec<Expr<'_>>) -> Result<Typed, ExprError> {
         let mut constants = Vec::with_capacity(values.len());
         for value in values {
@@ -259,7 +261,7 @@ impl Checker<'_> {
         }))
     }
 
-    /// An operand of `op`: a number, or a JSON value that may be one.
+    /// Checks that an operand of `op` is a number, or a JSON value that may be a number.
     fn number(&self, at: usize, op: ArithOp, side: Typed) -> Result<Operand, ExprError> {
         let operand = match side {
             Typed::Const(value) => Operand::Literal(value),
@@ -343,7 +345,7 @@ impl Checker<'_> {
         }
     }
 
-    /// An array field, or JSON that may hold an array.
+    /// Checks that `expr` is an array field, or JSON that may hold an array.
     fn array_access(&self, expr: Expr<'_>, asker: &str) -> Result<FieldAccess, ExprError> {
         let at = expr.at;
         let found = match self.typed(expr)? {
@@ -364,7 +366,7 @@ impl Checker<'_> {
     }
 }
 
-/// Milvus's words for a value where a condition belongs.
+/// Returns Milvus's error message for a value in place of a condition.
 fn not_boolean(operator: Option<&str>) -> String {
     match operator {
         None => "predicate is not a boolean expression".to_owned(),

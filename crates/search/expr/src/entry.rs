@@ -21,7 +21,7 @@ pub const MAX_EDIT_DISTANCE: u32 = 2;
 pub const MAX_REGEXES: usize = 128;
 /// Maximum cost of compiling all regular expressions of one filter. A plain character costs 1.
 pub const MAX_REGEX_COST: usize = 250_000;
-/// Maximum length of a filter, in bytes: that of the message that carries it.
+/// Maximum length of a filter, in bytes. It equals the maximum size of a request.
 pub const MAX_TEXT_BYTES: usize = limits::MAX_MESSAGE_BYTES;
 
 /// Parses a filter and checks its names and types against `schema`.
@@ -42,10 +42,11 @@ pub fn parse(
     parse_in(text, schema, params, &Blobs::new(), &Zone::UTC)
 }
 
-/// The templates whose values are bytes: the sets of `bloom_match`.
+/// Binary template values by name: the Bloom filters of `bloom_match`.
 pub type Blobs = HashMap<String, Arc<[u8]>>;
 
-/// Like [`parse`], with the templates that are bytes, and the zone of times that have no offset.
+/// Like [`parse`], but also takes binary template values, and the time zone for times without an
+/// offset.
 ///
 /// # Errors
 /// As [`parse`].
@@ -80,7 +81,7 @@ pub fn parse_in(
     }
 }
 
-/// A `Text` field that the predicate reads other than by its terms.
+/// Finds a `Text` field that the predicate uses outside the text match functions.
 fn compared_text(predicate: &Predicate) -> Option<FieldId> {
     match predicate {
         Predicate::And(parts) | Predicate::Or(parts) => parts.iter().find_map(compared_text),
@@ -106,9 +107,9 @@ pub fn parse_json_path(text: &str, schema: &CollectionSchema) -> Result<FieldAcc
     check::resolve(schema, 0, &name, steps)
 }
 
-/// The path with the dynamic field before it, if it is a path to a dynamic key: `$meta["a"][0]` for
-/// `a[0]`. Written this way, it keeps its meaning when a field with the name of the key is added
-/// later. Other paths, and text that is not a path, are returned unchanged.
+/// Prefixes a path to a dynamic key with the dynamic field: `a[0]` becomes `$meta["a"][0]`. That
+/// form keeps its meaning if a field named `a` is added later. Any other text is returned
+/// unchanged.
 #[must_use]
 pub fn qualified_path(text: &str, schema: &CollectionSchema) -> String {
     match parse_json_path(text, schema) {
@@ -119,8 +120,8 @@ pub fn qualified_path(text: &str, schema: &CollectionSchema) -> String {
     }
 }
 
-/// The name by which clients know what a path leads to: the first key for a path into the dynamic
-/// field, else the name of the field. `None` if the text is not a path.
+/// Returns the field name that clients see for a path: the first key of a path into the dynamic
+/// field, or else the field's name. `None` if the text is not a path.
 #[must_use]
 pub fn name_of_path(text: &str, schema: &CollectionSchema) -> Option<String> {
     let access = parse_json_path(text, schema).ok()?;

@@ -179,7 +179,7 @@ impl fmt::Display for Symbol {
 pub(crate) struct Lexer<'a> {
     text: &'a str,
     rest: &'a str,
-    /// Whether a string here is a regular expression.
+    /// Whether a string literal at the current position is a regular expression.
     regex_follows: bool,
 }
 
@@ -291,7 +291,7 @@ impl<'a> Lexer<'a> {
             return None;
         }
         self.rest = ahead;
-        // In two steps, because the power alone may be out of range.
+        // Scale in two steps, because the power of two alone may be out of range.
         let half = (exponent / 2.0).trunc();
         Some(digits as f64 * half.exp2() * (exponent - half).exp2())
     }

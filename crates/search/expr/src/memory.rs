@@ -1,4 +1,5 @@
-//! The memory that parsing a filter takes, found from its tokens before it is used.
+//! Estimates from a filter's tokens how much memory parsing will take, before that memory is
+//! allocated.
 //!
 //! The length of the text says little: `1,` has two bytes and takes over a hundred, and each use of a
 //! template copies its value. `tests/memory.rs` compares these numbers with what is allocated.
@@ -13,25 +14,26 @@ use crate::{
     lexer::{Lexer, Symbol, Token},
 };
 
-/// A literal: its slot in a list of the syntax tree, which may be half empty, and its value.
+/// Memory per literal: its value, and its slot in a syntax tree list that may be half empty.
 const LITERAL_BYTES: u64 = 160;
-/// A name or a keyword, with the condition that it is part of.
+/// Memory per name or keyword, including the condition that it is part of.
 const WORD_BYTES: u64 = 512;
-/// An interval: its comparison may become seven.
+/// Memory per interval, whose comparison may expand to seven comparisons.
 const INTERVAL_BYTES: u64 = 2_048;
-/// An operator: the box of its operands in each tree.
+/// Memory per operator: the box of its operands, in both the syntax tree and the predicate.
 const OPERATOR_BYTES: u64 = 192;
-/// A list, or a path: each begins with room for four.
+/// Memory per list or path, each of which starts with a capacity of four.
 const BRACKET_BYTES: u64 = 384;
-/// A list within the list of an `in`: it becomes a comparison, with a copy of the path.
+/// Memory per nested list in an `in` list. It becomes a comparison with a copy of the path.
 const EQUALITY_BYTES: u64 = 1_024;
-/// A byte of WKT: every fourth one may begin a member of a collection.
+/// Memory per byte of WKT. Every fourth byte may begin a member of a geometry collection.
 const GEOMETRY_BYTE_BYTES: u64 = 48;
-/// A byte of a string: the string may be half empty, and is copied.
+/// Memory per byte of a string, whose buffer may be half empty and is copied.
 const STRING_BYTE_BYTES: u64 = 3;
-/// A byte of a `like` pattern: every other one may begin a piece.
+/// Memory per byte of a `like` pattern. Every other byte may begin a new piece.
 const PATTERN_BYTE_BYTES: u64 = 160;
-/// A value in the copy of a template: there, converted to the type of a field, and in a set.
+/// Memory per value in each use of a template: the copy, its conversion to the field's type, and
+/// its entry in a set.
 const COPIED_VALUE_BYTES: u64 = 96;
 
 /// The maximum memory that [`crate::parse`] takes for this filter, which is also enough for its
@@ -46,7 +48,7 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     let mut is_regex = false;
     let mut is_geometry = false;
     let mut lists = ListsOfIn::default();
-    // The parser ends at the same error.
+    // Stop at a lexer error, as the parser will.
     while let Ok((_, token)) = lexer.next() {
         total = total.saturating_add(geometry_bytes(&token, params, &mut is_geometry));
         total = total.saturating_add(EQUALITY_BYTES * lists.begun_by(&token, params));
@@ -95,7 +97,7 @@ pub fn parse_bytes(text: &str, params: &HashMap<String, Value>) -> u64 {
     total
 }
 
-/// Finds the lists within the list of an `in`.
+/// Counts the lists that are nested in `in` lists.
 #[derive(Default)]
 struct ListsOfIn<'p> {
     /// The number of open brackets, while the right side of an `in` is read.
@@ -105,7 +107,7 @@ struct ListsOfIn<'p> {
 }
 
 impl<'p> ListsOfIn<'p> {
-    /// The number of such lists that begin with the next token.
+    /// Returns the number of lists nested in an `in` list that `token` begins.
     fn begun_by(&mut self, token: &Token<'_>, params: &'p HashMap<String, Value>) -> u64 {
         let (depth, lists) = match (token, self.depth) {
             (Token::Word(name), Some(depth)) => match params.get_key_value(*name) {
@@ -131,7 +133,8 @@ impl<'p> ListsOfIn<'p> {
     }
 }
 
-/// The memory of the geometry that this token is: the first string after a spatial function.
+/// Returns the memory for parsing `token` as a geometry, if it is the first string after a spatial
+/// function.
 fn geometry_bytes(token: &Token<'_>, params: &HashMap<String, Value>, is_next: &mut bool) -> u64 {
     let text = match token {
         Token::Str(text) => text,

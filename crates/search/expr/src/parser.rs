@@ -175,11 +175,11 @@ struct Parser<'a> {
     /// The zone of times without an offset.
     zone: Zone,
     blobs: &'a Blobs,
-    /// Size of the blobs so far, each as often as it is used.
+    /// Total size of the binary template values so far, counting each use.
     blob_bytes: usize,
     /// Number of regular expressions so far.
     regexes: usize,
-    /// The cost of compiling them.
+    /// Total estimated cost of compiling the regular expressions so far.
     regex_cost: usize,
     /// Number of calls of [`Self::expression`] on the stack.
     calls: usize,
@@ -369,7 +369,7 @@ impl<'a> Parser<'a> {
         };
         self.advance()?;
         let last = self.expression(Precedence::Range.tighter())?;
-        // One more level than a comparison has: a range becomes two of them under an `and`.
+        // Add a level, because a range becomes two comparisons under an `and`.
         let depth = left.depth.max(last.depth) + 1;
         let range = Range {
             first: left,

@@ -41,7 +41,7 @@ pub use text::PredicateText;
 /// - Every `Float` is finite.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Predicate {
-    /// The same for every row.
+    /// A constant result for every row.
     Const(bool),
     /// True if every child is true.
     And(Vec<Predicate>),
@@ -51,9 +51,10 @@ pub enum Predicate {
     Not(Box<Predicate>),
     /// Enough elements of an array of structs satisfy a condition. Unknown if the array is null.
     Elements {
-        /// The struct.
+        /// The id of the array of structs.
         parent: FieldId,
-        /// The whole column of one of its fields, which tells the elements of each row.
+        /// The whole column of one of the struct's fields, which gives the number of elements in
+        /// each row.
         array: FieldAccess,
         /// How many elements must satisfy the condition. A filter has at most one
         /// [`Quantifier::Filter`], which is one of its [conjuncts](Self::conjuncts).
@@ -70,16 +71,16 @@ pub enum Predicate {
     /// dynamic operand ([`Operand::result_type`] is `None`) is compared only with a literal or with
     /// arithmetic.
     Compare {
-        /// The operand that is never a literal.
+        /// The left operand, which is never a literal.
         left: Operand,
         /// The comparison.
         op: CompareOp,
-        /// The other operand.
+        /// The right operand, which may be a literal.
         right: Operand,
     },
     /// The operand is one of the values. `not in` is a `Not` around it.
     In {
-        /// Never a literal.
+        /// The operand to look up in `values`. Never a literal.
         operand: Operand,
         /// The values. They have the operand's type (floats for any float type); for a dynamic
         /// operand, types may be mixed.
@@ -93,11 +94,11 @@ pub enum Predicate {
         /// The pattern.
         pattern: LikePattern,
     },
-    /// A function is true for its arguments.
+    /// A call of a boolean function.
     Call {
         /// The function.
         function: Function,
-        /// As many as it takes. Not all are literals.
+        /// The function's arguments. Their number is its arity, and at least one is not a literal.
         arguments: Vec<Operand>,
     },
     /// The column is null; for a JSON path: it is absent or JSON null. `is not null` is a `Not`
@@ -118,9 +119,9 @@ pub enum Predicate {
         access: FieldAccess,
         /// How many of `values` the array must contain.
         mode: ContainsMode,
-        /// For an array column, these have the element type (floats for any float type). Exactly
-        /// one value for [`ContainsMode::One`]. May be empty for the others: then `All` is true and
-        /// `Any` is false.
+        /// The values to look for. For an array column, they have the element type (floats for any
+        /// float type). [`ContainsMode::One`] has exactly one value. With no values, `All` is true
+        /// and `Any` is false.
         values: Vec<Value>,
     },
     /// The value of a `Bool` column or of a JSON path. False for a JSON value of another type.
@@ -129,7 +130,7 @@ pub enum Predicate {
     Spatial {
         /// A `Geometry` column.
         access: FieldAccess,
-        /// What is asked about it.
+        /// The spatial condition that the row's geometry must satisfy.
         condition: Arc<SpatialCondition>,
     },
     /// The column's text contains the terms of another text. The field's analyzer splits both into
@@ -137,30 +138,30 @@ pub enum Predicate {
     TextMatch {
         /// A whole `VarChar` column. Its field has `enable_match`.
         access: FieldAccess,
-        /// The text to look for, as the client wrote it. Without any term it is found nowhere.
+        /// The text to look for, as the client wrote it. A text without terms matches no row.
         text: String,
-        /// How its terms must occur.
+        /// How the terms of `text` must occur in the column.
         mode: MatchMode,
     },
 }
 
-/// How the terms of a text must occur in another one.
+/// How a query's terms must occur in a row's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MatchMode {
-    /// In any order, and anywhere.
+    /// The query's terms may occur anywhere, in any order.
     Terms {
         /// How many of the terms must occur: at least 1, at most [`crate::MAX_MINIMUM_MATCH`].
         minimum: u32,
     },
-    /// One of them, or a term that is spelled almost like it.
+    /// Any of the query's terms must occur, exactly or within an edit distance.
     Fuzzy {
         /// How many characters may be inserted, removed, replaced, or swapped with the next: from 1
         /// to [`crate::MAX_EDIT_DISTANCE`].
         distance: u32,
     },
-    /// All of them, next to each other and in the same order.
+    /// All of the query's terms must occur, adjacent and in order.
     Phrase {
-        /// By how many positions they may be moved in total.
+        /// The total number of positions by which the phrase's terms may be moved.
         slop: u32,
     },
 }
@@ -170,7 +171,7 @@ pub enum MatchMode {
 pub enum Operand {
     /// The same value for every row.
     Literal(Value),
-    /// A value of the row.
+    /// The row's value in a column, or at a path within a column.
     Column(FieldAccess),
     /// Arithmetic. Both sides are numeric or dynamic, and at most one is a literal.
     ///
@@ -253,7 +254,7 @@ impl FieldAccess {
         }
     }
 
-    /// Whether a value of the field's type has such a path.
+    /// Whether the path is valid for the field's type.
     #[must_use]
     pub fn has_valid_path(&self) -> bool {
         match self.data_type.category() {
@@ -350,14 +351,14 @@ pub enum ArithOp {
     BitOr,
     /// `^`
     BitXor,
-    /// `<<`, which drops the bits that leave
+    /// `<<`, which discards the bits that are shifted out
     ShiftLeft,
     /// `>>`, which keeps the sign
     ShiftRight,
 }
 
 impl ArithOp {
-    /// Whether it is for integers only.
+    /// Whether the operation accepts only integers.
     #[must_use]
     pub fn needs_integers(self) -> bool {
         !matches!(self, Self::Add | Self::Sub | Self::Mul | Self::Div)
@@ -381,8 +382,8 @@ impl ArithOp {
         }
     }
 
-    /// The result if one side is a float. `None` (unknown) on division by zero, for operations on
-    /// integers, and if the result is not finite.
+    /// The result if one side is a float. `None` (unknown) on division by zero, for integer-only
+    /// operations, and if the result is not finite.
     #[must_use]
     pub fn floats(self, left: f64, right: f64) -> Option<f64> {
         let result = match self {
@@ -407,8 +408,8 @@ impl ArithOp {
 pub enum ContainsMode {
     /// The one listed value.
     One,
-    /// All of them.
+    /// All of the listed values.
     All,
-    /// At least one of them.
+    /// At least one of the listed values.
     Any,
 }

@@ -1,4 +1,4 @@
-//! `parse_bytes` against what parsing allocates.
+//! Compares the estimate of `parse_bytes` with what parsing really allocates.
 
 use std::collections::HashMap;
 

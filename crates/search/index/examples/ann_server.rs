@@ -28,7 +28,8 @@ struct Arguments {
     layout: HnswLayout,
     /// Number of indexes that are merged. With 0, the index is built from the rows alone.
     merged: u32,
-    /// For an IVF index in place of a graph. `ef` then means `nprobe`, and 0 its default.
+    /// If set, an IVF index is built instead of a graph. `ef` then means `nprobe`, and 0 selects
+    /// the default.
     ivf: Option<IvfParams>,
 }
 

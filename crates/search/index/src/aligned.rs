@@ -6,7 +6,7 @@ use crate::file::{ALIGNMENT, Pod};
 
 /// An array that starts at a cache line.
 pub(crate) struct Aligned<T> {
-    /// The array is the part from `start` on.
+    /// The allocation. The aligned array is `items[start..]`.
     items: Vec<T>,
     start: usize,
 }
@@ -43,8 +43,8 @@ impl<T> AsRef<[T]> for Aligned<T> {
     }
 }
 
-/// Asks for huge pages where `items` has none of its pages yet. With small pages, nearly every step
-/// of a walk misses the TLB. A kernel that refuses only makes walks slower.
+/// Asks the kernel to back the untouched pages of `items` with huge pages. With small pages, nearly
+/// every step of a graph walk misses the TLB. A refusal only makes walks slower.
 pub(crate) fn advise_huge_pages<T>(items: &[T]) {
     #[cfg(target_os = "linux")]
     {

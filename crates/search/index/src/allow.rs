@@ -12,7 +12,7 @@ pub struct BitSet {
 }
 
 impl BitSet {
-    /// `len` clear bits.
+    /// Creates a set of `len` bits that are all clear.
     #[must_use]
     pub fn new(len: usize) -> Self {
         Self {
@@ -21,7 +21,7 @@ impl BitSet {
         }
     }
 
-    /// `len` set bits.
+    /// Creates a set of `len` bits that are all set.
     #[must_use]
     pub fn full(len: usize) -> Self {
         let mut bits = Self {
@@ -189,8 +189,8 @@ impl BitSet {
 
     /// The same positions as [`Self::ones`], several times as fast.
     pub(crate) fn positions(&self) -> Vec<u32> {
-        /// Positions are written in groups, whether they exist or not: the number of bits in a word
-        /// can't be predicted.
+        /// Positions are written this many at a time, even if fewer bits are set, because a branch
+        /// on a word's bit count is unpredictable.
         const GROUP: usize = 8;
         let mut positions = vec![0; self.count() + GROUP];
         let mut len = 0;

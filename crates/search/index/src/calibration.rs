@@ -1,4 +1,4 @@
-//! How far a search must go for a recall (docs/internals/recall.md).
+//! Decides how wide a search must be to reach a recall target (docs/internals/recall.md).
 //!
 //! A search for a [`RecallTarget`] widens in steps: more slots in its beam, or more lists. After a step it
 //! judges its hits, and a rule says whether that is enough. The rules of an index are fitted to
@@ -28,37 +28,40 @@ use crate::{
     file::{Kind, Reader, le_bytes},
 };
 
-/// Tag of the section in the files of graphs and of IVF indexes.
+/// Tag of the calibration section in HNSW and IVF index files.
 const TAG: u32 = 32;
-/// A smaller index is not calibrated, because a scan of its codes costs as little as any search.
+/// Minimum number of rows for calibration. Scanning the codes of a smaller index is as cheap as any
+/// search.
 pub(crate) const ROWS_MIN: usize = 1_024;
 /// The numbers of hits for which rules are fitted.
 pub(crate) const LIMITS: [usize; 3] = [3, 10, 100];
-/// The shares of missed hits for which they are. Samples have too few misses to tell about less.
+/// The miss rates (1 − recall) for which rules are fitted. The samples have too few misses to
+/// measure lower rates.
 const MISSED: [f32; 5] = [0.01, 0.02, 0.05, 0.1, 0.3];
 /// A search is judged by at least this many of its nearest rows.
 pub(crate) const JUDGED: usize = 10;
 /// The natural logarithm of the factor by which a step widens a search. Three steps double it.
 const STEP: f32 = std::f32::consts::LN_2 / 3.0;
-/// A step that is wider than any index.
+/// A step number whose search width exceeds any index, and so forces a scan.
 const SCAN_STEP: f32 = 96.0;
-/// About how much confidence grows with the logarithm of the width.
+/// The approximate gain in confidence per unit of the logarithm of the search width.
 const CONFIDENCE_PER_WIDTH: f32 = 0.7;
-/// The part of that which is granted for the width alone. It steadies a judgement by few hits.
+/// The part of [`CONFIDENCE_PER_WIDTH`] that is granted for the width alone. It stabilizes the
+/// confidence when there are few hits.
 const WIDTH_WEIGHT: f32 = 0.25;
-/// About how much confidence it takes to miss e times fewer hits.
+/// The approximate extra confidence that lowers the miss rate by a factor of e.
 const CONFIDENCE_PER_MISSED: f32 = 0.45;
-/// The width that a recall takes grows with about this power of the number of hits.
+/// At a fixed recall, the search width grows roughly as the number of hits raised to this power.
 const WIDTH_PER_LIMIT: f32 = 0.8;
-/// Remoteness counts up to this number of deviations above that of a typical row.
+/// The cap on a query's remoteness, in deviations above that of a typical row.
 const REMOTENESS_MAX: f32 = 2.5;
 
 /// The share of the nearest rows that searches should find, on average.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RecallTarget {
-    /// Above 0, and below 1.
+    /// The target recall, strictly between 0 and 1.
     pub recall: f32,
-    /// The number of nearest rows that count.
+    /// The `k` of recall@k: the number of nearest rows that count.
     pub limit: usize,
 }
 
@@ -73,7 +76,7 @@ pub(crate) fn width_at(step: usize) -> usize {
     (step as f32 * STEP).exp().round() as usize
 }
 
-/// The step that is nearest to a width.
+/// Returns the widening step whose beam width or list count is nearest to `width`.
 pub(crate) fn step_of(width: usize) -> usize {
     ((width as f32).ln() / STEP).round() as usize
 }
@@ -81,15 +84,15 @@ pub(crate) fn step_of(width: usize) -> usize {
 /// What a search can tell about its hits without knowing the exact answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
-    /// The larger, the fewer hits are missing.
+    /// A score of how complete the hits are. Higher means that fewer true neighbours are missing.
     confidence: f32,
-    /// The larger, the farther the query is from the rows, compared with their distances from each other.
+    /// How far the query is from the rows, relative to the rows' distances from each other.
     remoteness: f32,
 }
 
 impl Evidence {
-    /// `coverage` says how much of the surroundings of its hits a search of this width has seen. It and
-    /// `remoteness` are ratios, in any unit.
+    /// Computes the evidence of a search at `width`. `coverage` measures how much of its hits'
+    /// neighbourhood the search has seen. `coverage` and `remoteness` are ratios on any scale.
     pub(crate) fn new(width: usize, coverage: f32, remoteness: f32) -> Self {
         let remoteness = remoteness.ln();
         Self {
@@ -107,22 +110,22 @@ impl Evidence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Stop,
-    /// Go on to this step.
+    /// Widen the search to this step.
     Widen(usize),
-    /// Look at all rows: the width that it would take costs more.
+    /// Scan all rows, because that is cheaper than the width that the search would need.
     Scan,
 }
 
-/// When a search has gone far enough, for one target.
+/// The stopping rule of a widening search, for one recall target.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Rule {
-    /// The confidence that a query like the rows needs.
+    /// The confidence at which a search stops, for a query that resembles the indexed rows.
     confidence: f32,
-    /// How much more it needs for each deviation of remoteness.
+    /// The extra confidence that a query needs per deviation of remoteness.
     caution: f32,
     /// The step with which searches begin.
     first: f32,
-    /// The step whose width costs as much as searches for the rows do on average.
+    /// The step whose width matches the average cost of a search with an indexed row as its query.
     typical: f32,
 }
 
@@ -154,7 +157,8 @@ impl Rule {
         Self::of_numbers(from_fn(|i| from[i] + part * (to[i] - from[i])))
     }
 
-    /// The rule for missing `fewer` times fewer of `more` times as many hits.
+    /// Extrapolates the rule to a miss rate that is `fewer` times lower, and a limit that is `more`
+    /// times higher.
     fn extrapolated(self, fewer: f32, more: f32) -> Self {
         let stricter = CONFIDENCE_PER_MISSED * fewer.ln();
         let steps = (stricter / CONFIDENCE_PER_WIDTH + WIDTH_PER_LIMIT * more.ln()) / STEP;
@@ -167,18 +171,19 @@ impl Rule {
     }
 }
 
-/// The rules of an index.
+/// The stopping rules that were fitted for an index, by limit and recall target.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Calibration {
     /// The median remoteness of rows that serve as queries.
     remoteness: f32,
-    /// Its deviation upwards.
+    /// The upward spread of the rows' remoteness from its median.
     deviation: f32,
     rules: [[Rule; MISSED.len()]; LIMITS.len()],
 }
 
 impl Calibration {
-    /// For an index that is not calibrated yet: more than most data need.
+    /// Returns conservative rules for an index that is not calibrated yet. They search wider than
+    /// most data needs.
     pub(crate) fn cautious() -> Self {
         let strictest = Rule::of_numbers([3.4, 0.0, 17.0, 21.0]);
         let of_limit = |limit: usize| {
@@ -214,14 +219,15 @@ impl Calibration {
         rule.extrapolated(fewer.max(1.0), more.max(1.0))
     }
 
-    /// What to do after `step`, if a scan costs as much as `last_step`.
+    /// Decides whether to stop, widen or scan after `step`. `last_step` is the step that costs as
+    /// much as a scan.
     pub(crate) fn next(&self, rule: &Rule, seen: Evidence, step: usize, last_step: usize) -> Next {
         let deviations = (seen.remoteness - self.remoteness) / self.deviation;
         let needed = rule.confidence + rule.caution * deviations.clamp(0.0, REMOTENESS_MAX);
         if seen.confidence >= needed {
             return Next::Stop;
         }
-        // Only a part of the expected steps, because going too far can't be undone.
+        // Take only a part of the expected steps, because overshooting can't be undone.
         let expected = (needed - seen.confidence) / (CONFIDENCE_PER_WIDTH * STEP);
         let next = step.saturating_add(((0.7 * expected) as usize).max(1));
         if next > last_step {
@@ -231,7 +237,7 @@ impl Calibration {
         }
     }
 
-    /// That of a file, if it has one.
+    /// Reads the calibration section of an index file. The cell is empty if the file has none.
     pub(crate) fn read(file: &Reader) -> Result<OnceLock<Self>, DamagedIndex> {
         const NAME: &str = "calibration";
         if file.place(TAG, NAME).is_err() {
@@ -258,7 +264,8 @@ fn locate(grid: &[f32], x: f32) -> (usize, f32) {
     (at, part.clamp(0.0, 1.0))
 }
 
-/// A new file with the calibration that `measure` finds for its bytes.
+/// Calibrates an index file with `measure`, and returns a copy of the file that includes the
+/// result.
 pub(crate) fn add_to_file(
     file: Vec<u8>,
     kind: Kind,
@@ -274,7 +281,7 @@ pub(crate) fn add_to_file(
             .iter()
             .flat_map(|rule| rule.numbers()),
     );
-    // First, so that it is in the head of a file that is read by ranges.
+    // The section goes first, so that it is in the head of a file that is read by ranges.
     file.with_first_section(kind, TAG, le_bytes(&numbers))
 }
 

@@ -31,9 +31,9 @@ pub enum BuildError {
     /// A parameter is out of its range.
     #[error("index_params.{name}: {value} is not in {range}")]
     Parameter {
-        /// The name that clients use.
+        /// The parameter's name, as clients write it.
         name: &'static str,
-        /// The value of the request.
+        /// The value that was requested.
         value: usize,
         /// The accepted values.
         range: &'static str,

@@ -16,12 +16,12 @@ pub(crate) const ROWS_AHEAD: usize = 3;
 /// Number of vectors whose addresses are translated before the first one is compared.
 const ADDRESSES_AHEAD: usize = 32;
 
-/// A row whose vector has not been compared.
+/// A candidate row whose distance is only estimated, because its full vector has not been compared.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Estimate {
     /// The segment row.
     pub row: u32,
-    /// Its distance by codes.
+    /// The distance as estimated from the row's quantized codes.
     pub distance: f32,
     /// By how much the exact distance may be smaller.
     pub margin: f32,
@@ -32,10 +32,10 @@ pub struct Estimate {
 pub struct Estimates {
     /// Rows whose exact distance is known.
     pub exact: Vec<Neighbor>,
-    /// The other rows.
+    /// Rows whose distance is only estimated.
     pub estimated: Vec<Estimate>,
-    /// Set if the margins are an assumption, which the caller must correct by the errors that it
-    /// sees. Rows with a larger estimate than this were left out.
+    /// The estimate above which rows were left out. Set only if the margins are assumed, in which
+    /// case the caller must correct them by the errors that it observes.
     pub reach: Option<f32>,
 }
 

@@ -31,7 +31,7 @@ compile_error!("index files are little-endian and are read in place");
 
 pub(crate) const ALIGNMENT: usize = 64;
 const MAGIC: &[u8; 8] = b"HOLDFIDX";
-/// The newest version of each kind is [`Kind::newest`].
+/// The oldest version of the file format. The newest version of each kind is [`Kind::newest`].
 const FIRST_VERSION: u32 = 1;
 const HEADER: usize = 64;
 const ENTRY: usize = 24;
@@ -97,7 +97,8 @@ impl Writer {
         self.write(Vec::new())
     }
 
-    /// Finishes with one more section, which is too large to be copied twice.
+    /// Appends a last section and returns the file. Avoids an extra copy of that section, which may
+    /// be large.
     pub(crate) fn finish_with<T: Pod>(
         self,
         tag: u32,
@@ -144,7 +145,7 @@ impl Writer {
     }
 }
 
-/// A file, or its first bytes, with all sections in them verified.
+/// Reads an index file, or its first bytes. Every section within those bytes has been verified.
 pub(crate) struct Reader {
     bytes: Bytes,
     version: u32,
@@ -178,8 +179,8 @@ impl Reader {
         Self::open_head(bytes, size, kind)
     }
 
-    /// Like [`Self::open`], for the first bytes of a file of `size` bytes. They must include the
-    /// section table. Of sections that end after them, only the place is known.
+    /// Like [`Self::open`], for the first bytes of a file of `size` bytes. `bytes` must include the
+    /// section table. For sections that end beyond `bytes`, only offset and length are available.
     pub(crate) fn open_head(bytes: Bytes, size: usize, kind: Kind) -> Result<Self, DamagedIndex> {
         let bytes = aligned(bytes);
         if bytes.len() < HEADER {
@@ -306,7 +307,8 @@ impl Reader {
             .ok_or_else(|| damaged(name, HEADER, "section is missing"))
     }
 
-    /// The offset of a section that must have `count` elements. Its bytes need not be at hand.
+    /// Returns the offset of a section that must have `count` elements. The section need not be
+    /// loaded.
     pub(crate) fn place_of_array<T: Pod>(
         &self,
         tag: u32,
@@ -322,7 +324,7 @@ impl Reader {
         Ok(at)
     }
 
-    /// Like [`Self::place`], for a section whose bytes are read.
+    /// Like [`Self::place`], but the section's bytes must be loaded.
     fn find(&self, tag: u32, name: &'static str) -> Result<(usize, usize), DamagedIndex> {
         let (at, len) = self.place(tag, name)?;
         if at + len <= self.bytes.len() {
@@ -382,25 +384,26 @@ fn aligned(bytes: Bytes) -> Bytes {
 /// Plain old data: types without padding for which every bit pattern is valid.
 ///
 /// # Safety
-/// The type has these properties, and its alignment divides [`ALIGNMENT`].
+/// The type must have no padding and no invalid bit patterns, and its alignment must divide
+/// [`ALIGNMENT`].
 pub(crate) unsafe trait Pod: Copy + 'static {}
 // SAFETY: every bit pattern is a valid integer or float.
 unsafe impl Pod for u8 {}
-// SAFETY: as above.
+// SAFETY: `i8` has no padding, and every bit pattern is valid.
 unsafe impl Pod for i8 {}
-// SAFETY: as above.
+// SAFETY: `i16` has no padding, and every bit pattern is valid.
 unsafe impl Pod for i16 {}
-// SAFETY: as above.
+// SAFETY: `u16` has no padding, and every bit pattern is valid.
 unsafe impl Pod for u16 {}
-// SAFETY: as above.
+// SAFETY: `u32` has no padding, and every bit pattern is valid.
 unsafe impl Pod for u32 {}
-// SAFETY: as above.
+// SAFETY: `u64` has no padding, and every bit pattern is valid.
 unsafe impl Pod for u64 {}
-// SAFETY: as above.
+// SAFETY: `i64` has no padding, and every bit pattern is valid.
 unsafe impl Pod for i64 {}
-// SAFETY: as above.
+// SAFETY: `f32` has no padding, and every bit pattern is valid.
 unsafe impl Pod for f32 {}
-// SAFETY: as above.
+// SAFETY: `f64` has no padding, and every bit pattern is valid.
 unsafe impl Pod for f64 {}
 
 /// A section of a file, as an array of elements.
@@ -479,7 +482,7 @@ pub(crate) fn le_bytes<T: Pod>(elements: &[T]) -> Vec<u8> {
     as_bytes(elements).to_vec()
 }
 
-/// The same without a copy.
+/// Views the elements as little-endian bytes, without a copy.
 pub(crate) fn as_bytes<T: Pod>(elements: &[T]) -> &[u8] {
     // SAFETY: `Pod` types have no padding.
     // The bytes are little-endian, because the crate compiles for little-endian machines only.

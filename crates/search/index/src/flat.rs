@@ -97,7 +97,7 @@ impl Scan for Flat<'_> {
                 let rows = || bits.ones().take_while(|&row| row < self.rows);
                 let mut ahead = rows().skip(ROWS_AHEAD);
                 for (seen, row) in rows().enumerate() {
-                    // The processor itself foresees rows that follow each other.
+                    // The hardware prefetcher already handles consecutive rows.
                     if let Some(ahead) = ahead.next().filter(|it| *it > row + 2 * ROWS_AHEAD) {
                         prefetch(self.data.row_bytes(ahead));
                     }

@@ -56,8 +56,8 @@ fn written() -> [(&'static str, Vec<u8>, &'static [u8]); 2] {
     ]
 }
 
-/// The file has the graph of `hnsw_rs`. On one thread it is always the same, because the level generator has a fixed
-/// seed.
+/// Builds an index with `hnsw_rs`, like the golden file. On one thread the result is deterministic,
+/// because the level generator has a fixed seed.
 fn hnsw_on_one_thread(params: HnswParams, cancel: &Cancel) -> Vec<u8> {
     let pool = rayon::ThreadPoolBuilder::new()
         .num_threads(1)
@@ -92,7 +92,7 @@ fn the_fast_layout_is_still_written_as_version_two() {
     );
 }
 
-/// Rows with a list of each form: dense, packed in blocks, and short.
+/// Sparse rows that produce a posting list of each form: dense, packed in blocks, and short.
 fn many_rows() -> (Vec<i32>, Vec<u8>) {
     let mut offsets = vec![0];
     let mut bytes = Vec::new();

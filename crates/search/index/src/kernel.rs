@@ -91,8 +91,8 @@ pub(crate) fn prefetch_ends<T>(items: &[T]) {
     }
 }
 
-/// Prefetches the cache line at any address, into the L2 cache. Processors wait for more lines at a
-/// time there than in L1, so rows at random addresses arrive in half the time.
+/// Prefetches the cache line at any address into the L2 cache. L2 allows more outstanding misses
+/// than L1, so rows at random addresses arrive in half the time.
 #[inline(always)]
 pub(crate) fn prefetch_line<T>(at: *const T) {
     // SAFETY: a prefetch reads no value and cannot fault.
@@ -101,7 +101,7 @@ pub(crate) fn prefetch_line<T>(at: *const T) {
         use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
         _mm_prefetch::<_MM_HINT_T1>(at.cast());
     }
-    // SAFETY: as above.
+    // SAFETY: a prefetch reads no value and cannot fault.
     #[cfg(target_arch = "aarch64")]
     unsafe {
         std::arch::asm!("prfm pldl2keep, [{}]", in(reg) at, options(nostack, readonly, preserves_flags));

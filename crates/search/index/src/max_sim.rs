@@ -20,18 +20,18 @@ use crate::{
     vectors::{QueryVector, VectorData},
 };
 
-/// A single distance takes about as long as this many in a tile.
+/// A distance that is computed alone takes about as long as this many distances in a tile.
 const SINGLE_COST: usize = 4;
 
 /// A list of query vectors, prepared for comparisons.
 #[derive(Debug)]
 pub struct ListQuery {
     vectors: Vec<QueryVector>,
-    /// That of single vectors.
+    /// The metric between two single vectors.
     metric: Metric,
     dim: usize,
-    /// `dim` entries for each 16 vectors, the last ones filled up with zeros. Empty for binary vectors,
-    /// and for so few that single distances are faster.
+    /// The transposed query vectors: `dim` entries per 16 vectors, padded with zeros. Empty for
+    /// binary vectors, and if there are so few that single distances are faster.
     panels: Vec<Lanes>,
 }
 
@@ -65,7 +65,7 @@ impl ListQuery {
         &self.vectors
     }
 
-    /// The time that comparing the list with one vector takes, in distances of a full tile.
+    /// The cost of comparing the list with one vector. The unit is one distance within a full tile.
     #[must_use]
     pub fn cost(&self) -> usize {
         if self.panels.is_empty() {
@@ -75,8 +75,8 @@ impl ListQuery {
         }
     }
 
-    /// The distances of lists, each of which is a range of the rows of `data`. That of an empty one is
-    /// infinite.
+    /// Returns the distance from the query to each of `lists`, which are row ranges of `data`. An
+    /// empty list is infinitely far.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
@@ -126,7 +126,7 @@ impl ListQuery {
     #[inline(always)]
     fn compare(&self, elements: &[f32], nearest: &mut [[f32; LANES]]) -> bool {
         let dim = self.dim;
-        // The last row fills the tile.
+        // Repeat the last row to fill the tile.
         let last = elements.len() - dim;
         let rows: [&[f32]; ROWS] = from_fn(|row| &elements[last.min(row * dim)..][..dim]);
         let is_l2 = self.metric == Metric::L2;

@@ -1,4 +1,4 @@
-//! Files that are read by ranges, of which only some blocks are at hand.
+//! Files that are read by byte ranges, with only some blocks cached locally.
 //!
 //! Nothing here waits. A read that lacks blocks fails with [`MissingBlocks`]. Its caller fetches them
 //! and reads again.
@@ -10,35 +10,35 @@ use crate::{error::DamagedIndex, search::Cancelled};
 /// A part of a file that is fetched and verified as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileBlock {
-    /// Its first byte in the file.
+    /// Offset of the block's first byte in the file.
     pub offset: usize,
-    /// Its size in bytes.
+    /// The block's size in bytes.
     pub len: usize,
-    /// Its checksum. `None` for a header or footer, which has the checksums, and which the reader
-    /// verifies.
+    /// The block's checksum. `None` for a header or footer, which holds the checksums and is
+    /// verified by the reader.
     pub crc32c: Option<u32>,
 }
 
 /// A file that is read by ranges.
 pub trait RangedFile: Any + fmt::Debug + Send + Sync {
-    /// Its name in error messages.
+    /// The file's name in error messages.
     fn name(&self) -> &str;
 
-    /// Its size in bytes.
+    /// The file's size in bytes.
     fn size(&self) -> usize;
 
-    /// Fills `out` with the bytes of a block from `at` on, if the block is at hand and has matched
-    /// its checksum. Otherwise returns false. The bytes are within the block.
+    /// Fills `out` from offset `at` of a block, if the block is cached and has matched its
+    /// checksum. Otherwise returns `false`. The requested bytes must lie within the block.
     fn read(&self, block: FileBlock, at: usize, out: &mut [u8]) -> bool;
 }
 
-/// The blocks that a read needs next, at least one of which is not at hand. Some may be guesses, and
-/// some may occur twice.
+/// The blocks that a read needs next, at least one of which is not cached. The list may include
+/// speculative blocks and duplicates.
 #[derive(Clone, Default)]
 pub struct MissingBlocks(pub Vec<(Arc<dyn RangedFile>, FileBlock)>);
 
 impl MissingBlocks {
-    /// These blocks of one file.
+    /// Creates a request for `blocks` of one file.
     pub fn of(file: &Arc<dyn RangedFile>, blocks: impl IntoIterator<Item = FileBlock>) -> Self {
         Self(blocks.into_iter().map(|b| (Arc::clone(file), b)).collect())
     }
@@ -88,17 +88,17 @@ pub enum ReadError {
     /// The file is damaged.
     #[error("{file}: {damage}")]
     Damaged {
-        /// Its name.
+        /// The damaged file's name.
         file: String,
         /// What is wrong.
         damage: DamagedIndex,
     },
 }
 
-/// A header or footer, which the caller must verify.
+/// Reads a header or footer, which the caller must verify.
 ///
 /// # Errors
-/// It is not at hand.
+/// [`MissingBlocks`] if the range is not cached.
 pub fn read_unverified(
     file: &Arc<dyn RangedFile>,
     range: std::ops::Range<usize>,

@@ -18,7 +18,7 @@ pub(crate) struct FloatRows<'a> {
 }
 
 impl<'a> FloatRows<'a> {
-    /// `None` for binary and sparse vectors.
+    /// Wraps `data` for reading as f32. `None` for binary and sparse vectors.
     pub(crate) fn new(data: VectorData<'a>, metric: Metric) -> Option<Self> {
         match data {
             VectorData::Binary { .. } | VectorData::Sparse(_) => None,

@@ -47,8 +47,8 @@ pub fn build_rtree(rows: usize, mut entries: Vec<(u32, Bounds)>) -> Result<Vec<u
     file.finish_with(tag::RECTANGLES, &rectangles)
 }
 
-/// Halves the entries along their longer side, again and again. The first half is a power of two, so
-/// the entries of every node are one of the pieces.
+/// Orders the entries by splitting them recursively along the longer side of their bounds. The
+/// first part's size is a power of two, so each tree node covers exactly one part.
 fn pack(entries: &mut [(u32, Bounds)]) {
     if entries.len() <= FANOUT {
         entries.sort_unstable_by_key(|(row, _)| *row);
@@ -117,7 +117,7 @@ impl RTreeIndex {
         })
     }
 
-    /// The rows whose bounds intersect one of the windows, and a few that only just don't.
+    /// Returns the rows whose bounds intersect any of `windows`, plus a few near misses.
     pub fn candidates(&self, windows: &[Bounds]) -> BitSet {
         let mut found = BitSet::new(self.segment_rows);
         let (rectangles, _) = self.rectangles.get().as_chunks::<4>();

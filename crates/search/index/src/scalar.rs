@@ -183,8 +183,8 @@ impl ScalarIndex {
         self.array
     }
 
-    /// An index over arrays as one that takes every question: it finds the rows in which some element
-    /// has such a value. The file is shared.
+    /// Returns a view of an array index that supports every lookup. A row matches if any of its
+    /// elements does. The view shares the file.
     #[must_use]
     pub fn by_any_element(&self) -> Self {
         Self {
@@ -300,7 +300,7 @@ impl ScalarIndex {
     }
 }
 
-/// The rows that have some values, where they lie in the index.
+/// The row lists of the values that a lookup matched, borrowed from the index.
 #[derive(Debug)]
 pub struct RowLists<'a> {
     lists: Vec<&'a [u32]>,
@@ -309,7 +309,7 @@ pub struct RowLists<'a> {
 }
 
 impl RowLists<'_> {
-    /// Number of rows. One that is in several lists counts for each.
+    /// Total length of the lists. A row that is in several lists is counted once per list.
     #[must_use]
     pub fn count(&self) -> usize {
         self.lists.iter().map(|list| list.len()).sum()
@@ -330,8 +330,8 @@ impl RowLists<'_> {
     /// The rows as a compressed bitmap.
     #[must_use]
     pub fn to_rows(&self) -> RoaringBitmap {
-        // The lists of several values together are not ascending. A few rows are sorted, and a bit
-        // set puts many in order.
+        // The concatenated lists are not ascending. Sort them if they have few rows, and otherwise
+        // order them through a bit set.
         if self.count() < self.len / BITS_PER_SORTED_ROW {
             let mut rows = self.lists.concat();
             rows.sort_unstable();

@@ -110,19 +110,22 @@ impl Default for DistanceRange {
 
 /// A flag that cancels searches and builds, which check it regularly. Clones share the flag.
 ///
-/// It reaches all parts of a read, so it also leads to the memory that these may take.
+/// The flag is passed to every part of a read, so it also carries the read's memory source.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel(Arc<AtomicBool>, Option<Arc<dyn MemorySource>>);
 
-/// Where work reserves memory that only the stored values tell the size of.
+/// A memory budget for work whose needs depend on the stored values, and so can't be reserved in
+/// advance.
 pub trait MemorySource: std::fmt::Debug + Send + Sync {
-    /// Reserves bytes until the result is dropped. It may block, so drop an earlier one first.
+    /// Reserves `bytes` until the returned guard is dropped. This may block, so drop any earlier
+    /// reservation first.
     ///
     /// # Errors
-    /// Why they do not fit.
+    /// A message that says why the bytes do not fit into the budget.
     fn reserve(&self, bytes: u64, cancel: &Cancel) -> Result<Box<dyn Send>, String>;
 
-    /// Reserves bytes that only make later searches faster, if there are plenty. Does not block.
+    /// Reserves memory for optional data that speeds up later searches. Returns `None` unless
+    /// memory is plentiful. Never blocks.
     fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>>;
 }
 
@@ -133,13 +136,13 @@ impl Cancel {
         Self::default()
     }
 
-    /// The same flag, for work whose memory is limited.
+    /// Attaches the memory source from which the work must reserve its memory.
     #[must_use]
     pub fn with_memory(self, memory: Arc<dyn MemorySource>) -> Self {
         Self(self.0, Some(memory))
     }
 
-    /// Where the work reserves memory, if that is limited.
+    /// Returns the work's memory source; `None` if its memory is not limited.
     #[must_use]
     pub fn memory(&self) -> Option<&dyn MemorySource> {
         self.1.as_deref()
@@ -206,14 +209,14 @@ impl TopK {
         }
     }
 
-    /// The farthest of the hits, if there are `k`.
+    /// The distance of the farthest hit, or `None` until there are `k` hits.
     #[inline]
     pub(crate) fn farthest(&self) -> Option<f32> {
         let full = self.heap.len() >= self.k;
         self.heap.peek().filter(|_| full).map(|hit| hit.distance)
     }
 
-    /// Nearest first.
+    /// Returns the hits, nearest first.
     pub(crate) fn into_sorted(self) -> Vec<Neighbor> {
         self.heap.into_sorted_vec()
     }

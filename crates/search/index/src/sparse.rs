@@ -122,7 +122,7 @@ impl SparseIndex {
         self.len() == 0
     }
 
-    /// Whether the index can be searched with these vectors: as many, and sparse.
+    /// Whether `data` is sparse and has as many rows as the index.
     #[must_use]
     pub fn fits(&self, data: &VectorData<'_>) -> bool {
         matches!(data, VectorData::Sparse(_)) && data.len() == self.len()
@@ -162,7 +162,8 @@ impl SparseIndex {
     /// [`Cancelled`] soon after `cancel` is set.
     ///
     /// # Panics
-    /// If `data` does not fit the index ([`Self::fits`]), or `scoring` its [`Self::values`].
+    /// If `data` does not fit the index ([`Self::fits`]), or `scoring` does not suit the index's
+    /// [`Self::values`].
     #[expect(
         clippy::too_many_arguments,
         reason = "a search needs all of these, and callers have them separately"

@@ -168,9 +168,9 @@ pub enum QueryMismatch {
 /// Where sparse rows begin and end in their bytes.
 #[derive(Clone, Copy, Debug)]
 pub enum SparseOffsets<'a> {
-    /// Those of an Arrow `BinaryArray`.
+    /// The 32-bit offsets of an Arrow `BinaryArray`.
     Small(&'a [i32]),
-    /// Those of an Arrow `LargeBinaryArray`.
+    /// The 64-bit offsets of an Arrow `LargeBinaryArray`.
     Large(&'a [i64]),
 }
 
@@ -223,7 +223,8 @@ impl<'a> SparseRows<'a> {
         rows.check().map(|()| rows)
     }
 
-    /// Rows over buffers that [`Self::check`] accepts. With others, reading a row may panic.
+    /// Wraps buffers without validating them. Reading a row may panic unless [`Self::check`]
+    /// accepts them.
     #[must_use]
     pub fn checked(offsets: SparseOffsets<'a>, bytes: &'a [u8]) -> Self {
         Self { offsets, bytes }

@@ -1,4 +1,4 @@
-//! Builds allocate no more than they say beforehand, and not much less.
+//! Index builds allocate no more than their memory estimates, and not much less.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -86,7 +86,7 @@ fn a_build_needs_about_what_it_says() {
         assert!(needed <= said, "{case}");
         assert!(said < needed * 2 + (2 << 20), "{case}");
     }
-    // In the same test, because all threads share the counters.
+    // IVF builds are measured in the same test, because all threads share the allocation counters.
     for (rows, dim, nlist, refine) in [
         (20_000, 8, None, false),
         (6_000, 768, None, false),

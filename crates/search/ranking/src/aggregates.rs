@@ -17,7 +17,7 @@ use crate::{
     order_by::{ORDER_BY, check_not_struct, is_sortable, items_of_query, type_name},
 };
 
-/// The parameter with the fields whose values are the groups.
+/// The query parameter that lists the fields to group by.
 const GROUP_BY: &str = "group_by_fields";
 
 /// The names of the functions.
@@ -36,7 +36,8 @@ pub(crate) fn function(name: &str) -> Option<AggregateFunction> {
     found.map(|(_, function)| function)
 }
 
-/// The type of what a function makes of values of a type. The error says that it does not take them.
+/// Returns the result type of an aggregate function over values of type `of`. Fails if the function
+/// does not accept that type.
 pub(crate) fn result_type(function: AggregateFunction, of: &DataType) -> Result<DataType, String> {
     use AggregateFunction::{Avg, Count, Max, Min, Sum};
     match function {
@@ -52,7 +53,7 @@ pub(crate) fn result_type(function: AggregateFunction, of: &DataType) -> Result<
     }
 }
 
-/// The value of the aggregate with this name, which has the type `result`.
+/// Computes the final value of the aggregate `name`, whose type is `result`.
 pub(crate) fn finish(
     accumulator: &Accumulator,
     function: AggregateFunction,
@@ -72,15 +73,16 @@ pub struct Aggregation {
     spec: Arc<AggregateSpec>,
     /// The name and the type of each value of a group: first its fields, then its aggregates.
     values: Vec<FieldSchema>,
-    /// Which of the values the answer has.
+    /// The columns of the answer, as indexes into `values`.
     columns: Vec<usize>,
-    /// By which of them groups are sorted: those of `order_by_fields`, then all fields.
+    /// The sort keys of the groups, as indexes into `values`: first `order_by_fields`, then all
+    /// grouping fields.
     order: Vec<(usize, Direction)>,
     times: TimeFormat,
 }
 
 impl Aggregation {
-    /// `None` if the query has neither aggregates nor groups.
+    /// Parses a query's aggregates and grouping fields. Returns `None` if it has neither.
     pub fn of(
         schema: &CollectionSchema,
         params: &Params,
@@ -147,17 +149,18 @@ impl Aggregation {
         self.spec.group_by.is_empty()
     }
 
-    /// Whether anything is computed for the groups.
+    /// Whether the query has any aggregate function.
     pub fn has_aggregates(&self) -> bool {
         !self.spec.aggregates.is_empty()
     }
 
-    /// What the nodes compute.
+    /// The aggregation that each node must compute.
     pub fn spec(&self) -> &Arc<AggregateSpec> {
         &self.spec
     }
 
-    /// The columns of the answer, from the groups of all nodes.
+    /// Merges the partial groups of all nodes, applies `offset` and `limit`, and returns the
+    /// answer's columns.
     pub fn answer(
         &self,
         found: Vec<PartialGroup>,
@@ -224,7 +227,7 @@ impl Aggregation {
 /// The values of a group.
 type Group = Vec<Cell>;
 
-/// What is before the parentheses of `sum(price)`, and what is in them.
+/// Splits a call such as `sum(price)` into its function name and its argument.
 fn call(name: &str) -> Option<(&str, &str)> {
     let (function, argument) = name.trim().strip_suffix(')')?.split_once('(')?;
     Some((function.trim(), argument.trim()))
@@ -337,7 +340,8 @@ fn group_fields<'s>(
     Ok(fields)
 }
 
-/// `place_of` finds a field or an aggregate among the values of a group.
+/// Builds the sort order of the groups. `place_of` returns the index of a field or aggregate among
+/// a group's values.
 fn order(
     keys: &[&FieldSchema],
     params: &Params,

@@ -17,7 +17,7 @@ use crate::{aggregates, cells, groups, order_by::is_sortable};
 /// A checked `search_aggregation`.
 #[derive(Debug, Default)]
 pub struct SearchAggregation {
-    /// The outermost first.
+    /// The levels of nested buckets, outermost first.
     levels: Vec<Level>,
     /// The fields that the hits are grouped by: those of all levels.
     keys: Vec<FieldSchema>,
@@ -27,14 +27,14 @@ pub struct SearchAggregation {
 
 #[derive(Debug)]
 struct Level {
-    /// Its part of [`SearchAggregation::keys`].
+    /// This level's range of [`SearchAggregation::keys`].
     keys: Range<usize>,
     /// Maximum buckets in one bucket of the level above.
     size: usize,
     /// The number of buckets that are searched for, from which `order` chooses.
     search_size: usize,
     metrics: Vec<BucketMetric>,
-    /// Empty for the order of the buckets' best hits.
+    /// The sort keys of the buckets. If empty, buckets are ordered by their best hits.
     order: Vec<(BucketOrder, Direction)>,
     top_hits: Option<TopHits>,
 }
@@ -47,13 +47,13 @@ struct BucketMetric {
     result: DataType,
 }
 
-/// A value of a hit.
+/// The value that a metric or a sort key reads from a hit.
 #[derive(Clone, Copy, Debug)]
 enum Input {
-    /// 1, for `count(*)`.
+    /// The constant 1, for `count(*)`.
     One,
     Score,
-    /// This one of [`SearchAggregation::inputs`].
+    /// The field at this index of [`SearchAggregation::inputs`].
     Field(usize),
 }
 
@@ -61,9 +61,9 @@ enum Input {
 #[derive(Clone, Copy, Debug)]
 enum BucketOrder {
     Count,
-    /// This field of the level.
+    /// The level's grouping field with this index.
     Key(usize),
-    /// This metric of the level.
+    /// The level's metric with this index.
     Metric(usize),
 }
 
@@ -73,7 +73,7 @@ struct TopHits {
     sort: Vec<(Input, Direction)>,
 }
 
-/// A hit, with the values that are read of it.
+/// A hit, with the field values that the aggregation needs.
 struct Row {
     hit: Hit,
     score: Cell,
@@ -95,7 +95,7 @@ impl Row {
 pub struct Bucket {
     key: Vec<Cell>,
     count: Cell,
-    /// One for each metric of the level.
+    /// The bucket's value for each metric of its level.
     metrics: Vec<Cell>,
     top_hits: Vec<Hit>,
     children: Vec<Bucket>,
@@ -112,13 +112,13 @@ impl Bucket {
 }
 
 impl SearchAggregation {
-    /// The number of metrics that keep a text for each bucket.
+    /// The number of metrics whose result is a string.
     pub fn text_metrics(&self) -> usize {
         let metrics = self.levels.iter().flat_map(|level| &level.metrics);
         metrics.filter(|metric| metric.result.is_text()).count()
     }
 
-    /// The buckets of each query. `inputs` has the [`values_of`] its hits.
+    /// Builds the buckets of each query. `inputs` has the hits' field values, from [`values_of`].
     pub fn of_queries(
         &self,
         found: Vec<Vec<Hit>>,
@@ -139,7 +139,8 @@ impl SearchAggregation {
     }
 }
 
-/// The values of fields, row by row. Of a field that can only be counted, whether there is one.
+/// Returns the values of `fields`, row by row. A field that can only be counted yields 1 if it has
+/// a value, and null otherwise.
 pub fn values_of(batch: &RecordBatch, fields: &[FieldSchema]) -> Result<Vec<Vec<Cell>>, Failure> {
     let mut rows = vec![Vec::new(); batch.num_rows()];
     for field in fields {
@@ -163,7 +164,8 @@ pub fn values_of(batch: &RecordBatch, fields: &[FieldSchema]) -> Result<Vec<Vec<
     Ok(rows)
 }
 
-/// The buckets of the first level, each with those of the other levels.
+/// Divides `rows` into the buckets of the first level, each with the nested buckets of the other
+/// levels.
 fn buckets(levels: &[Level], rows: &[&Row]) -> Result<Vec<Bucket>, Failure> {
     let Some((level, below)) = levels.split_first() else {
         return Ok(Vec::new());
@@ -221,7 +223,7 @@ impl BucketMetric {
 }
 
 impl TopHits {
-    /// Ties are in the order of a search: the closest first.
+    /// Selects a bucket's top hits. Ties keep the order of the search, closest first.
     fn of(&self, mut rows: Vec<&Row>) -> Vec<Hit> {
         rows.sort_by(|a, b| {
             let by_fields = Direction::compare_rows(

@@ -1,4 +1,4 @@
-//! Between single values and columns.
+//! Conversions between single values and Arrow columns.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub fn column(batch: &RecordBatch, field: FieldId) -> Result<&dyn Array, Failure
     Ok(&**column)
 }
 
-/// Values of a scalar type as its column.
+/// Builds an Arrow column of the scalar type `data_type` from `cells`.
 pub(crate) fn to_column(cells: &[Cell], data_type: &DataType) -> Result<ArrayRef, Failure> {
     let ints = cells.iter().map(|cell| match cell {
         Cell::Int(int) => Some(*int),

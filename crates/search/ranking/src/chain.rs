@@ -1,8 +1,8 @@
 //! Function chains: steps that compute values from the scores and fields of hits, and sort and limit
 //! the hits by them.
 //!
-//! A search has at most one chain of each stage. That of L0 changes the scores by which hits are
-//! ordered and paged; that of L2 comes after it, and decides the order by itself.
+//! A search has at most one chain per stage. The L0 chain changes the scores by which hits are
+//! ordered and paged. The L2 chain runs after it, and alone decides the final order.
 //!
 //! | module   | what it knows                                 |
 //! |----------|-----------------------------------------------|
@@ -28,7 +28,7 @@ use crate::{
 /// A checked function chain.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Chain {
-    /// The fields that it reads.
+    /// The fields that the chain reads.
     fields: Vec<FieldId>,
     steps: Vec<Step>,
     /// Number of columns, computed ones included.
@@ -38,19 +38,20 @@ pub struct Chain {
 /// The chains of a search, by stage.
 #[derive(Clone, Debug, Default)]
 pub struct Chains {
-    /// Changes the scores.
+    /// The L0 chain, which changes the hits' scores.
     pub l0: Option<Arc<Chain>>,
-    /// Decides the order.
+    /// The L2 chain, which decides the hits' final order.
     pub l2: Option<Arc<Chain>>,
 }
 
-/// The number of a column: first the score, then the key, the fields, and computed values.
+/// The index of a chain's column. The columns are the score, the primary key, the fields and the
+/// computed values, in that order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Column(usize);
 
 const SCORE: Column = Column(0);
-/// With more hits each step is a job of its own, so that a chain stops soon after its caller
-/// disconnects.
+/// With more hits than this, each step is a separate job, so that a chain stops soon after its
+/// caller disconnects.
 const FEW_HITS: usize = 4_096;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -59,13 +60,13 @@ enum Step {
         output: Column,
         expr: Expr,
     },
-    /// How relevant a model finds the texts.
+    /// Scores each hit's text with a reranking model.
     Relevance {
         output: Column,
         texts: Column,
         ranker: ModelRanker,
     },
-    /// Rows without a value come last.
+    /// Sorts the hits by a column. Hits without a value come last.
     Sort {
         by: Column,
         descending: bool,
@@ -95,7 +96,7 @@ impl Chain {
         (size_of::<Row>() + self.columns * size_of::<Cell>()) as u64
     }
 
-    /// The models that its steps ask.
+    /// The reranking models that the chain's steps call.
     pub fn models(&self) -> impl Iterator<Item = &ModelRanker> {
         self.steps.iter().filter_map(|step| match step {
             Step::Relevance { ranker, .. } => Some(ranker),
@@ -119,7 +120,7 @@ impl Chain {
 pub struct Run {
     chain: Arc<Chain>,
     queries: Vec<Vec<Row>>,
-    /// Number of steps.
+    /// Number of steps that have been completed.
     done: usize,
 }
 
@@ -129,8 +130,8 @@ impl Run {
         self.done == self.chain.steps.len()
     }
 
-    /// The model that the next step asks, and its texts for the query with this number. `None` if the
-    /// step asks none, or after the last query.
+    /// Returns the model that the next step calls, and the texts to score for query number `query`.
+    /// `None` if the step calls no model, or `query` is past the last query.
     pub fn question(&self, query: usize) -> Option<(&ModelRanker, Vec<String>)> {
         let Step::Relevance { texts, ranker, .. } = self.chain.steps.get(self.done)? else {
             return None;
@@ -143,8 +144,8 @@ impl Run {
         Some((ranker, model::texts(cells)))
     }
 
-    /// Does the next step, with the answers to its questions. With few hits it goes on up to the next
-    /// step that asks a model.
+    /// Runs the next step. `scores` has the model's answer to each [`Self::question`]. With few
+    /// hits, it continues up to the next step that calls a model.
     #[must_use]
     pub fn advance(mut self, scores: &[Vec<f32>]) -> Self {
         let left = &self.chain.steps[self.done..];
@@ -173,7 +174,7 @@ impl Run {
         self
     }
 
-    /// The hits with their final scores. One that has none is an error.
+    /// Returns each query's hits with their final scores. Fails if a hit has no score.
     pub fn finish(self) -> Result<Vec<Vec<Ranked>>, Failure> {
         self.queries.into_iter().map(ranked).collect()
     }
@@ -211,14 +212,14 @@ fn ranked(rows: Vec<Row>) -> Result<Vec<Ranked>, Failure> {
 }
 
 impl Step {
-    /// Whether [`Self::run`] does it, and no server is asked.
+    /// Whether [`Self::run`] computes this step locally, without a model server.
     fn computes(&self) -> bool {
         !matches!(self, Self::Relevance { .. })
     }
 
     fn run(&self, rows: &mut Vec<Row>) {
         match self {
-            // Not computed.
+            // These scores come from a model server.
             Self::Relevance { .. } => {}
             Self::Map { output, expr } => {
                 for row in rows {

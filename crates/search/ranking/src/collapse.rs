@@ -7,15 +7,15 @@ use serde_json::{Map, Value};
 
 /// The parameter of a search: `{"collapse": {"strategy": "topk_sum", "topk": 3}}`.
 pub const KEY: &str = "element_scope";
-/// Maximum length of its value, in bytes.
+/// Maximum length of the `element_scope` parameter, in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-/// How the scores of the elements that were found in a row become one.
+/// How the scores of a row's matching elements are combined into the row's score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collapse {
-    /// Only this many of the best count. `None` means all.
+    /// How many of a row's best elements count. `None` means all.
     best: Option<usize>,
-    /// Whether their scores are added, and not averaged.
+    /// Whether the elements' scores are summed rather than averaged.
     is_sum: bool,
 }
 
@@ -26,7 +26,7 @@ impl Collapse {
         is_sum: false,
     };
 
-    /// Reads the parameter, if it is there.
+    /// Parses the `element_scope` parameter. Returns `None` if it is absent.
     pub fn of(params: &Params) -> Result<Option<Self>, Failure> {
         let parsed = params.text(KEY).map(Self::parse).transpose();
         parsed.map_err(Failure::invalid)
@@ -70,7 +70,7 @@ impl Collapse {
         Ok(Self { best, is_sum })
     }
 
-    /// The name of the strategy, if it adds scores. That makes no sense for distances.
+    /// Returns the strategy's name if it sums scores, which makes no sense for distance metrics.
     pub fn name_if_sum(self) -> Option<&'static str> {
         self.is_sum.then_some(match self.best {
             None => "sum",
@@ -78,7 +78,8 @@ impl Collapse {
         })
     }
 
-    /// One hit for each row among hits that are ordered by distance. Ordered by distance, then key.
+    /// Collapses element hits, which must be ordered by distance, into one hit per row. The result
+    /// is ordered by distance, then key.
     pub fn rows(self, mut hits: Vec<Hit>) -> Vec<Hit> {
         // A stable sort, so that the best of each row stay first.
         hits.sort_by(|a, b| a.pk.cmp(&b.pk));
@@ -101,7 +102,8 @@ impl Collapse {
     }
 }
 
-/// The members of the object at a path, which has no other keys than these.
+/// Checks that `value` is a JSON object with no keys other than `keys`, and returns its members.
+/// `path` is for error messages.
 fn members<'a>(
     value: &'a Value,
     path: &str,

@@ -19,13 +19,14 @@ pub struct Decay {
     origin: f64,
     /// Up to this distance from the origin the factor is 1.
     offset: f64,
-    /// Beyond the offset, the distance with the factor `at_scale`.
+    /// The distance beyond `offset` at which the factor has fallen to `at_scale`.
     scale: f64,
     at_scale: f64,
 }
 
 impl Decay {
-    /// Reads the parameters. `text` and `number` look one up; a missing number is `None`.
+    /// Parses a decay's parameters. `function` names the curve. `number` looks up a numeric
+    /// parameter, and returns `None` if it is missing.
     pub fn of(
         function: Option<&str>,
         number: impl Fn(&str) -> Result<Option<f64>, Failure>,

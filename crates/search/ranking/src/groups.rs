@@ -16,9 +16,9 @@ use crate::{
     rank::{Order, Ranked, ScoreMode},
 };
 
-/// The parameter with one field.
+/// The search parameter that names a single field to group by.
 pub const FIELD: &str = "group_by_field";
-/// The parameter with a list of fields.
+/// The search parameter that lists the fields to group by.
 pub const FIELDS: &str = "group_by_fields";
 
 /// How a request groups its hits.
@@ -26,14 +26,16 @@ pub const FIELDS: &str = "group_by_fields";
 pub struct Grouping {
     /// What the nodes group by.
     pub group_by: GroupBy,
-    /// The request used [`FIELD`], so the answer has the groups in its field for one column.
+    /// Whether the request used [`FIELD`]. The answer then returns the group values in its older,
+    /// single-column field.
     pub is_legacy: bool,
-    /// How the scores of a group's hits become its own, if a function ranks them.
+    /// How the scores of a group's hits are combined into the group's score, if a function ranks
+    /// them.
     scorer: ScoreMode,
 }
 
 impl Grouping {
-    /// `None` if the parameters ask for no groups.
+    /// Parses a search's grouping parameters. Returns `None` if they ask for no groups.
     pub fn of(schema: &CollectionSchema, params: &Params) -> Result<Option<Self>, Failure> {
         let text = |key: &str| params.text(key).map(str::trim).filter(|t| !t.is_empty());
         let names = split(text(FIELDS).unwrap_or(""), ',');
@@ -54,7 +56,8 @@ impl Grouping {
             if names.len() > 1 && access.data_type == DataType::Json && !access.path.is_empty() {
                 return Err(params.invalid(key, format_args!("group_by with json path is not supported for multi-field group_by, field:{name}")));
             }
-            // A repeated field divides no group, and each hit would have its value again.
+            // Skip a repeated field: it would split no group, and only duplicate a value in each
+            // hit.
             if !accesses.contains(&access) {
                 accesses.push(access);
             }
@@ -77,7 +80,7 @@ impl Grouping {
         }))
     }
 
-    /// The same groups, scored as these parameters say.
+    /// Returns a copy of this grouping with the group scorer from `params`.
     pub fn scored_by(&self, params: &Params) -> Result<Self, Failure> {
         Ok(Self {
             scorer: scorer(params)?,
@@ -85,7 +88,7 @@ impl Grouping {
         })
     }
 
-    /// The hits of the groups within an offset and a limit.
+    /// Applies an offset and a limit to the groups, and returns the hits of the remaining groups.
     ///
     /// Groups with the same score are ordered by their size, then by the key of their best hit.
     pub fn page(
@@ -157,7 +160,7 @@ impl Grouping {
     }
 }
 
-/// The groups of a list of hits. Without grouping, each hit is one.
+/// Splits a list of hits into its groups. Without grouping, each hit is its own group.
 pub fn each(hits: &[Hit]) -> impl Iterator<Item = &[Hit]> {
     hits.chunk_by(|a, b| a.group.is_some() && a.group == b.group)
 }

@@ -1,4 +1,4 @@
-//! Scores by a model: how relevant texts are for the query.
+//! Reranking by a model that scores how relevant each text is to the query.
 
 use holdfast_segment::Cell;
 use holdfast_types::Failure;
@@ -17,15 +17,15 @@ pub enum Provider {
 /// A model that ranks texts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ModelRanker {
-    /// What serves it.
+    /// The kind of server that runs the model.
     pub provider: Provider,
-    /// Its name there; may be empty.
+    /// The model's name at the server; may be empty.
     pub name: String,
     /// Maximum texts in one call.
     pub batch_max: Option<usize>,
-    /// The address that the client names.
+    /// The model server's address, if the client gave one.
     pub endpoint: Option<String>,
-    /// One for each query of the search.
+    /// The query text for each query of the search.
     pub queries: Vec<String>,
 }
 

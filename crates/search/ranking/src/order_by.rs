@@ -10,15 +10,16 @@ use serde_json::Value as Json;
 
 use crate::groups;
 
-/// The parameter.
+/// The name of the request parameter that sets the sort order.
 pub const ORDER_BY: &str = "order_by_fields";
-/// Maximum number of its items.
+/// Maximum number of items in `order_by_fields`.
 pub(crate) const ITEMS_MAX: usize = 64;
 
 /// The items of `order_by_fields`, each `name[:direction[:nulls]]`. Nulls count as larger than all
 /// values unless an item says otherwise, as in Postgres.
 ///
-/// `expected` introduces the right words in a refusal. Milvus's queries and searches differ in that.
+/// `expected` is the phrase that introduces the valid keywords in an error message. Milvus words it
+/// differently for queries and searches.
 pub(crate) fn items<'p>(
     params: &'p Params,
     expected: &str,
@@ -89,7 +90,8 @@ fn item<'t>(text: &'t str, expected: &str) -> Result<(&'t str, Direction), Strin
     Ok((name, direction))
 }
 
-/// The trimmed parts of a text between separators. Those in the brackets of a JSON path do not count.
+/// Splits `text` at `separator` and trims the parts. Separators inside the brackets of a JSON path
+/// are ignored.
 pub(crate) fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut depth = 0_usize;
     let parts = text.split(move |c: char| {
@@ -112,7 +114,7 @@ pub fn is_sortable(data_type: &DataType) -> bool {
     }
 }
 
-/// The name that Milvus's refusals have for a type.
+/// The name of a type in Milvus's error messages.
 pub fn type_name(data_type: &DataType) -> &'static str {
     DataType::name_of(data_type.wire_number()).unwrap_or("Array")
 }
@@ -124,7 +126,7 @@ pub struct HitOrder {
 }
 
 impl HitOrder {
-    /// `None` if hits stay in the order of their scores.
+    /// Parses a search's `order_by_fields`. Returns `None` if hits stay ordered by score.
     pub fn of(schema: &CollectionSchema, params: &Params) -> Result<Option<Self>, Failure> {
         let mut keys = Vec::new();
         for (name, direction) in items(params, "expected")? {
@@ -145,7 +147,7 @@ impl HitOrder {
         lists.collect()
     }
 
-    /// The fields that it reads.
+    /// The fields that the sort keys read.
     pub fn fields(&self) -> Vec<FieldId> {
         let mut fields: Vec<FieldId> = self.keys.iter().map(|(access, _)| access.field).collect();
         fields.sort_unstable();
@@ -153,12 +155,13 @@ impl HitOrder {
         fields
     }
 
-    /// How often it may copy their values: once for each further key in the same field.
+    /// How often sorting may copy field values: once for each additional sort key in the same
+    /// field.
     pub fn copies(&self) -> u64 {
         (self.keys.len() - self.fields().len()) as u64
     }
 
-    /// Takes the values of one row from `values` for each group.
+    /// Sorts one query's hits, taking one row of `values` for each group.
     fn sorted(&self, hits: &[Hit], values: &mut impl Iterator<Item = Vec<Cell>>) -> Vec<Hit> {
         let mut groups: Vec<(&[Hit], Vec<Cell>)> = groups::each(hits).zip(values).collect();
         let directions = self.keys.iter().flat_map(|(_, direction)| [*direction; 2]);
@@ -188,7 +191,8 @@ pub fn best_rows(found: &[Vec<Hit>]) -> Vec<RowRef> {
     groups.map(|group| group[0].row).collect()
 }
 
-/// Types are in the order of the first character of their JSON text, as in Milvus.
+/// Returns the sort key of a JSON value: its type's rank, and the value. As in Milvus, types are
+/// ordered by the first character of their JSON text.
 fn json_values(value: Option<Json>) -> [Cell; 2] {
     let (rank, value) = match value {
         None | Some(Json::Null) => return [Cell::Null, Cell::Null],

@@ -1,4 +1,4 @@
-//! What the parameters of all reads share.
+//! Helpers for the request parameters of searches and queries.
 
 use holdfast_types::Failure;
 
@@ -8,7 +8,7 @@ pub fn round_number(number: f64, digits: u32) -> f64 {
     (number * factor).round() / factor
 }
 
-/// The refusal of something that Milvus has.
+/// The error for a Milvus feature that Holdfast does not support.
 pub fn unsupported(what: &str) -> Failure {
     Failure::new(
         holdfast_types::Code::Unsupported,

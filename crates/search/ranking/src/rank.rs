@@ -17,33 +17,33 @@ use holdfast_types::{Failure, Metric, Pk, limits::MAX_HYBRID_REQUESTS};
 pub enum Ranker {
     /// Sum of 1 / (k + rank), with ranks from 1.
     Rrf {
-        /// The larger it is, the less the first ranks stand out.
+        /// The smoothing constant. The larger it is, the less the first ranks stand out.
         k: f32,
     },
     /// Weighted sum of scores.
     Weighted {
-        /// One for each list.
+        /// The weight of each list of hits.
         weights: Vec<f32>,
         /// Whether scores are mapped to the range from 0 to 1 first.
         normalize: bool,
     },
-    /// The scores of a row in several lists become one. Distances become similarities.
+    /// Combines a row's scores from several lists, after converting distances to similarities.
     Combined {
-        /// How they do.
+        /// How a row's scores are combined.
         mode: ScoreMode,
         /// Whether scores are mapped to the range from 0 to 1 first.
         normalize: bool,
     },
 }
 
-/// How the scores of a row in several lists become one.
+/// How a row's scores from several lists are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScoreMode {
-    /// The best counts.
+    /// The highest score.
     Largest,
-    /// They are added.
+    /// The sum of the scores.
     Sum,
-    /// Their mean counts.
+    /// The mean of the scores.
     Average,
 }
 
@@ -142,7 +142,7 @@ impl Ranker {
         let order = self.order(lists.iter().map(|(m, _)| *m));
         let mixed = lists.iter().any(|(m, _)| m.larger_is_closer())
             && lists.iter().any(|(m, _)| !m.larger_is_closer());
-        // Each with the number of lists that have it.
+        // Each hit is stored with the number of lists that contain it.
         let mut ranked: HashMap<(Pk, Option<u32>), (Ranked, f32)> = HashMap::new();
         for (i, (metric, hits)) in lists.into_iter().enumerate() {
             for (rank, hit) in (1u32..).zip(hits) {
@@ -204,7 +204,7 @@ impl Ranker {
     }
 }
 
-/// The score of a hit, or the same from 0 to 1.
+/// Returns a hit's score, normalized to the range from 0 to 1 if `convert` is set.
 fn converted(metric: Metric, hit: &Hit, convert: bool) -> f32 {
     let score = metric.score(hit.distance);
     if convert {
@@ -220,7 +220,7 @@ fn normalized(metric: Metric, score: f32) -> f32 {
         Metric::Cosine => f32::midpoint(1.0, score),
         Metric::Ip | Metric::MaxSimIp | Metric::MaxSimCosine => 0.5 + score.atan() / PI,
         Metric::MhJaccard => score,
-        // It is never negative.
+        // A BM25 score is never negative.
         Metric::Bm25 => 2.0 * score.atan() / PI,
         Metric::L2
         | Metric::Hamming

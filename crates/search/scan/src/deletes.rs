@@ -9,26 +9,27 @@ use holdfast_types::{Failure, FileRole, PkList, Timestamp};
 
 use crate::map_any_size;
 
-/// What has happened to the rows of stored segments up to a timestamp.
+/// The deletes and truncation that apply to stored segments as of a timestamp.
 #[derive(Clone, Debug)]
 pub struct DeletesAt {
     /// Keys whose older rows are deleted, each with its timestamp. The segments' files may lack them.
     pub keys: Arc<Vec<(Timestamp, PkList)>>,
     /// Rows with this or an earlier timestamp are gone.
     pub truncated: Timestamp,
-    /// Later rows are not there yet, and later deletes do not count.
+    /// The timestamp to reproduce. Later rows are hidden, and later deletes are ignored.
     pub at: Timestamp,
 }
 
 impl DeletesAt {
-    /// Whether a segment has rows that are hidden for their timestamps alone.
+    /// Whether a segment has rows that are hidden because they were truncated, or written after
+    /// `at`.
     #[must_use]
     pub fn cuts(&self, entry: &SegmentEntry) -> bool {
         entry.max_ts > self.at || entry.min_ts <= self.truncated
     }
 
-    /// The Deletes file with which a segment shows this state. `None` if its own does. Reads the
-    /// columns only if some row may change.
+    /// Builds the Deletes file that makes a segment show its rows as of `at`. `None` if its current
+    /// file already does. Reads the columns only if some row may change.
     ///
     /// # Errors
     /// A file is damaged, or the store is unreachable.

@@ -14,7 +14,8 @@ use crate::{
     search::SHORT_COST_MAX,
 };
 
-/// A fetch is short if it has at most this many values, and [`SHORT_BYTES_MAX`].
+/// A fetch counts as short if it has at most this many values, and at most [`SHORT_BYTES_MAX`]
+/// bytes.
 const SHORT_VALUES_MAX: usize = 2_048;
 const SHORT_BYTES_MAX: u64 = 128 << 10;
 
@@ -34,7 +35,8 @@ pub(crate) async fn run_on_each<I: Send + 'static, T: Send + 'static>(
     results.into_iter().collect()
 }
 
-/// The result of a read for each segment: of `sealed` if some are read by ranges, else of `any`.
+/// Runs a read on each segment. Uses the function `sealed` if some segments are read by ranges, and
+/// otherwise `any`.
 pub(crate) async fn read_each<S: Readable, Q: Send + Sync + 'static, T: Send + 'static>(
     pool: &CpuPool,
     segments: Vec<Arc<S>>,

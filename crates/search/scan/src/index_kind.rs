@@ -1,4 +1,5 @@
-//! How a segment builds an index of the catalog, and what a manifest calls it.
+//! Maps the catalog's index definitions to segment build parameters, and to their labels in
+//! manifests.
 
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind};
 use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
@@ -6,7 +7,7 @@ use holdfast_segment::{IndexBuild, JsonCast, Prefilter};
 use holdfast_storage::IndexEntry;
 use holdfast_types::{CollectionSchema, DataType, Failure};
 
-/// How a segment builds an index; `None` for kinds without a file (FLAT, BIN_FLAT).
+/// Returns the build parameters for an index; `None` for kinds without a file (FLAT, BIN_FLAT).
 ///
 /// # Errors
 /// The catalog holds an invalid definition.
@@ -82,7 +83,7 @@ pub fn index_build(
     }
 }
 
-/// How a file of a segment was built; `None` if its index was dropped.
+/// Returns the parameters with which an index file was built; `None` if its index was dropped.
 ///
 /// # Errors
 /// The catalog holds an invalid definition, or the manifest an invalid kind.
@@ -100,7 +101,7 @@ pub fn build_of_file(
     }
 }
 
-/// What a manifest calls the file that [`index_build`] describes.
+/// Returns the manifest's label for the file that [`index_build`] describes.
 #[must_use]
 pub fn index_label(index: SegmentIndex<'_>) -> String {
     match index {

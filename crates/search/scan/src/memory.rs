@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_index::{Cancel, MemorySource};
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
 
-/// Segments get spare memory while they take at most the budget divided by this.
+/// Segments may take at most `1 / SPARE_DIVISOR` of the memory budget as spare memory.
 const SPARE_DIVISOR: u64 = 5;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl MemorySource for Budget {
     }
 }
 
-/// The flag for a job of this pool.
+/// Attaches the pool's memory budget to `cancel`, so that segments can reserve from it.
 pub(crate) fn within_budget(pool: &CpuPool, cancel: Cancel) -> Cancel {
     match pool.budget() {
         Some(budget) => cancel.with_memory(Arc::new(Budget(Arc::clone(budget)))),

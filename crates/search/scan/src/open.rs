@@ -13,12 +13,12 @@ use holdfast_types::{Code, Failure, FileRole, Lsn};
 
 use crate::build_of_file;
 
-/// Mapped files whose hashes were not as the manifest lists them, with what it lists.
+/// Mapped files whose hashes differ from the manifest, each with its manifest entry.
 #[derive(Debug, Default)]
 pub struct MappedObjects(Vec<(ObjectInfo, Bytes)>);
 
 impl MappedObjects {
-    /// Maps an object, and notes it if it has another hash.
+    /// Maps an object, and records it if its hash differs from the manifest's.
     async fn map(
         &mut self,
         store: &Store,
@@ -140,11 +140,11 @@ pub async fn map_any_size(
     Ok(uncached.map_for(object, readers).await?)
 }
 
-/// The store from which to open segments again, if they failed to open for lack of space in the cache.
-/// All their files bypass it then, so that they do not take from reads what space there is.
+/// Returns a store that bypasses the cache, for retrying segments that failed to open because the
+/// cache was full. All their files then bypass it, which leaves the remaining space to reads.
 ///
 /// # Errors
-/// Any other `failure`.
+/// Returns `failure` itself if it is not about space in the cache.
 pub fn uncached_after(store: &Store, failure: Failure) -> Result<Store, Failure> {
     let is_full = failure.code == Code::QuotaExceeded;
     store.uncached().filter(|_| is_full).ok_or(failure)
@@ -177,9 +177,9 @@ async fn map_noting(
     })
 }
 
-/// Whether the code that reads the file checks every number that it follows. Texts and lists are
-/// Arrow arrays, which trust the offsets that were checked when the file was opened. Those of arrays of
-/// vectors are copied then.
+/// Whether the file's readers bounds-check every offset that they follow. Arrow arrays of strings
+/// and lists do not: they trust the check made when the file was opened. The offsets of vector
+/// arrays are copied at that time.
 fn is_checked_while_read(role: FileRole, meta: &CollectionMeta) -> bool {
     match role {
         FileRole::Keys | FileRole::Deletes => true,
@@ -191,8 +191,8 @@ fn is_checked_while_read(role: FileRole, meta: &CollectionMeta) -> bool {
     }
 }
 
-/// Checks that the segment's files were still readable while they were read. Call it after reading,
-/// before anything that depends on the data leaves.
+/// Checks that none of the segment's mapped files was lost during a read. Call it after reading,
+/// and before returning or storing any result.
 ///
 /// # Errors
 /// `Conflict`: a file was lost while it was in use. Opening the segment again either succeeds or
@@ -242,8 +242,8 @@ pub async fn index_files(
     Ok(indexes)
 }
 
-/// Applies the delete logs to each segment. The position paired with a segment says how far its own
-/// files contain the deletes.
+/// Applies the delete logs to each segment. Each segment is paired with the log position up to
+/// which its own files already contain the deletes.
 ///
 /// # Errors
 /// A delete log is missing, damaged or unreachable. Some deletes may have been applied; applying

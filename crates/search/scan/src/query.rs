@@ -1,7 +1,7 @@
 //! Queries over many segments.
 //!
-//! First each segment finds its rows. Fields are read only of those that are returned, in steps for
-//! which there is memory.
+//! First each segment finds its matching rows. Fields are then read only for the rows that are
+//! returned, in steps that fit the memory budget.
 
 use std::{collections::BTreeMap, future::ready, ops::Range, sync::Arc};
 
@@ -18,21 +18,21 @@ use crate::{
 
 /// Memory that one step may need if all its values are as large as the schema allows.
 const STEP_BYTES: u64 = 8 << 20;
-/// Bytes of a value in a column of texts besides its own: its offset, and whether it is null.
+/// Overhead per value of a string column, in bytes: its offset and its validity bit.
 const TEXT_OVERHEAD: u64 = 8;
-/// A step that waits for blocks also asks for those of this many rows after it.
+/// A step that must fetch blocks also prefetches the blocks of this many following rows.
 const ROWS_AHEAD: usize = 2_048;
 
 /// A query over segments.
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// What to find.
+    /// The parameters of the query.
     pub spec: Arc<QuerySpec>,
     /// The schema of the collection.
     pub schema: Arc<CollectionSchema>,
     /// At this size, no more rows are read, and the result is truncated.
     pub bytes_max: Option<u64>,
-    /// Has the memory for the rows.
+    /// The budget from which memory for the rows is reserved.
     pub budget: Arc<MemoryBudget>,
 }
 
@@ -98,8 +98,9 @@ impl Query {
         read.expect("no step waits")
     }
 
-    /// The `found` rows with their fields, as far as `bytes_max` and the memory go. `read_step` reads
-    /// some of them. `text_bytes` gives the length of a text in one of them, where that is known.
+    /// Reads the fields of `found` rows in steps, until `bytes_max` or the memory budget is
+    /// reached. `read_step` reads a range of the rows. `text_bytes` returns the length of a row's
+    /// text, if known.
     async fn read<F: Future<Output = Result<Rows, Failure>>>(
         &self,
         found: usize,
@@ -128,7 +129,7 @@ impl Query {
                 .try_reserve_items(MemoryKind::Query, count, row_bytes);
             let (count, mut reserved) = match reserved {
                 Ok(reserved) => reserved,
-                // What was read can be sent, and its memory is free again.
+                // Return the rows read so far. Sending them frees their memory.
                 Err(_) if !steps.is_empty() => break,
                 Err(over) => {
                     return Err(over.to_failure().within(
@@ -153,8 +154,8 @@ impl Query {
         })
     }
 
-    /// The `Text` fields that are read, whose limit says nothing about their values, and the maximum size
-    /// of the rest of a row.
+    /// Returns the requested `Text` fields, whose length limit is too loose for an estimate, and
+    /// the maximum size of the rest of a row.
     fn texts_and_other_bytes(&self) -> (Vec<&FieldSchema>, u64) {
         let columns = self.spec.columns(&self.schema);
         let fields = columns.iter().filter_map(|id| self.schema.field_by_id(*id));
@@ -164,7 +165,7 @@ impl Query {
         (texts, others.sum::<u64>() + 8)
     }
 
-    /// `found` has the index of each row's segment.
+    /// Reads `columns` for the rows in `found`, each of which comes with its index into `segments`.
     fn read_step<S: Readable>(
         &self,
         segments: &[Arc<S>],
@@ -212,8 +213,8 @@ impl Query {
     }
 }
 
-/// How many of the rows with these sizes are read next, and the size of the largest. That many of this
-/// size fit into `step_bytes`, unless it is a single one.
+/// Returns how many of the next rows to read, and the size of the largest of them. Their product
+/// fits into `step_bytes`, unless the step is a single row.
 fn next_step(sizes: impl Iterator<Item = u64>, step_bytes: u64) -> (u64, u64) {
     let mut count = 0;
     let mut largest = 0;
@@ -227,7 +228,7 @@ fn next_step(sizes: impl Iterator<Item = u64>, step_bytes: u64) -> (u64, u64) {
     (count, largest)
 }
 
-/// The rows for each index of a segment.
+/// Groups the rows by the index of their segment.
 fn by_segment(found: &[(usize, FoundRow)]) -> BTreeMap<usize, Vec<RowIdx>> {
     let mut rows_of: BTreeMap<usize, Vec<RowIdx>> = BTreeMap::new();
     for (segment, found) in found {

@@ -1,8 +1,8 @@
 //! Reads of segments whose files are in a bucket, and of which the cache has only some blocks.
 //!
-//! Such a read runs in rounds. It computes on the CPU pool until it lacks blocks, and names all that
-//! it can foresee. They are fetched together and pinned, while no thread waits. Then it begins again,
-//! and gets further.
+//! Such a read runs in rounds. It computes on the CPU pool until it lacks a block, and then lists
+//! all blocks that it expects to need. Those are fetched together and pinned, without blocking a
+//! thread. Then the read restarts, and gets further.
 
 mod open;
 mod search;
@@ -26,7 +26,7 @@ const PART_BYTES: usize = 16 << 20;
 /// Number of parts of a read that may wait for blocks at the same time.
 const AT_ONCE: usize = 256;
 
-/// An object as the segment crate reads it.
+/// Adapts a bucket object to the segment crate's interface for reading by ranges.
 #[derive(Debug)]
 struct BucketFile(RangedObject);
 
@@ -68,7 +68,8 @@ pub(crate) fn if_any<'a, S: Readable>(
     segments.map(sealed).collect()
 }
 
-/// Runs `read` on the pool until it lacks no block. It reads these segments.
+/// Runs `read` on the pool, fetching missing blocks and retrying until it completes. `segments` are
+/// the segments that it reads.
 async fn in_rounds<T: Send + 'static>(
     pool: &CpuPool,
     segments: Vec<Arc<SealedSegment>>,
@@ -105,7 +106,7 @@ fn blocks_of(missing: MissingBlocks) -> Result<Vec<(RangedObject, Block)>, Failu
     blocks.ok_or_else(|| Failure::internal("a read lacks blocks of a file that is in no bucket"))
 }
 
-/// The results of reads that run at the same time, in their order.
+/// Runs `reads` concurrently, and returns their results in order.
 pub(crate) async fn together<T>(
     reads: Vec<impl Future<Output = Result<T, Failure>>>,
 ) -> Result<Vec<T>, Failure> {
@@ -159,8 +160,8 @@ pub async fn prewarm(
     Ok(())
 }
 
-/// Fields of rows of a segment, in the order of `rows`. If that takes a round, blocks of the rows
-/// `next` may be fetched with it.
+/// Returns the fields of a segment's `rows`, in that order. If blocks must be fetched, those of the
+/// rows `next` may be prefetched too.
 pub(crate) async fn fetch(
     pool: &CpuPool,
     segment: Arc<SealedSegment>,

@@ -18,7 +18,7 @@ pub trait Readable: Send + Sync + 'static {
     /// The best hits of each query vector, and the work that it took.
     ///
     /// # Errors
-    /// `DeadlineExceeded` when cancelled; whatever the segment refuses.
+    /// `DeadlineExceeded` when cancelled, or any error of the segment.
     fn search(
         &self,
         spec: &SearchSpec,
@@ -128,7 +128,7 @@ fn read_memory<T>(
     read().map_err(Failure::from)
 }
 
-/// The result of `read`, unless a file was lost while it ran.
+/// Runs `read`, and fails if one of the segment's mapped files was lost meanwhile.
 pub(crate) fn read_files<T>(
     segment: &SealedSegment,
     read: impl FnOnce() -> Result<T, SegmentError>,
@@ -136,7 +136,7 @@ pub(crate) fn read_files<T>(
     read_files_of(&[segment], read)
 }
 
-/// The result of `read`, unless a file of one of the segments was lost while it ran.
+/// Runs `read`, and fails if a mapped file of any of the segments was lost meanwhile.
 pub(crate) fn read_files_of<T>(
     segments: &[&SealedSegment],
     read: impl FnOnce() -> Result<T, SegmentError>,

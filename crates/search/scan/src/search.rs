@@ -1,7 +1,7 @@
 //! Searches many segments.
 //!
-//! Sealed segments only name their candidates. The thread that finishes the last segment compares
-//! the best candidates of all with their vectors, which the kernel is asked for together.
+//! Sealed segments return only candidates. The thread that finishes the last segment rescores the
+//! best candidates of all segments, and asks the kernel to prefetch their vectors together.
 
 use std::{sync::Arc, time::Instant};
 
@@ -28,7 +28,8 @@ const SPREAD_QUERIES: usize = 8;
 /// A search that compares at most this many vector elements is short: less than half a
 /// millisecond.
 pub(crate) const SHORT_COST_MAX: u64 = 1 << 21;
-/// With this number of candidates, about 3 MiB, the comparison does not wait for further segments.
+/// Once this many candidates are waiting, about 3 MiB, they are rescored without waiting for
+/// further segments.
 const WAITING_CANDIDATES_MAX: usize = 1 << 18;
 
 /// Searches segments. Returns one list of hits per query vector, best first.
@@ -43,7 +44,8 @@ pub async fn search<S: Readable>(
     mut segments: Vec<Arc<S>>,
     spec: &Arc<SearchSpec>,
 ) -> Result<Vec<Vec<Hit>>, Failure> {
-    // Before any is left out, so that plans do not depend on which ranges are known already.
+    // Count rows before pruning segments, so that plans do not depend on which value ranges are
+    // already known.
     let sealed = segments.iter().filter_map(|segment| segment.sealed());
     let rows: usize = sealed.map(|it| it.len() - it.deleted()).sum();
     // An explanation lists the segments that are skipped.
@@ -89,8 +91,8 @@ pub async fn search<S: Readable>(
     Ok(searches.iter().flat_map(|s| s.best.take()).collect())
 }
 
-/// Evaluates the filter of a search in its sealed segments, if that is short. The rows that pass tell
-/// whether the search is short too. Returns what it may cost then.
+/// Evaluates a search's filter in the sealed segments in advance, if that is cheap. The passing
+/// rows show whether the search is short too. Returns what is left of [`SHORT_COST_MAX`].
 async fn prepare_filter<S: Readable>(
     pool: &CpuPool,
     segments: &[Arc<S>],
@@ -127,7 +129,8 @@ fn slices(spec: &Arc<SearchSpec>, threads: usize) -> Vec<Arc<SearchSpec>> {
         return vec![Arc::clone(spec)];
     }
     let each = match n.div_ceil(threads) {
-        // An exact search would pay for the rest of the last group in each part.
+        // Round up to whole batches, because an exact search pays the full price for a partial
+        // batch.
         many if many > 2 * BATCH_QUERIES => many.next_multiple_of(BATCH_QUERIES),
         few => few,
     };
@@ -145,7 +148,7 @@ fn slices(spec: &Arc<SearchSpec>, threads: usize) -> Vec<Arc<SearchSpec>> {
 /// A search whose segments are added one by one, by any thread.
 struct Search<S> {
     spec: Arc<SearchSpec>,
-    /// Number of rows in its sealed segments.
+    /// Number of rows in the search's sealed segments.
     rows: usize,
     waiting: Mutex<Waiting<S>>,
     best: BestHits,
@@ -218,7 +221,7 @@ impl<S: Readable> Search<S> {
         Ok(())
     }
 
-    /// The time, if the client wants an explanation.
+    /// Returns the current time if the client asked for an explanation.
     fn start_timing(&self) -> Option<Instant> {
         self.spec.explain.as_ref().map(|_| Instant::now())
     }

@@ -9,19 +9,21 @@ use holdfast_types::{FieldSchema, FileRole};
 /// An index build, or the files of a segment, may take the memory budget divided by this. So there
 /// is room for them alongside writes and reads.
 const BUDGET_DIVISOR: u64 = 4;
-/// The file of an index is at most half as large as the memory of its build, and must fit into one object.
+/// Maximum memory for an index build over a large segment. The index file is at most half this
+/// size, and must fit into one object.
 const LARGE_BUILD_BYTES_MAX: u64 = 8 << 30;
 /// Bytes that an index over scalars or texts takes while it is built, for each byte of its column.
 const SCALAR_INDEX_COPIES: u64 = 6;
-/// Number of rows for which the memory is computed. It grows in proportion.
+/// The number of rows for which build memory is estimated. The estimate is then scaled linearly.
 const SAMPLE: u64 = 1 << 20;
-/// The graph of a field that has no index yet.
+/// The HNSW parameters that are assumed for a field without an index.
 const LIKELY: HnswParams = HnswParams {
     m: 16,
     ef_construction: 200,
 };
 
-/// The maximum, for workers with this memory budget and this builder.
+/// Returns a collection's maximum segment size, for workers with this memory budget and graph
+/// builder.
 #[must_use]
 pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
     let memory = budget / BUDGET_DIVISOR;
@@ -37,7 +39,8 @@ pub fn segment_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilde
         let vectors = memory / (index_bytes(meta, field, builder).max(SAMPLE) / SAMPLE);
         match element_bytes(field) {
             None => size.rows = size.rows.min(vectors),
-            // The number of rows says nothing about that of the vectors in their arrays.
+            // For arrays of vectors, limit the bytes, because the row count does not bound the
+            // number of vectors.
             Some(each) => size.bytes = size.bytes.min(vectors.saturating_mul(each)),
         }
     }
@@ -63,8 +66,9 @@ pub fn element_bytes(field: &FieldSchema) -> Option<u64> {
     Some(bytes.max(1) as u64)
 }
 
-/// The maximum for a merge of full segments. Only one runs at a time, so each of its index builds may take
-/// half of the budget. `bytes` does not count dense vectors, except those in arrays.
+/// Returns the maximum segment size for a merge of full segments. Only one such merge runs at a
+/// time, so each of its index builds may take half of the budget. The result's `bytes` excludes
+/// dense vectors, except those in arrays.
 #[must_use]
 pub fn large_size_max(meta: &CollectionMeta, budget: u64, builder: GraphBuilder) -> SegmentSize {
     let build = (budget / 2).min(LARGE_BUILD_BYTES_MAX);
@@ -89,7 +93,8 @@ fn index_bytes(meta: &CollectionMeta, field: &FieldSchema, builder: GraphBuilder
             HnswLayout::of(fast),
         ),
         Some(&IndexKind::Ivf { nlist, refine }) => {
-            // Where `nlist` is too large for a segment, its rows cost as much as with any larger one.
+            // Assume the worst case: an `nlist` that is too large for a segment costs as much per
+            // row as any larger value.
             let nlist = nlist.map(|_| u32::MAX);
             return IvfParams { nlist, refine }.build_bytes(SAMPLE, dim);
         }

@@ -17,7 +17,7 @@ use crate::{Readable, fan_out::read_each, ranges};
 const STEP_ROWS: u64 = 8_192;
 /// Memory that one step may need if all its values are as large as the schema allows.
 const STEP_BYTES: u64 = 32 << 20;
-/// What a value takes in a step besides its bytes.
+/// Memory overhead per value in a step, in bytes.
 const VALUE_BYTES: u64 = 32;
 
 /// A summary, with the memory that it takes.
@@ -65,7 +65,7 @@ struct Steps {
 }
 
 impl<T: Summary> Summarizer<T> {
-    /// Begins with `summary`.
+    /// Creates a summarizer whose initial state is `summary`.
     #[must_use]
     pub fn new(summary: T, schema: &CollectionSchema, budget: &Arc<MemoryBudget>) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl<T: Summary> Summarizer<T> {
             fields.dedup();
         }
         let definitions = fields.iter().filter_map(|id| self.schema.field_by_id(*id));
-        // Each value is in its column, and in a copy by itself for each use.
+        // Each value is held once in its column, and copied once for each use.
         let values = definitions.map(|field| {
             let copies = self.total.summary.copies(field.id).max(1) as u64;
             (1 + copies) * field.value_bytes_max() + copies * VALUE_BYTES
@@ -139,10 +139,10 @@ impl<T: Summary> Summarizer<T> {
         Ok(Self { total, ..self })
     }
 
-    /// What `result` makes of the summary. It runs on the pool.
+    /// Converts the finished summary with `result`, on the CPU pool.
     ///
     /// # Errors
-    /// It panicked.
+    /// `result` panicked.
     pub async fn finish<R: Send + 'static>(
         self,
         pool: &CpuPool,

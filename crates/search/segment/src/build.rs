@@ -30,7 +30,7 @@ const DOCUMENTS_PER_POLL: usize = 1_024;
 /// How a graph is built. An IVF index only reports its progress, and other kinds ignore this.
 #[derive(Clone, Debug, Default)]
 pub struct GraphOptions {
-    /// The code that builds it.
+    /// The implementation that builds the graph.
     pub builder: GraphBuilder,
     /// Counts the rows that are in the graph.
     pub progress: BuildProgress,
@@ -57,7 +57,7 @@ pub fn build_index(
 pub struct MergeSource<'a> {
     /// The segment, with its indexes.
     pub segment: &'a SealedSegment,
-    /// The new row of each of its rows, see [`crate::Merge::new_rows`].
+    /// For each row of the source, its row in the merged segment. See [`crate::Merge::new_rows`].
     pub new_rows: &'a [Option<u32>],
 }
 

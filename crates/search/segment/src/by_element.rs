@@ -8,11 +8,11 @@ use crate::{
     vectors::{Lists, VectorColumn},
 };
 
-/// What a search has found, by its own numbers.
+/// A search's hits and their groups, identified by row or element number as in [`Numbering`].
 type Found = Vec<(Neighbor, Option<GroupValue>)>;
 
-/// What the numbers mean that a search finds: rows, or the elements of arrays, counted through the
-/// columns that were added.
+/// Maps a search's result numbers to rows. They are row numbers, or for arrays of vectors, element
+/// numbers that run through all added columns.
 #[derive(Default)]
 pub(crate) struct Numbering<'a> {
     /// For arrays: the number of the first element and the first row of each column, ascending.
@@ -21,7 +21,7 @@ pub(crate) struct Numbering<'a> {
 }
 
 impl<'a> Numbering<'a> {
-    /// That of a column with all rows of a segment.
+    /// Creates the numbering for a single column that has all rows of a segment.
     pub(crate) fn of(column: &'a VectorColumn) -> Self {
         let mut numbering = Self::default();
         numbering.add(0, column);
@@ -39,7 +39,7 @@ impl<'a> Numbering<'a> {
         first
     }
 
-    /// The row of a number, and the position in its array if it is that of an element.
+    /// Returns the row of a result number, and for an element also its position in the row's array.
     pub(crate) fn place(&self, number: u32) -> (u32, Option<u32>) {
         let before = self.columns.partition_point(|(first, ..)| *first <= number);
         let Some(&(first, first_row, lists)) = self.columns[..before].last() else {
@@ -56,7 +56,8 @@ impl<'a> Numbering<'a> {
         numbers.iter().map(|number| self.place(*number).0).collect()
     }
 
-    /// Turns numbers into hits. `of_rows` does that for rows.
+    /// Converts numbered results to hits. `of_rows` builds the hits once the numbers are mapped to
+    /// rows.
     pub(crate) fn hits(
         &self,
         mut found: Found,

@@ -9,7 +9,7 @@ use holdfast_text::Analyzer;
 pub struct CancelOnDrop(Cancel);
 
 impl CancelOnDrop {
-    /// With a flag that is not set.
+    /// Creates a guard with a new cancel flag that is not set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -28,7 +28,8 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// The same analyzer, which gives up when the flag is set. Check the flag before its results are used.
+/// Returns a copy of `analyzer` that stops early when `cancel` is set. Check `cancel` before using
+/// its results.
 #[must_use]
 pub fn cancellable(analyzer: &Analyzer, cancel: &Cancel) -> Analyzer {
     let cancel = cancel.clone();

@@ -74,7 +74,7 @@ impl Cell {
         }
     }
 
-    /// The memory that it takes.
+    /// The memory that the value takes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let text = match self {

@@ -48,7 +48,7 @@ pub enum SegmentError {
     /// The memory budget has no room for the work.
     #[error("{0}")]
     OverBudget(String),
-    /// The local disk did not take a file that is being written.
+    /// Writing a temporary file to the local disk failed.
     #[error("a temporary file can't be written: {0}")]
     Scratch(String),
     /// The segment is read by ranges. The caller must fetch these blocks and ask again.
@@ -77,7 +77,7 @@ impl Coded for SegmentError {
 }
 
 impl SegmentError {
-    /// The same error. If it asks for blocks, `change` can add those that are likely to be needed
+    /// If the error is [`Self::Missing`], lets `change` add the blocks that are likely to be needed
     /// next.
     #[must_use]
     pub fn with_blocks(mut self, change: impl FnOnce(&mut MissingBlocks)) -> Self {
@@ -88,8 +88,8 @@ impl SegmentError {
     }
 }
 
-/// Collects results. It goes on after one that lacks blocks, so that those of all are fetched in one
-/// round.
+/// Collects results. It continues past errors about missing blocks and merges them, so that all
+/// blocks are fetched in one round.
 pub(crate) fn all<T>(
     results: impl Iterator<Item = Result<T, SegmentError>>,
 ) -> Result<Vec<T>, SegmentError> {

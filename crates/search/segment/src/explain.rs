@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 /// An explanation lists at most this many steps of a filter for each segment.
 const FILTER_STEPS_MAX: usize = 16;
-/// The text of a longer condition is cut off.
+/// Maximum length of a condition's text in an explanation, in bytes. Longer texts are truncated.
 const CONDITION_BYTES_MAX: usize = 120;
 
 /// How a segment found the nearest rows.
@@ -72,7 +72,7 @@ pub struct SearchWork {
     pub segment: SegmentId,
     /// Whether the segment is in the memory of a stream-node.
     pub is_growing: bool,
-    /// If the query vectors differ in this, the most expensive one.
+    /// The search method. If the query vectors used different methods, the most expensive one.
     pub method: Method,
     /// Rows of the segment, dead ones included.
     pub rows: u64,
@@ -80,7 +80,8 @@ pub struct SearchWork {
     pub passed: u64,
     /// Distances that were computed or estimated. Not counted for inverted lists.
     pub distances: u64,
-    /// Set by the caller: segments read no clock.
+    /// The time that the search took in this segment. The caller sets it, because segments read no
+    /// clock.
     pub time: Duration,
 }
 
@@ -210,7 +211,8 @@ impl Explanation {
     pub fn add_filter_step(&self, step: FilterStep) {
         let all = &mut self.0.lock().filter_steps;
         let steps = all.entry((step.segment, step.is_growing)).or_default();
-        // A search that asks a segment twice finds its own answer in the cache.
+        // A search that visits a segment twice gets a cache hit for its own filter, which is not a
+        // new step.
         let is_repeated = |earlier: &FilterStep| {
             earlier.condition == step.condition
                 && (earlier.method == step.method || step.method == FilterMethod::Cache)

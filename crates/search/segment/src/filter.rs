@@ -52,9 +52,10 @@ use crate::{SegmentError, fields, table};
 
 /// Rows evaluated at once if the predicate reads JSON or splits texts into terms.
 const PARSED_ROWS: usize = 1_024;
-/// Fewer of them are evaluated at once if the values extracted from their JSON may take more memory.
+/// Maximum memory for the JSON values that are extracted at once. Fewer rows are evaluated at a
+/// time if they might exceed it.
 const EXTRACTED_BYTES_MAX: usize = 32 << 20;
-/// Rows evaluated at once otherwise.
+/// Rows evaluated at once if the predicate neither reads JSON nor analyzes text.
 const ROWS: usize = 65_536;
 
 /// Evaluates `predicate` for every row of `batch`.
@@ -205,7 +206,8 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    /// Evaluates as many of the selected rows at a time as there is room for the values of their JSON.
+    /// Evaluates the selected rows in batches that keep their extracted JSON values within the
+    /// memory limit.
     fn in_parts(&mut self, predicate: &Predicate, selected: &[u64]) -> Result<Truth, SegmentError> {
         if self.json.is_empty() {
             return self.node(predicate, selected);
@@ -230,7 +232,8 @@ impl<'a> Evaluation<'a> {
         Ok(truth)
     }
 
-    /// The parser's limit on nesting also limits this recursion.
+    /// Evaluates a predicate recursively for the selected rows. The parser's nesting limit bounds
+    /// the recursion.
     fn node(&mut self, predicate: &Predicate, selected: &[u64]) -> Result<Truth, SegmentError> {
         // A filter can have thousands of conditions.
         self.cancel.check()?;
@@ -264,7 +267,7 @@ impl<'a> Evaluation<'a> {
             leaf => {
                 self.read_json(leaf, selected)?;
                 let truth = self.leaf(leaf, selected)?;
-                // A leaf leaves rows out once the flag is set.
+                // A cancelled leaf skips rows, so its result must not be used.
                 self.cancel.check()?;
                 Ok(truth)
             }
@@ -290,7 +293,7 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// The condition that all of these hold. `None` if there is none.
+/// Returns the conjunction of `conditions`, or `None` if the list is empty.
 pub(crate) fn all_of(conditions: &[&Predicate]) -> Option<Predicate> {
     match conditions {
         [] => None,
@@ -308,14 +311,14 @@ pub(crate) fn cheapest_first(children: &[Predicate]) -> Vec<&Predicate> {
     sorted
 }
 
-/// The time of a filter over this many rows, in the unit of a search's cost. `None` if it depends on how
-/// long their values are.
+/// Estimates the cost of evaluating a filter over `rows` rows, in compared vector elements. `None`
+/// if the cost depends on the length of the values.
 pub(crate) fn cost_for(predicate: &Predicate, rows: usize) -> Option<u64> {
-    /// That of looking up a text in a list.
+    /// The highest cost per row that counts as predictable: that of looking up a string in a list.
     const PREDICTABLE_MAX: u32 = 8;
-    /// Vector elements that are compared in the time of two numbers.
+    /// Number of vector elements that a search compares in the time of one scalar comparison.
     const ELEMENTS: u64 = 4;
-    /// Starting on a condition takes as long as this many rows.
+    /// The fixed cost of evaluating a condition, expressed in rows.
     const START_ROWS: u64 = 256;
     let varies = predicate.has(&|part| {
         !matches!(

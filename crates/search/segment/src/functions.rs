@@ -1,7 +1,7 @@
 //! Computes the fields that BM25 and MinHash functions fill.
 //!
-//! A proxy computes them for each row that it writes. Rows from before a function was added get
-//! theirs when their segment is rewritten.
+//! A proxy computes these outputs for each row that it writes. Rows that predate a function get its
+//! output when their segment is rewritten.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ const STEP_ROWS: usize = 4_096;
 /// The analyzers of a field, and the field whose value chooses one of them for each row.
 ///
 /// # Errors
-/// [`SegmentError::Invalid`], with the path of the parameter that describes no analyzer.
+/// [`SegmentError::Invalid`], with the path of the invalid analyzer parameter.
 pub fn analyzers(
     field: &FieldSchema,
     schema: &CollectionSchema,
@@ -47,7 +47,7 @@ pub fn analyzers(
     }
 }
 
-/// What computes the output of a MinHash function, until `cancel` is set.
+/// Creates the hasher for a MinHash function. It stops early when `cancel` is set.
 ///
 /// # Errors
 /// [`SegmentError::Invalid`] for wrong parameters of the function, or of the analyzer of its input.

@@ -12,8 +12,8 @@ use crate::{RowRef, SegmentError};
 /// The fields of these rows, in the given order. `fetch` returns the rows of one segment.
 ///
 /// # Errors
-/// Those of `fetch`; `Internal` if its results do not fit together; `InvalidArgument` for a field
-/// that is not in the schema.
+/// Any error of `fetch`; `Internal` if its results do not fit together; `InvalidArgument` for a
+/// field that is not in the schema.
 pub fn gather(
     rows: &[RowRef],
     fields: &[FieldId],

@@ -13,13 +13,13 @@ use crate::{
     GroupBy, GroupValue, SegmentError, error::all, fields::downcast, filter::json::at_path,
 };
 
-/// What the JSON values that hits are grouped by must be.
+/// The type that JSON values must have when hits are grouped by them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupCast {
     /// `Bool`, an integer type or `VarChar`. `None` accepts any value that is there.
     pub to: Option<DataType>,
-    /// Whether other values are an error. They then form the group [`Self::failed`], and the caller
-    /// refuses hits of it. Otherwise they count as null.
+    /// Whether a value of another type is an error. Such values then form the group
+    /// [`Self::failed`], whose hits the caller refuses. Otherwise they count as null.
     pub is_strict: bool,
 }
 

@@ -105,8 +105,8 @@ impl GrowingSegment {
         &self.schema
     }
 
-    /// Tells the segment a schema version. Reads use the newest one. Fields that rows lack have
-    /// their default value, or null.
+    /// Updates the schema that reads use, if `schema` is newer. Fields that rows lack have their
+    /// default value, or null.
     pub fn update_schema(&self, schema: &Arc<CollectionSchema>) {
         self.read_schema.update(schema);
     }
@@ -216,7 +216,7 @@ impl GrowingSegment {
                 };
                 let inserted = chunk.timestamp(i);
                 match chunk.deleted(i) {
-                    // That delete also applied to all older versions of the row.
+                    // The earlier delete has also been applied to all older versions of the row.
                     Some(deleted) if deleted <= ts && deleted > inserted => break,
                     Some(deleted) if deleted <= ts => {}
                     before if inserted < ts => {
@@ -233,9 +233,9 @@ impl GrowingSegment {
 }
 
 impl GrowingSegment {
-    /// Merges the last chunks: as many as possible, until one is larger than all after it together
-    /// or the result would be too large. So each row is copied O(log rows) times, and there are
-    /// O(log rows) small chunks.
+    /// Merges the trailing chunks, going back until a chunk is larger than all later chunks
+    /// together or the result would be too large. So each row is copied O(log rows) times, and
+    /// there are O(log rows) small chunks.
     ///
     /// Readers can continue while the merged chunk is built. Only writers wait.
     fn coalesce(&self) {
@@ -263,7 +263,8 @@ impl GrowingSegment {
 }
 
 impl State {
-    /// The first of the last chunks that should be merged. `None` if there is nothing to merge.
+    /// Returns the index from which the trailing chunks should be merged. `None` if there is
+    /// nothing to merge.
     fn small_tail(&self) -> Option<usize> {
         let mut from = self.chunks.len().checked_sub(1)?;
         let mut rows = self.chunks[from].len();

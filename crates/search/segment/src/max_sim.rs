@@ -28,7 +28,7 @@ impl<'a> ListColumn<'a> {
         Ok(Self { vectors, lists })
     }
 
-    /// Those of the rows that have a vector. No others are hits.
+    /// Returns the `rows` that have at least one vector. No other row can be a hit.
     pub(crate) fn filled(&self, rows: impl Iterator<Item = usize>) -> Vec<u32> {
         let filled = rows.filter(|row| !self.lists.elements(*row).is_empty());
         filled.map(|row| row as u32).collect()

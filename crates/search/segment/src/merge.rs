@@ -31,11 +31,12 @@ pub struct Merge {
 /// A source of a merge that keeps its deleted rows, for reads of the past.
 #[derive(Debug)]
 pub struct RetiredSource {
-    /// Its position among the sources.
+    /// The segment's index among the merge's sources.
     pub source: usize,
-    /// Its new Deletes file, by which its other rows were never visible.
+    /// The source's new Deletes file, which marks all but its retained deleted rows as never
+    /// visible.
     pub deletes: Bytes,
-    /// No read from this timestamp on sees a row of it.
+    /// Reads at or after this timestamp see no row of the source.
     pub last_delete: Timestamp,
 }
 
@@ -57,7 +58,7 @@ impl Merge {
     /// fields are filled, also by functions.
     ///
     /// # Errors
-    /// [`SegmentError::Cancelled`]; those of the functions.
+    /// [`SegmentError::Cancelled`], or an error from computing a function's output.
     pub fn new(
         segments: &[Arc<SealedSegment>],
         drop_deleted_before: Timestamp,
@@ -120,8 +121,8 @@ impl Merge {
         })
     }
 
-    /// Leaves deleted rows in those sources that have many, and that `may_retire`. Call it before the
-    /// rows are divided.
+    /// Retires each source that has many deleted rows and that `may_retire` allows: those rows stay
+    /// in the source instead of being copied. Call it before the rows are divided.
     pub fn retire_sources(&mut self, may_retire: impl Fn(usize) -> bool) -> Vec<RetiredSource> {
         let mut dead = vec![Vec::new(); self.lengths.len()];
         for row in self.parts.iter().flatten() {
@@ -154,7 +155,7 @@ impl Merge {
     }
 
     /// Divides the rows into up to `count` segments of equal length, with ascending ranges of the
-    /// clustering key. Two of them may share the value at which they meet.
+    /// clustering key. Adjacent segments may share their boundary value.
     ///
     /// # Errors
     /// [`SegmentError::Invalid`] if the schema has no clustering key.
@@ -176,8 +177,8 @@ impl Merge {
         Ok(self)
     }
 
-    /// Divides the rows by the groups that `group_of` gives to the values of the partition key. A
-    /// group with more than one in `count` of the rows becomes several segments.
+    /// Divides the rows into segments by group, where `group_of` maps a partition key value to its
+    /// group. A group with more than `1 / count` of the rows becomes several segments.
     ///
     /// # Errors
     /// [`SegmentError::Invalid`] if the schema has no partition key.
@@ -216,7 +217,7 @@ impl Merge {
         self.parts.iter().map(of_part).collect()
     }
 
-    /// What `of_value` makes of the partition key of each row.
+    /// Maps the partition key value of each row with `of_value`.
     fn by_partition_key<T>(
         &self,
         rows: &[SourceRow],
@@ -232,7 +233,7 @@ impl Merge {
             .collect()
     }
 
-    /// The number of rows of each new segment. There is none if no row is left.
+    /// The number of rows of each new segment. Empty if no row is left.
     #[must_use]
     pub fn rows(&self) -> Vec<u64> {
         self.parts.iter().map(|rows| rows.len() as u64).collect()
@@ -260,8 +261,8 @@ impl Merge {
         write::write_with(Some(scratch), &self.schema, &self.sources, rows, cancel)
     }
 
-    /// For each merged segment, the row that each of its rows has in the new segment with this
-    /// number. `None` for those that are not in it.
+    /// For each source segment, maps its rows to their rows in the new segment `part`. `None` for
+    /// rows that are not in that segment.
     #[must_use]
     pub fn new_rows(&self, part: usize) -> Vec<Vec<Option<u32>>> {
         let mut new_rows: Vec<_> = self.lengths.iter().map(|len| vec![None; *len]).collect();

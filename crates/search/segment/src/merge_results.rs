@@ -53,7 +53,8 @@ pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>
     }
 }
 
-/// Sorting numbers is far cheaper than sorting the hits by key, and back.
+/// Whether two hits may have the same key. This check sorts only numbers, which is far cheaper than
+/// sorting the hits by key and back.
 fn may_repeat_keys(hits: &[Hit]) -> bool {
     let number = |hit: &Hit| match &hit.pk {
         Pk::Int(key) => *key,

@@ -106,7 +106,8 @@ impl<'a> Signatures<'a> {
             .take(self.params.bands as usize)
     }
 
-    /// These are stored: the number of each band above the CRC32C of its bytes.
+    /// Returns the hash of each band: the band's number in the high bits, and the CRC32C of its
+    /// bytes in the low bits. Index files store these hashes.
     fn hashes(&self, signature: &[u8]) -> impl Iterator<Item = i64> {
         let bands = (0_i64..).zip(self.bands(signature));
         bands.map(|(number, band)| (number << 32) | i64::from(crc32c::crc32c(band)))

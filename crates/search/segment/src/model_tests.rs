@@ -266,7 +266,7 @@ impl World {
             ttl_before,
         };
         let cancel = Cancel::new();
-        // The second time from the cache.
+        // The second iteration is served from the cache.
         for _ in 0..2 {
             let mut sum: TermStatistics = self.growing.term_statistics(&spec, &cancel).unwrap();
             for segment in &self.sealed {
@@ -279,7 +279,7 @@ impl World {
         if texts.is_empty() {
             return;
         }
-        // No text may have any term.
+        // Keep the average positive even if no text has a term.
         let average = (total / texts.len() as f64).max(f64::MIN_POSITIVE);
         let weight = |n: u64| ((texts.len() as f64 - n as f64 + 0.5) / (n as f64 + 0.5)).ln_1p();
         let weights: Vec<(u32, f64)> = TERMS.into_iter().zip(rows_with.map(weight)).collect();

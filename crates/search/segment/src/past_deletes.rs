@@ -1,7 +1,7 @@
 //! Which rows of a stored segment were visible at an earlier time, written as a Deletes file.
 //!
-//! A copy of a segment with such a file shows at any later time what the segment showed then. Only
-//! the keys, the deletes and the timestamps of the rows are read.
+//! With such a file, a copy of the segment permanently shows the rows of that earlier time. Only
+//! the rows' keys, deletes and timestamps are read.
 
 use bytes::Bytes;
 use holdfast_types::{PkList, Timestamp};
@@ -24,7 +24,7 @@ pub struct StoredDeletes {
 pub struct PastDeletes {
     /// A Deletes file for the segment.
     pub file: Bytes,
-    /// Number of rows that it marks as deleted.
+    /// Number of rows that `file` marks as deleted.
     pub rows: u64,
 }
 
@@ -56,7 +56,7 @@ impl StoredDeletes {
     /// are gone. `columns` is the Columns file.
     ///
     /// # Errors
-    /// [`DamagedSegment`] if that file is damaged, or belongs to other rows.
+    /// [`DamagedSegment`] if the Columns file is damaged, or belongs to other rows.
     pub fn at(
         &self,
         columns: &SegmentFile,

@@ -1,7 +1,7 @@
 //! Indexes that find candidates: the rows for which a condition may be true.
 //!
-//! The condition is then evaluated for these rows, so answers are those without the index, although
-//! its terms are hashed or shortened. The files are text indexes whose positions are all 0. Terms are
+//! The condition is then evaluated for the candidates, so results are exact although the index's
+//! terms are hashed or shortened. The files are text indexes whose positions are all 0. Terms are
 //! stored, so they must never change: `docs/formats/text-index.md` defines them.
 //!
 //! | module   | what it knows                                        |
@@ -22,16 +22,16 @@ use serde_json::Value as Json;
 use self::ngram::Grams;
 use crate::filter::json::at_path;
 
-/// What an index of candidates contains.
+/// The kind of a prefilter index, which narrows down the rows that a condition must test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prefilter {
     /// The n-grams of a text field, or of the strings at a path of a JSON field.
     Ngram {
         /// The path below a JSON field.
         path: Vec<PathStep>,
-        /// Characters of the shortest n-grams, at least 1.
+        /// Length of the shortest n-grams in characters, at least 1.
         min_gram: u32,
-        /// Characters of the longest.
+        /// Length of the longest n-grams in characters.
         max_gram: u32,
     },
     /// All values at and below a path of a JSON field.

@@ -19,10 +19,11 @@ use crate::{SegmentError, sparse_column, vectors::VectorColumn};
 
 /// Writes the content of a file.
 pub type Fill<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
-/// Has a new temporary file filled, and returns its bytes. They should be mapped, not in memory.
+/// Creates a temporary file, lets the callback write it, and returns its bytes. They should be
+/// memory-mapped rather than on the heap.
 pub type Scratch<'a> = &'a dyn Fn(Fill<'_>) -> io::Result<Bytes>;
 
-/// The bytes that `fill` writes.
+/// Writes a temporary file with `fill`, and returns its bytes.
 pub(crate) fn file(
     scratch: Scratch<'_>,
     mut fill: impl FnMut(&mut dyn Write) -> Result<(), SegmentError>,
@@ -30,7 +31,8 @@ pub(crate) fn file(
     Ok(scratch(&mut |out| fill(out).map_err(io::Error::other))?)
 }
 
-/// The vectors at these places, each the number of a column and a position in it, as one column.
+/// Gathers vectors into one column that is backed by a temporary file. Each of `places` is an index
+/// into `from` and a position in that column.
 pub(crate) fn vectors(
     scratch: Scratch<'_>,
     field: &FieldSchema,
@@ -62,7 +64,7 @@ pub(crate) fn vectors(
     dense(field, joined(scratch, rows, cancel)?)
 }
 
-/// The rows, one after the other, aligned for any element type.
+/// Concatenates `rows` in a temporary file. The buffer is aligned for any element type.
 pub(crate) fn joined<'a>(
     scratch: Scratch<'_>,
     mut rows: impl Iterator<Item = &'a [u8]>,

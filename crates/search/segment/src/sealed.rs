@@ -94,7 +94,7 @@ struct Core {
     keys: Keys,
     stats: SegmentStats,
     deletes: RwLock<Deletes>,
-    /// What was counted for searches by text.
+    /// Cached term statistics for text searches.
     terms: TermCache,
     filters: FilterCache,
     dictionaries: Dictionaries,
@@ -111,7 +111,8 @@ impl SealedSegment {
         self.core.id
     }
 
-    /// The partition that the rows belong to; one of them if the segment is mixed.
+    /// The partition that the rows belong to. If the segment has rows of several partitions, one of
+    /// those.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.core.partition
@@ -123,8 +124,8 @@ impl SealedSegment {
         self.core.read_schema.get()
     }
 
-    /// Tells the segment a schema version. Reads use the newest one. Fields that the files lack
-    /// have their default value, or null.
+    /// Updates the schema that reads use, if `schema` is newer. Fields that the files lack have
+    /// their default value, or null.
     pub fn update_schema(&self, schema: &Arc<CollectionSchema>) {
         self.core.read_schema.update(schema);
     }
@@ -194,8 +195,8 @@ impl SealedSegment {
     /// were not deleted yet. Repeating a delete has no effect. If a row is deleted several times,
     /// the earliest timestamp counts.
     ///
-    /// A segment that is read by ranges may need the timestamps of the rows to decide. It then leaves
-    /// that to the next read, and does not count them.
+    /// A segment that is read by ranges may lack the row timestamps that a delete needs. It then
+    /// defers the delete to the next read, and does not count those rows.
     pub fn delete(&self, keys: &PkList, ts: Timestamp) -> usize {
         let core = &self.core;
         let versions = keys.iter().map(|key| core.keys.rows(&key));
@@ -222,7 +223,8 @@ impl SealedSegment {
         self.with_index_prefetching(file, &|_| {})
     }
 
-    /// Like [`Self::with_index`], and names the vectors that opening a graph samples.
+    /// Like [`Self::with_index`], and calls `prefetch` with the vectors that are sampled when a
+    /// graph is opened.
     ///
     /// # Errors
     /// As [`Self::with_index`].
@@ -304,7 +306,7 @@ impl Core {
             .ok_or(SegmentError::UnknownField(field))
     }
 
-    /// Only for segments that were opened as a whole.
+    /// Returns a row's timestamp. Only for segments that were opened whole, not by ranges.
     fn timestamp(&self, row: usize) -> Timestamp {
         self.scalars.timestamp(row)
     }
@@ -345,7 +347,7 @@ impl Core {
             .field_by_id(field)
             .filter(|f| f.data_type.has_vectors())
         {
-            // The keys are at hand, unlike their column.
+            // Use the Keys file, which is always loaded, unlike the key column.
             None if field == schema.primary().id && matches!(self.scalars, Scalars::Ranged(_)) => {
                 Ok(self.keys.column(rows))
             }

@@ -15,19 +15,19 @@ use serde_json::value::RawValue;
 
 use crate::{SegmentError, fields::downcast};
 
-/// The documents of a smaller segment take only a few blocks, and are not shredded.
+/// Minimum rows for shredding. The documents of a smaller segment take only a few blocks.
 const ROWS_MIN: usize = 4_096;
 /// The number of documents from which the keys are chosen.
 const SAMPLE_ROWS: usize = 256;
-/// A key must be in this many documents of the sample.
+/// A key is shredded only if it occurs in at least this many sampled documents.
 const OCCURRENCES_MIN: usize = SAMPLE_ROWS / 16;
 /// The most distinct keys that are counted in the sample.
 const COUNTED_KEYS_MAX: usize = 4_096;
 /// The most keys of a segment that get a column.
 const KEYS_MAX: usize = 32;
-/// A longer key gets no column, because the file's footer has the key.
+/// Maximum length of a shredded key, which is stored in the file's footer.
 const KEY_BYTES_MAX: usize = 64;
-/// All these columns together take at most this share of the rows' bytes.
+/// Maximum total size of the shredded columns, as a percentage of the rows' bytes.
 const BYTES_PERCENT_MAX: usize = 9;
 /// What a row takes in a column besides its value: an offset, and a bit that says it is not null.
 const ROW_BYTES: usize = 5;
@@ -36,7 +36,7 @@ const ROW_BYTES: usize = 5;
 pub(crate) struct ShreddedKey {
     pub(crate) field: FieldId,
     key: String,
-    /// The bytes of its column for the rows of the sample.
+    /// The size of the key's column for the sampled rows, in bytes.
     sample_bytes: usize,
 }
 
@@ -46,7 +46,8 @@ impl ShreddedKey {
     }
 }
 
-/// The key is in hex, so that no text of a document can be taken for the footer's integrity record.
+/// Returns the name of a shredded key's column. The key is hex-encoded, so that it can't be
+/// mistaken for the footer's integrity record.
 fn column_name(field: FieldId, key: &str) -> String {
     key.bytes()
         .fold(format!("$key/{field}/"), |mut name, byte| {
@@ -90,7 +91,8 @@ pub(crate) fn frequent_keys<'d>(
         .collect()
 }
 
-/// The smallest of these keys that fit beside rows of this average size, ordered by field and key.
+/// Keeps the keys with the smallest columns, within the size budget for rows that average
+/// `row_bytes`. The result is ordered by field and key.
 pub(crate) fn within_budget(mut keys: Vec<ShreddedKey>, row_bytes: usize) -> Vec<ShreddedKey> {
     let budget = row_bytes * SAMPLE_ROWS * BYTES_PERCENT_MAX / 100;
     keys.sort_by_key(|key| key.sample_bytes);
@@ -162,8 +164,8 @@ pub(crate) fn key_positions(file: &Schema, field: FieldId) -> impl Iterator<Item
 pub(crate) struct FieldColumns<'a> {
     /// The position of the field's own column.
     pub(crate) field: usize,
-    /// The keys that are read instead, by the positions of their columns. Empty unless every path that
-    /// the filter reads in this field begins with a key that has a column.
+    /// The shredded keys that are read instead of the field, by column position. Empty unless every
+    /// path that the filter reads in this field begins with a shredded key.
     keys: BTreeMap<usize, &'a str>,
 }
 

@@ -15,7 +15,7 @@ use crate::{SegmentError, fields::downcast};
 /// Maximum bytes of a column whose offsets have 32 bits.
 pub(crate) const SMALL_BYTES_MAX: usize = i32::MAX as usize;
 
-/// A column of one of the two kinds.
+/// A column of sparse vectors with 32-bit or 64-bit offsets.
 #[derive(Clone, Copy)]
 pub(crate) enum Column<'a> {
     Small(&'a BinaryArray),

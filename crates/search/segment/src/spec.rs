@@ -31,15 +31,15 @@ pub struct SearchSpec {
     pub params: SearchParams,
     /// The range of distances that hits may have (smaller is closer).
     pub within: DistanceRange,
-    /// Only rows for which this is true. `None` means all rows.
+    /// The filter that hits must pass. `None` means all rows.
     pub filter: Option<Arc<Predicate>>,
     /// Groups hits by the value of a field.
     pub group_by: Option<GroupBy>,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
-    /// The rows that have expired. They are not returned.
+    /// The cutoff for the time to live. Expired rows are not returned.
     pub ttl_before: Option<TtlCutoff>,
-    /// Gets the work of each segment, if the client asked for that.
+    /// Collects each segment's work statistics, if the client asked for an explanation.
     pub explain: Option<Explanation>,
 }
 
@@ -47,9 +47,9 @@ impl SearchSpec {
     /// The cost of comparing this many rows with each query vector, in vector elements. `None` for
     /// searches whose cost does not follow from that.
     pub(crate) fn cost_of(&self, schema: &CollectionSchema, rows: usize) -> Option<u64> {
-        /// What a row costs besides its elements.
+        /// The overhead per compared row, in vector elements.
         const PER_ROW: u64 = 32;
-        /// What a hit costs.
+        /// The cost per hit, in vector elements.
         const PER_HIT: u64 = 1_024;
         let field = schema.field_by_id(self.field)?;
         let dim = field.dim.filter(|_| field.data_type.is_dense_vector())?;
@@ -64,14 +64,14 @@ impl SearchSpec {
 /// Search-time settings. An index ignores those that do not apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct SearchParams {
-    /// HNSW: beam width. `None` means that it depends on `top_k`. Without `nprobe`, an IVF index
-    /// widens its search by as much as this is above [`Self::EF_DEFAULT`].
+    /// HNSW: beam width. `None` derives it from `top_k`. Without `nprobe`, an IVF index widens its
+    /// search by the factor by which `ef` exceeds [`Self::EF_DEFAULT`].
     pub ef: Option<usize>,
-    /// IVF index: number of lists that are scanned at least. `None` means that it depends on how
-    /// many the segment has.
+    /// IVF index: minimum number of lists to scan. `None` derives it from the segment's number of
+    /// lists.
     pub nprobe: Option<usize>,
-    /// The share of the nearest rows that a graph finds without `ef`, and an IVF index without
-    /// `nprobe`. `None` means a fixed effort.
+    /// The recall target, for a graph without `ef` or an IVF index without `nprobe`. `None` means a
+    /// fixed effort.
     pub recall: Option<f32>,
     /// Sparse: share of the query's entries to leave out, those with the smallest values. In
     /// `0.0..1.0`.
@@ -81,7 +81,7 @@ pub struct SearchParams {
     /// Sparse: how rows are scored. For the metric BM25, with the average length of the texts; the
     /// values of a query are then the weights of its terms.
     pub scoring: SparseScoring,
-    /// For the metric MHJACCARD: how signatures are divided.
+    /// For the metric MHJACCARD: how signatures are divided into bands.
     pub minhash: Option<MinHashParams>,
     /// For the `MAX_SIM` metrics: how many candidates an index finds.
     pub max_sim: MaxSimParams,
@@ -90,9 +90,10 @@ pub struct SearchParams {
 /// The effort of a search by lists of vectors in an index. `None` means the default.
 #[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct MaxSimParams {
-    /// Each query vector finds this many times `top_k` vectors, and at least `ef`.
+    /// Each query vector retrieves `ann_ratio * top_k` neighbours, and at least `ef`.
     pub ann_ratio: Option<f32>,
-    /// This many of their rows get an exact score. By default, as many as it takes.
+    /// How many candidate rows get an exact score. By default, scoring continues until the hits are
+    /// stable.
     pub candidates: Option<usize>,
 }
 
@@ -106,9 +107,9 @@ impl SearchParams {
 pub struct GroupBy {
     /// The field, or the path in a JSON field, whose values are the groups.
     pub access: FieldAccess,
-    /// More fields. If there are any, each group is a [`GroupValue::Tuple`].
+    /// Further fields to group by. If there are any, each group is a [`GroupValue::Tuple`].
     pub others: Vec<FieldAccess>,
-    /// What the values of a JSON field must be.
+    /// The type that the values of a JSON field must have.
     pub cast: Option<GroupCast>,
     /// Only rows of these groups are hits. Never empty.
     pub only: Option<Arc<BTreeSet<GroupValue>>>,
@@ -120,7 +121,7 @@ pub struct GroupBy {
 }
 
 impl GroupBy {
-    /// By the values of one field, as they are.
+    /// Groups by the values of one field, without a cast.
     #[must_use]
     pub fn new(access: FieldAccess, group_size: usize, strict: bool) -> Self {
         Self {
@@ -144,11 +145,11 @@ impl GroupBy {
 pub enum GroupValue {
     /// No value.
     Null,
-    /// Of a `Bool` field or a JSON boolean.
+    /// The value of a `Bool` field, or a JSON boolean.
     Bool(bool),
-    /// Of an integer field or a JSON integer.
+    /// The value of an integer field, or a JSON integer.
     Int(i64),
-    /// Of a `VarChar` field or a JSON string.
+    /// The value of a `VarChar` field, or a JSON string.
     Str(Box<str>),
     /// JSON text of any other JSON value (fractions, lists, objects), or of the value of a float
     /// field.
@@ -167,7 +168,7 @@ impl GroupValue {
         }
     }
 
-    /// The memory that it takes.
+    /// The memory that the value takes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let held = match self {
@@ -197,7 +198,8 @@ pub struct Hit {
 }
 
 impl Hit {
-    /// What tells it from the other hits of a query, and orders those with equal scores.
+    /// The primary key and element position, which identify the hit within a query and break ties
+    /// between equal scores.
     #[must_use]
     pub fn identity(&self) -> (&Pk, Option<u32>) {
         (&self.pk, self.element)
@@ -209,7 +211,7 @@ impl Hit {
 pub struct RowRef {
     /// The segment.
     pub segment: SegmentId,
-    /// The row in it.
+    /// The row's number in the segment.
     pub row: RowIdx,
     /// The kind of node that has the segment.
     pub holder: Holder,
@@ -230,7 +232,7 @@ pub enum Holder {
 /// A query for rows by filter or by key.
 #[derive(Clone, Debug)]
 pub struct QuerySpec {
-    /// Only rows for which this is true. `None` means all rows.
+    /// The filter that rows must pass. `None` means all rows.
     pub filter: Option<Arc<Predicate>>,
     /// Only rows with these keys. They are found without a scan.
     pub keys: Option<PkList>,
@@ -242,7 +244,7 @@ pub struct QuerySpec {
     pub after: Option<Pk>,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
-    /// The rows that have expired. They are not returned.
+    /// The cutoff for the time to live. Expired rows are not returned.
     pub ttl_before: Option<TtlCutoff>,
 }
 
@@ -357,7 +359,7 @@ pub struct SegmentStats {
     pub pk_max: Pk,
     /// Number of deleted rows in the Deletes file.
     pub deleted_rows: u64,
-    /// One for each `Timestamptz` field. Only known when the segment is written.
+    /// The deciles of each `Timestamptz` field. Only known when the segment is written.
     pub times: Vec<TimeDeciles>,
 }
 
@@ -389,7 +391,7 @@ pub enum JsonCast {
 }
 
 impl JsonCast {
-    /// The type of the indexed elements, if it is one of arrays.
+    /// Returns the element type of an array cast, or `None` for a scalar cast.
     #[must_use]
     pub fn element(self) -> Option<Self> {
         match self {
@@ -448,11 +450,11 @@ pub enum IndexBuild {
 /// One index file of a segment.
 #[derive(Clone, Debug)]
 pub struct IndexFile {
-    /// The index definition it belongs to.
+    /// The id of the index definition in the catalog.
     pub index: IndexId,
     /// The indexed field.
     pub field: FieldId,
-    /// How it was built.
+    /// The kind and parameters with which the index was built.
     pub build: IndexBuild,
     /// The file's name in error messages.
     pub name: String,

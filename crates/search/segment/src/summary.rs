@@ -27,27 +27,29 @@ use crate::{Holder, RowRef, SegmentError};
 pub struct MatchingRows {
     /// The segment.
     pub segment: SegmentId,
-    /// The kind of node that has it.
+    /// The kind of node that has the segment.
     pub holder: Holder,
-    /// One bit per row.
+    /// One bit per row, set if the row matches.
     pub rows: BitSet,
 }
 
-/// What is known about the rows that were added so far.
+/// A mergeable result that is accumulated over rows, such as the top rows of a sort or grouped
+/// aggregates.
 pub trait Summary: Sized + Send + 'static {
-    /// What a client can do if there is no memory for it.
+    /// Advice for the client, shown if the summary does not fit into memory.
     const REMEDY: &'static str;
-    /// Whether, with an `element_filter`, it takes a row once for each element that passes.
+    /// Whether a row is added once for each element that passes an `element_filter`.
     const COUNTS_ELEMENTS: bool = false;
 
-    /// The same summary of no rows.
+    /// Returns an empty summary with the same parameters.
     #[must_use]
     fn empty(&self) -> Self;
 
-    /// The fields that it reads, each once.
+    /// The distinct fields that the summary reads.
     fn fields(&self) -> Vec<FieldId>;
 
-    /// How many copies of a row's value of this field it may make. A request can name a field often.
+    /// How many copies of a row's value of `field` the summary may make. A request can name a field
+    /// many times.
     fn copies(&self, field: FieldId) -> usize;
 
     /// Adds rows. `batch` has their [`Self::fields`].
@@ -56,13 +58,13 @@ pub trait Summary: Sized + Send + 'static {
     /// [`SegmentError::Invalid`] if a field has the wrong type, or if there are too many groups.
     fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError>;
 
-    /// Adds the same summary of other rows.
+    /// Merges in a summary of other rows, which has the same parameters.
     ///
     /// # Errors
     /// As [`Self::add`].
     fn merge(&mut self, other: Self) -> Result<(), SegmentError>;
 
-    /// About how much memory it takes.
+    /// The summary's approximate memory, in bytes.
     fn bytes(&self) -> u64;
 }
 

@@ -1,7 +1,7 @@
 //! The statistics of texts, by which BM25 weights the terms of a query.
 //!
-//! They are those of the visible rows, so that a score does not depend on whether deleted rows are
-//! still in a segment. What was counted is kept as long as the same rows are visible.
+//! Only visible rows are counted, so that a score does not depend on whether deleted rows are still
+//! in a segment. Counts are cached as long as the same rows are visible.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -27,18 +27,18 @@ pub struct TermSpec {
     pub terms: Arc<[u32]>,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
-    /// The rows that have expired. They are not counted.
+    /// The cutoff for the time to live. Expired rows are not counted.
     pub ttl_before: Option<TtlCutoff>,
 }
 
-/// What was counted for each field.
+/// Caches the term statistics of each field.
 #[derive(Debug, Default)]
 pub(crate) struct TermCache(Mutex<HashMap<FieldId, Counted>>);
 
 /// Counts over one set of rows.
 #[derive(Debug)]
 struct Counted {
-    /// The rows; `None` for all.
+    /// The rows that were counted; `None` means all rows.
     visible: Option<Arc<BitSet>>,
     rows: u64,
     total_length: f64,
@@ -90,7 +90,8 @@ impl TermCache {
         })
     }
 
-    /// Number of rows and their total length, and for each term the rows that have it.
+    /// Returns the cached row count and total length, and for each term the cached number of rows
+    /// that have it. `None` marks what is not cached.
     fn known(
         &self,
         field: FieldId,

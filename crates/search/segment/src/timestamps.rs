@@ -8,8 +8,8 @@ use holdfast_types::{Failure, FileRole, Timestamp, columns, schema::TIMESTAMP_FI
 
 use crate::{SegmentError, SegmentFile, file};
 
-/// A Columns file like this one, in which all rows were written at `ts`. No other file of a segment
-/// without deletes depends on timestamps.
+/// Returns a copy of a Columns file in which every row has the timestamp `ts`. No other file of a
+/// segment without deletes depends on timestamps.
 ///
 /// # Errors
 /// The file is damaged. The error names it as `name`.

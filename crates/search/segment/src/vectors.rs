@@ -35,7 +35,7 @@ pub(crate) struct VectorColumn {
     dim: usize,
     /// The row of each position, ascending. `None` if every row has a vector.
     rows: Option<UInt32Array>,
-    /// One vector per position, no nulls. Empty if they are `ranged`.
+    /// One vector per position, without nulls. Empty if the vectors are read by ranges.
     values: ArrayRef,
     /// The file, if the vectors are read by ranges.
     ranged: Option<Arc<RangedVectors>>,
@@ -43,12 +43,13 @@ pub(crate) struct VectorColumn {
     bits: Option<ScalarBuffer<u16>>,
     /// Number of rows, null ones included.
     len: usize,
-    /// Present for an array of vectors.
+    /// Each row's range of elements, if the field is an array of vectors.
     lists: Option<Lists>,
 }
 
 impl VectorColumn {
-    /// From a column with a value or null for each row. Copies only if there are nulls.
+    /// Converts an Arrow column that has a vector or null for each row. Copies only if there are
+    /// nulls.
     pub(crate) fn from_rows(field: &FieldSchema, column: &ArrayRef) -> Result<Self, SegmentError> {
         if field.data_type.is_vector_array() {
             return lists::from_rows(field, column);
@@ -80,7 +81,8 @@ impl VectorColumn {
         )
     }
 
-    /// From vectors without nulls and their rows, which must be ascending and below `len`.
+    /// Creates a column from non-null vectors and their row numbers, which must be ascending and
+    /// below `len`.
     pub(crate) fn new(
         field: &FieldSchema,
         values: ArrayRef,
@@ -114,7 +116,7 @@ impl VectorColumn {
             len,
             lists: None,
         };
-        // If this fails, it should fail here, not in each search.
+        // Validate the column once here, instead of failing in each search.
         if let VectorData::Sparse(rows) = column.data()? {
             rows.check()
                 .map_err(|e| SegmentError::Internal(e.to_string()))?;
@@ -151,7 +153,7 @@ impl VectorColumn {
     /// The vectors without nulls.
     ///
     /// # Panics
-    /// If they are read by ranges.
+    /// If the vectors are read by ranges.
     pub(crate) fn values(&self) -> &ArrayRef {
         assert!(!self.is_ranged(), "the vectors are read by ranges");
         &self.values
@@ -199,7 +201,7 @@ impl VectorColumn {
         Arc::new(BooleanArray::new(BooleanBuffer::new_unset(len), nulls))
     }
 
-    /// Names the dense vectors at these positions, unless they are read by ranges.
+    /// Calls `prefetch` with the dense vectors at these positions, unless they are read by ranges.
     pub(crate) fn prefetch(
         &self,
         positions: impl Iterator<Item = u32>,
@@ -246,7 +248,8 @@ impl VectorColumn {
                 dim,
                 data: downcast::<FixedSizeBinaryArray>(values)?.value_data(),
             },
-            // Checked when the column was created. Each search would look at all rows otherwise.
+            // The offsets were checked when the column was created, which saves each search a pass
+            // over all rows.
             VectorType::Sparse => VectorData::Sparse(sparse_column::rows(values)?),
         })
     }

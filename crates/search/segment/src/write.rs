@@ -51,7 +51,7 @@ pub(crate) struct SourceRow {
     pub(crate) deleted: Option<Timestamp>,
 }
 
-/// The partitions of rows, each with its number of live ones.
+/// Counts the live rows of each partition.
 pub(crate) fn live_rows<'r>(
     rows: impl Iterator<Item = (PartitionId, &'r SourceRow)>,
 ) -> BTreeMap<PartitionId, u64> {
@@ -173,9 +173,9 @@ pub(crate) fn addresses(sources: &[Source], source_rows: &[SourceRow]) -> Vec<(u
 /// The timestamps and the scalar columns of the sources, and where the new rows are in them.
 struct Scalars {
     arrow: SchemaRef,
-    /// The timestamps first.
+    /// Each column with its arrays from all sources. The timestamp column comes first.
     columns: Vec<(Field, Vec<ArrayRef>)>,
-    /// The keys of JSON fields whose columns follow those of the fields.
+    /// The shredded JSON keys, whose columns follow the fields' columns.
     shredded: Vec<ShreddedKey>,
     addresses: Vec<(usize, usize)>,
 }
@@ -245,7 +245,7 @@ impl Scalars {
         1 << fitting.clamp(64, BATCH_ROWS).ilog2()
     }
 
-    /// Those of each `Timestamptz` field.
+    /// Computes the deciles of each `Timestamptz` field.
     fn time_deciles(&self, schema: &CollectionSchema) -> Result<Vec<TimeDeciles>, SegmentError> {
         let mut all = Vec::new();
         for (column, parts) in &self.columns {

@@ -12,16 +12,17 @@ use crate::{
 };
 
 const EARTH_RADIUS_METRES: f64 = 6_371_000.0;
-/// Windows are so much wider than the distance, because both are rounded.
+/// A margin by which search windows are widened, to cover rounding in both windows and distances.
 const MARGIN_DEGREES: f64 = 1e-5;
 /// A piece of an edge that is this near to its chord is not divided: 0.3 mm, in radii.
 const BULGE_MIN: f64 = 5e-11;
-/// More than rounding adds to a distance, in radii.
+/// An upper bound on the rounding error of a distance, in Earth radii.
 const ROUNDING: f64 = 1e-14;
-/// How often the edges of a row may be divided. A circle around a pole, exactly at the distance, takes half.
+/// Maximum number of times that a row's edges are halved. A circle around a pole, exactly at the
+/// requested distance, needs half as many.
 const DIVISIONS_MAX: usize = 1 << 20;
 
-/// Whether any point of a geometry is at most so far from this one.
+/// Whether any point of `row` is within `metres` of `point`.
 pub(crate) fn is_within(
     row: &Geometry,
     point: [f64; 2],
@@ -46,8 +47,9 @@ pub(crate) fn is_within(
     reaches(lines.flat_map(LineString::lines), point, metres)
 }
 
-/// Whether any edge comes so near to a point. In space an edge stays close to the chord between its
-/// ends, and each half stays four times closer, so it is halved until the chords decide.
+/// Whether any edge comes within `metres` of `point`. In 3D, an edge stays close to the chord
+/// between its ends, and each half stays four times closer. So edges are halved until their chords
+/// decide.
 fn reaches(
     mut edges: impl Iterator<Item = Line>,
     point: [f64; 2],
@@ -77,7 +79,7 @@ fn reaches(
     Ok(false)
 }
 
-/// A point on the sphere with the radius 1.
+/// Converts longitude and latitude to a 3D point on the unit sphere.
 fn in_space(point: Coord) -> [f64; 3] {
     let (sin_x, cos_x) = point.x.to_radians().sin_cos();
     let (sin_y, cos_y) = point.y.to_radians().sin_cos();
@@ -93,7 +95,7 @@ fn to_chord(point: [f64; 3], start: [f64; 3], end: [f64; 3]) -> f64 {
     dot(gap, gap).sqrt()
 }
 
-/// Rectangles that have everything within this distance.
+/// Returns rectangles that together cover every point within `metres` of the given point.
 pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Vec<Bounds>> {
     if longitude.abs() > 180.0 || latitude.abs() > 90.0 {
         return None;
@@ -109,12 +111,12 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
             .asin()
             .to_degrees()
     } else {
-        // Near a pole it reaches every longitude.
+        // Near a pole, the circle spans every longitude.
         180.0
     };
     let mut windows =
         Vec::from([0.0, -360.0, 360.0].map(|turn| around(longitude + turn, width, height)));
-    // A point beyond the usual range stands for one within it, which may be near.
+    // Coordinates outside the usual range wrap around, so such a point may be near too.
     for (axis, end) in [(0, 180.0_f64), (1, 90.0)] {
         let everything = Bounds {
             min: [f64::MIN; 2],

@@ -1,7 +1,8 @@
 //! Relates lines to lines, exactly.
 //!
-//! `geo` cuts lines at the rounded points where they cross themselves, and can then miss that a piece
-//! runs along the other line. Here no point is computed: overlaps begin and end at given ones.
+//! `geo` cuts lines at the rounded points where they cross themselves, and can then miss that a
+//! piece runs along the other line. This module computes no new points, because overlaps begin and
+//! end at input vertices.
 
 use std::collections::HashMap;
 
@@ -44,7 +45,7 @@ pub(crate) fn relate(a: &Segments, b: &Segments) -> Meeting {
                 intersection,
                 is_proper: false,
             } => is_inside(intersection),
-            // Another line may end where these cross.
+            // Another line may end at the point where these two edges cross.
             LineIntersection::SinglePoint { .. } => !boundary
                 .iter()
                 .any(|end| of_a.intersects(end) && of_b.intersects(end)),

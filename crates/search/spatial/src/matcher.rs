@@ -21,7 +21,7 @@ pub enum SpatialError {
     /// Products of the coordinates would overflow.
     #[error("lines and polygons can be compared only if their coordinates are within ±1e100")]
     TooLarge,
-    /// The library has given up.
+    /// The `geo` crate failed on a degenerate geometry.
     #[error(
         "the geometry of a row or of the filter is too degenerate to be compared; \
          st_isvalid finds such rows"
@@ -29,8 +29,8 @@ pub enum SpatialError {
     Degenerate,
 }
 
-/// A condition, with what has been prepared of its geometry. That happens for the first row that is
-/// near enough to need it.
+/// Evaluates a spatial condition for rows. The condition's geometry is prepared lazily, for the
+/// first row that is near enough to need it.
 pub struct Matcher<'c> {
     condition: &'c SpatialCondition,
     bounds: Option<Bounds>,
@@ -40,7 +40,7 @@ pub struct Matcher<'c> {
 }
 
 impl<'c> Matcher<'c> {
-    /// Takes time linear in the size of the condition.
+    /// Creates a matcher, in time linear in the size of the condition.
     pub fn new(condition: &'c SpatialCondition) -> Self {
         Self {
             condition,
@@ -80,7 +80,7 @@ impl<'c> Matcher<'c> {
         if !self.is_near(bounds) {
             return Ok(false);
         }
-        // `geo` asserts what rounding can break in a graph of nearly parallel edges.
+        // Rounding can violate `geo`'s assertions if edges are nearly parallel, so catch the panic.
         let answer = catch_unwind(AssertUnwindSafe(|| match self.condition {
             SpatialCondition::Relates(relation, given) => match (bounds, self.bounds) {
                 (Some(of_row), Some(of_given)) if may_relate(*relation, of_row, of_given) => {
@@ -105,8 +105,8 @@ impl<'c> Matcher<'c> {
     }
 }
 
-/// Rectangles of which the bounds of every passing geometry intersect one. `None` if a geometry can
-/// pass anywhere, or without having a point.
+/// Returns search windows for an R-tree: every passing geometry's bounds intersect at least one.
+/// `None` if a passing geometry may be anywhere, or empty.
 pub fn windows(condition: &SpatialCondition) -> Option<Vec<Bounds>> {
     match condition {
         SpatialCondition::Relates(relation, given) => match given.bounds() {

@@ -4,16 +4,16 @@ use holdfast_geometry::{Geometry, Kind, Part};
 
 use crate::work::MEETINGS_MAX;
 
-/// A point or a part in a shape, which is a list of coordinates.
+/// Memory per point or part of a shape, which is a list of coordinates.
 const ITEM_BYTES: u64 = 64;
-/// A point of a line or a ring, in the graph and the R-trees of its edges.
+/// Memory per vertex of a line or ring, in the edge graph and its R-trees.
 const VERTEX_BYTES: u64 = 300;
-/// A line or a ring there.
+/// Memory per line or ring in the edge graph.
 const LINE_BYTES: u64 = 2_400;
-/// A place where edges cross. Any two may, up to the limit.
+/// Memory per crossing of edges. Any two edges may cross, up to the limit on crossings.
 const CROSSING_BYTES: u64 = 128;
 
-/// What a geometry consists of.
+/// The counts of a geometry's components, from which its memory is estimated.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Size {
     items: u64,
@@ -40,12 +40,12 @@ impl Size {
         }
     }
 
-    /// Whether relating the two builds graphs. Points are located without any.
+    /// Whether relating the two geometries builds edge graphs. Points are located without a graph.
     pub(crate) fn needs_graphs(self, other: Self) -> bool {
         self.is_collection || other.is_collection || self.lines > 0 && other.lines > 0
     }
 
-    /// The memory for both.
+    /// Estimates the memory for comparing the two geometries, in bytes.
     pub(crate) fn bytes(self, other: Self, with_graphs: bool) -> u64 {
         let vertices = self.vertices + other.vertices;
         let lines = self.lines + other.lines;

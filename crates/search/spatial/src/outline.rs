@@ -8,7 +8,8 @@ use geo::{
 };
 use holdfast_geometry::Bounds;
 
-/// Consecutive edges are near each other, so runs of them need no sorting, unlike an R-tree.
+/// Number of edges per run. Consecutive edges are near each other, so runs need no sorting, unlike
+/// an R-tree.
 const RUN_EDGES: usize = 128;
 
 /// The rings of some areas.
@@ -44,7 +45,8 @@ impl Outline {
         }
     }
 
-    /// Whether a rectangle is in the interior of the areas, or outside of them. `None` near an edge.
+    /// Returns `true` if a rectangle is wholly inside the areas, `false` if it is wholly outside,
+    /// and `None` if it is near an edge.
     pub(crate) fn surrounds(&self, row: Bounds) -> Option<bool> {
         let corner = Coord::from(row.min);
         let to_the_right = Bounds {

@@ -1,4 +1,4 @@
-//! How two shapes lie to each other.
+//! Computes the topological relation between two shapes.
 
 use geo::{
     BooleanOps,
@@ -13,14 +13,15 @@ use crate::{
     work,
 };
 
-/// What the relations need of the DE-9IM matrix of two shapes. Arrays have the row first.
+/// The parts of two shapes' DE-9IM matrix that the relations need. In each array, the row's shape
+/// comes first.
 #[derive(Debug)]
 pub(crate) struct Contact {
     dimensions: [Dimensions; 2],
     meet: bool,
-    /// What their interiors have in common.
+    /// The dimension of the intersection of the shapes' interiors.
     interiors: Dimensions,
-    /// Whether each is covered by the other.
+    /// Whether each shape is covered by the other.
     is_covered: [bool; 2],
 }
 
@@ -60,7 +61,7 @@ impl Contact {
         }
     }
 
-    /// Adds how the lines and areas of both lie to each other.
+    /// Records how the lines and areas of the two shapes relate.
     fn add_layers(&mut self, shapes: [&Shape; 2]) -> Result<(), SpatialError> {
         let layers = [shapes[0].layers()?, shapes[1].layers()?];
         let mut covered = layers.map(|of_one| vec![false; of_one.len()]);
@@ -88,7 +89,7 @@ impl Contact {
         Ok(())
     }
 
-    /// Adds where the points of one shape are in the other.
+    /// Records where the points of `one` lie relative to `other`.
     fn add_points(&mut self, side: usize, one: &Shape, other: &Shape) -> Result<(), SpatialError> {
         work::check_steps(one.points.len(), other.vertices())?;
         for point in &one.points {

@@ -1,7 +1,7 @@
 //! A geometry as points, lines and areas that do not overlap.
 //!
-//! `geo` relates two geometries of one dimension each. A collection stands for the union of its
-//! members, so they are sorted by dimension, and what a larger one covers is removed.
+//! `geo` relates only geometries that have a single dimension each. A collection means the union of
+//! its members, so they are sorted by dimension, and whatever a higher dimension covers is removed.
 
 use std::{cell::OnceCell, cmp::Ordering};
 
@@ -22,12 +22,13 @@ use crate::{
     work::{self, Segments},
 };
 
-/// Intersections of edges multiply three coordinates.
+/// Maximum absolute coordinate. Intersecting edges multiplies three coordinates, which must not
+/// overflow.
 const COORDINATE_MAX: f64 = 1e100;
 
-/// A geometry by dimension.
+/// A geometry, split into its points, lines and areas.
 pub(crate) struct Shape {
-    /// Sorted.
+    /// The shape's isolated points, sorted.
     pub(crate) points: Vec<Coord>,
     pub(crate) lines: MultiLineString,
     pub(crate) areas: MultiPolygon,
@@ -48,7 +49,8 @@ impl Shape {
         Ok(shape)
     }
 
-    /// The members of a geometry as they are: enough to measure a distance.
+    /// Builds a shape without removing overlaps between its members, which is enough for measuring
+    /// distances.
     pub(crate) fn overlapping(geometry: &Geometry) -> Result<Self, SpatialError> {
         let mut shape = Self {
             points: Vec::new(),
@@ -77,13 +79,14 @@ impl Shape {
         }
     }
 
-    /// The points of all lines and rings: the steps that [`Self::position`] takes.
+    /// The number of vertices of all lines and rings, which is the cost of [`Self::position`].
     pub(crate) fn vertices(&self) -> usize {
         let all = self.lines.iter().chain(rings(&self.areas));
         all.map(|line| line.0.len()).sum()
     }
 
-    /// Whether a rectangle is in the interior or outside, if that is quick to see.
+    /// Returns `true` if a rectangle is wholly inside the shape, `false` if it is wholly outside,
+    /// and `None` if that is not quick to decide.
     pub(crate) fn surrounds(&self, row: Bounds) -> Option<bool> {
         if !self.points.is_empty() || !self.lines.0.is_empty() {
             return None;
@@ -94,7 +97,8 @@ impl Shape {
             .surrounds(row)
     }
 
-    /// Where a point is. `geo` has this too, but takes a point at which two members touch for outside.
+    /// Locates a point inside the shape, outside it, or on its boundary. `geo`'s version reports a
+    /// point where two members touch as outside.
     pub(crate) fn position(&self, point: Coord) -> CoordPos {
         let alone = Bounds::of_point([point.x, point.y]);
         if !self.bounds.is_some_and(|bounds| bounds.covers(&alone)) {
@@ -118,7 +122,7 @@ impl Shape {
         }
     }
 
-    /// The lines and the areas, as far as there are any.
+    /// Returns the shape's layer of lines and its layer of areas, omitting any that is empty.
     pub(crate) fn layers(&self) -> Result<&[Layer], SpatialError> {
         let layers = self.layers.get_or_init(|| {
             let lines = (!self.lines.0.is_empty()).then(|| Layer::of_lines(&self.lines));
@@ -128,7 +132,8 @@ impl Shape {
         layers.as_deref().map_err(|error| *error)
     }
 
-    /// A polygon without an area counts as a line, and a line without a length as a point.
+    /// Adds a part of a geometry. A polygon without area counts as a line, and a line without
+    /// length as a point.
     fn add(&mut self, part: Part<'_>) {
         match part.kind() {
             Kind::Point | Kind::LineString => self.add_line(line_of(part)),
@@ -189,12 +194,12 @@ impl Shape {
     }
 }
 
-/// How two layers lie to each other.
+/// The topological relation between two layers.
 pub(crate) struct Meeting {
     pub(crate) meet: bool,
-    /// What their interiors have in common.
+    /// The dimension of the intersection of the layers' interiors.
     pub(crate) interiors: Dimensions,
-    /// Whether each is covered by the other.
+    /// Whether each layer is covered by the other.
     pub(crate) is_covered: [bool; 2],
 }
 
@@ -202,7 +207,7 @@ pub(crate) struct Meeting {
 pub(crate) struct Layer {
     graph: PreparedGeometry<'static, geo::Geometry>,
     segments: Segments,
-    /// The parts and the places where they cross: `geo` looks for each in the other geometry.
+    /// Number of parts and self-crossings. `geo` locates each of them in the other geometry.
     nodes: usize,
     pub(crate) is_lines: bool,
 }
@@ -272,7 +277,7 @@ pub(crate) fn check_coordinates(bounds: Option<Bounds>) -> Result<(), SpatialErr
     }
 }
 
-/// By X, then by Y. -0 equals 0.
+/// Orders points by X, then by Y. -0 equals 0.
 pub(crate) fn order(a: &Coord, b: &Coord) -> Ordering {
     let by = |a: f64, b: f64| (a + 0.0).total_cmp(&(b + 0.0));
     by(a.x, b.x).then(by(a.y, b.y))

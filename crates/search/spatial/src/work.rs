@@ -10,14 +10,15 @@ use rstar::RTree;
 
 use crate::SpatialError;
 
-/// Pairs of edges whose bounds intersect.
+/// Maximum number of edge pairs whose bounds intersect.
 const NEAR_PAIRS_MAX: usize = 8_000_000;
-/// Pairs of edges that meet, each of which takes memory; and so many more for each edge.
+/// Maximum number of edge pairs that meet, plus [`MEETINGS_PER_EDGE`] for each edge. Each such pair
+/// takes memory.
 pub(crate) const MEETINGS_MAX: usize = 100_000;
 const MEETINGS_PER_EDGE: usize = 8;
-/// Steps of loops that compare a few numbers each.
+/// Maximum iterations of nested loops that compare a few numbers per step.
 const STEPS_MAX: usize = 200_000_000;
-/// So few pairs of edges are compared without an R-tree.
+/// Up to this many edge pairs are compared without an R-tree.
 const FEW_PAIRS: usize = 1_024;
 
 /// Refuses a loop of `inner` steps inside one of `outer` steps, if that is too long.
@@ -80,7 +81,8 @@ impl Segments {
         &self.ends
     }
 
-    /// Pairs of one of these edges and one of the others, among them all that meet.
+    /// Returns candidate pairs of an edge of `self` and an edge of `other`. They include every pair
+    /// that meets.
     pub(crate) fn near_pairs<'s>(
         &'s self,
         other: &'s Self,
@@ -99,7 +101,7 @@ impl Segments {
         self.check_with(self)
     }
 
-    /// Refuses edges that meet the others too often. Returns how often they cross.
+    /// Fails if these edges meet the edges of `other` too often. Returns the number of crossings.
     pub(crate) fn check_with(&self, other: &Self) -> Result<usize, SpatialError> {
         self.crossings(other, usize::MAX)
     }

@@ -47,7 +47,7 @@ impl Analyzer {
     /// Like [`Self::new`], with the files that the definition names.
     ///
     /// # Errors
-    /// As [`Self::new`]; and a file is missing.
+    /// As [`Self::new`]. Also fails if a named file is missing.
     pub fn with_files(params: &str, files: &Contents) -> Result<Self, InvalidAnalyzer> {
         Self::stored(&version::wrap(Some(params), files))
     }
@@ -72,9 +72,9 @@ impl Analyzer {
         }
     }
 
-    /// The same analyzer, which gives up soon after `cancelled` becomes true. So do the queries
-    /// that are built with it. Results are then incomplete: the caller has to check `cancelled`
-    /// afterwards, and discard them.
+    /// Returns a copy of the analyzer that stops soon after `cancelled` returns true, as do the
+    /// queries built with it. Results are then incomplete, so the caller must check `cancelled`
+    /// afterwards and discard them.
     #[must_use]
     pub fn until(&self, cancelled: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl Analyzer {
         }
     }
 
-    /// The rules by which it works.
+    /// The version of the analysis rules that this analyzer follows.
     #[must_use]
     pub fn version(&self) -> Version {
         self.version
@@ -102,7 +102,8 @@ impl Analyzer {
     /// the positions of its words.
     ///
     /// # Errors
-    /// The end of an error message.
+    /// The text exceeds a limit. The string is the end of an error message, for the caller to
+    /// complete.
     pub fn check_long_text(&self, text: &str, is_matched: bool) -> Result<(), String> {
         if let Some(max) = self.text_bytes_max().filter(|max| text.len() > *max) {
             return Err(format!(
@@ -171,13 +172,14 @@ impl Analyzer {
             token.position = token.position.saturating_add(symbols);
             (token.start, token.end) = composed.in_original(token.start, token.end);
             each(token);
-            // The chain may pass it again, with another term.
+            // Restore the token, because the chain may emit it again with another term.
             (token.start, token.end, token.position) = found;
         };
         self.chain.tokenize(&composed.text, &self.stop, &mut finish);
     }
 
-    /// Calls `each` with the tokens that a query means: without spaces and punctuation, unless it has nothing else.
+    /// Calls `each` with the tokens of a query. Spaces and punctuation are skipped, unless the
+    /// query has nothing else.
     pub(crate) fn analyze_query(&self, text: &str, mut each: impl FnMut(&Token)) {
         let mut has_words = false;
         let mut has_others = false;

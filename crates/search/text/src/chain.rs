@@ -9,12 +9,12 @@ use crate::{
     token::{Form, Kind},
 };
 
-/// Takes tokens. It may change the term, because the token is reused.
+/// A callback that receives tokens. It may change the term, because the token is a reused buffer.
 pub(crate) type Each<'a> = &'a mut dyn FnMut(&mut Token);
 
 /// Splits texts into tokens.
 pub(crate) trait Tokenizer: Send + Sync {
-    /// Calls `each` with every token of `text`. One that can take long looks at `stop`.
+    /// Calls `each` with every token of `text`. A tokenizer that can be slow must poll `stop`.
     fn tokenize(&self, text: &str, stop: &Stop, each: Each<'_>);
 
     fn traits(&self) -> Traits {
@@ -22,30 +22,30 @@ pub(crate) trait Tokenizer: Send + Sync {
     }
 }
 
-/// What can happen to a text in a chain, or in the chains within it.
+/// Properties of a chain's output, including that of its nested chains.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Traits {
     /// Whether a token can be a part of a word, or several words.
     pub(crate) has_extents: bool,
     pub(crate) has_expression: bool,
-    /// How many `pinyin` filters a term can pass.
+    /// The maximum number of `pinyin` filters that a term goes through.
     pub(crate) pinyin_filters: usize,
 }
 
 /// Changes a term, or returns false to drop its token.
 type Edit = dyn Fn(&mut String) -> bool + Send + Sync;
-/// Adds the terms that replace one, or returns false to leave it.
+/// Appends the terms that replace the given term, or returns `false` to keep it unchanged.
 type Divide = dyn Fn(&str, &mut Vec<Derived>) -> bool + Send + Sync;
 
 /// A term that was derived from another.
 pub(crate) struct Derived {
     pub(crate) term: String,
-    /// The characters of the other that it stands for.
+    /// The characters of the original term that this term stands for.
     pub(crate) characters: Range<usize>,
     pub(crate) form: Form,
 }
 
-/// What happens to each token.
+/// A step that changes, drops or replaces each token.
 pub(crate) enum Filter {
     Edit(Box<Edit>),
     Expression(Box<Expression>),
@@ -55,7 +55,7 @@ pub(crate) enum Filter {
 }
 
 impl Filter {
-    /// A filter that keeps all tokens.
+    /// Creates a filter that rewrites each term and drops none.
     pub(crate) fn change(change: impl Fn(&mut String) + Send + Sync + 'static) -> Self {
         Self::Edit(Box::new(move |term| {
             change(term);
@@ -63,7 +63,7 @@ impl Filter {
         }))
     }
 
-    /// A filter that changes nothing, and keeps some tokens.
+    /// Creates a filter that drops the tokens whose term `keep` rejects.
     pub(crate) fn keep(keep: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         Self::Edit(Box::new(move |term| keep(term)))
     }
@@ -89,7 +89,8 @@ impl Chain {
         self
     }
 
-    /// The tokens of a word of a definition, in a chain that has no synonyms yet.
+    /// Tokenizes a word from the analyzer's own definition. The chain must not have a synonym
+    /// filter yet.
     pub(crate) fn tokens_of_definition(&self, text: &str) -> Vec<Token> {
         let mut tokens = Vec::new();
         let mut keep = |token: &mut Token| tokens.push(token.clone());
@@ -158,8 +159,8 @@ impl Tokenizer for Chain {
     }
 }
 
-/// Passes a token through the filters, and what is left of it to `each`. While a definition is read there is no `stop`,
-/// and regular expressions, which could take long, keep all terms.
+/// Runs a token through `filters`, and passes the resulting tokens to `each`. `stop` is `None`
+/// while a definition is parsed; regex filters, which could be slow, then keep all terms.
 pub(crate) fn pass(filters: &[Filter], token: &mut Token, stop: Option<&Stop>, each: Each<'_>) {
     if stop.is_some_and(Stop::is_set) {
         return;

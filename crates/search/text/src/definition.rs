@@ -1,4 +1,4 @@
-//! `analyzer_params` to a chain of a tokenizer and filters.
+//! Parses `analyzer_params` into a chain of a tokenizer and filters.
 
 use rust_stemmers::Algorithm;
 use serde_json::Value;
@@ -17,7 +17,8 @@ use crate::{
     version::{self, Rules},
 };
 
-/// What is counted, how much of it there may be, and its name.
+/// A limit on a definition: which JSON values count, their maximum number, and their name in error
+/// messages.
 type Limit = (fn(&Value) -> bool, usize, &'static str);
 
 /// Maximum size of a definition in bytes, without its files.
@@ -26,18 +27,18 @@ pub(crate) const DEFINITION_BYTES_MAX: usize = 256 << 10;
 const FILTERS_MAX: usize = 32;
 /// Maximum `pinyin` filters that a term passes. Each adds the pinyin of all characters again.
 const PINYIN_FILTERS_MAX: usize = 2;
-/// What can take a thousand times as much memory as its description: how to recognise it, how many a
-/// definition may have, and what it is called.
+/// Limits on the parts of a definition that can take a thousand times as much memory as their JSON.
 const LIMITED: [Limit; 3] = [
-    // Each has a copy of the words of jieba, of tens of megabytes.
+    // Each extended dictionary copies jieba's word list, which takes tens of megabytes.
     (is_extended_dictionary, 2, "dictionaries with `_default_`"),
-    // Each compiled part of one has at most 1 MiB.
+    // Each compiled part of a regular expression takes up to 1 MiB.
     (is_expression, 16, "regular expressions"),
-    // Each analyzer and filter with parameters is one, and can have a list of stop words.
+    // Each analyzer or filter with parameters is an object, and can have a list of stop words.
     (Value::is_object, 400, "objects"),
 ];
 
-/// The JSON value of a definition, and its rules: with the version that it names, if it does.
+/// Parses a definition's JSON, checks its limits, and inserts its files. Also returns `rules`,
+/// updated with the version that the definition names, if any.
 pub(crate) fn json(
     text: &str,
     path: &str,
@@ -73,7 +74,8 @@ pub(crate) fn json(
     Ok((value, rules))
 }
 
-/// Composes what is compared with texts, as these are: the items of lists, and regular expressions.
+/// Normalizes a definition's list items and regular expressions to NFC, like the texts that they
+/// are compared with.
 fn compose(value: &mut Value, is_compared: bool) {
     match value {
         Value::String(text) if is_compared => unicode::compose(text),
@@ -97,7 +99,7 @@ fn is_expression(value: &Value) -> bool {
     value.get("type").is_some_and(|name| name == "regex")
 }
 
-/// How many values count, at any depth.
+/// Counts the JSON values at any depth for which `counts` is true.
 fn count(value: &Value, counts: fn(&Value) -> bool) -> usize {
     let inside: usize = match value {
         Value::Object(entries) => entries.values().map(|value| count(value, counts)).sum(),
@@ -143,7 +145,7 @@ pub(crate) fn chain(params: &Params<'_>) -> Result<Chain, InvalidAnalyzer> {
         let problem = format!("has {found} filters, and at most {FILTERS_MAX} are allowed");
         return Err(filters.invalid(problem));
     }
-    // Each multiplies the tokens.
+    // Allow only one synonym filter, because each multiplies the number of tokens.
     let mut synonyms_max = usize::from(named(&tokenizer)?.0 != "language_identifier");
     for filter in &list {
         if named(filter)?.0 == "synonym" {
@@ -174,7 +176,7 @@ fn standard(rules: Rules) -> Chain {
     tokenizers::standard(rules).then(lowercase(rules))
 }
 
-/// An analyzer with a name. Each may have additional stop words.
+/// Builds the built-in analyzer `name`, with any additional stop words from `params`.
 fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
     let rules = params.rules;
     let chain = match name.text()? {
@@ -188,7 +190,8 @@ fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnaly
             .then(arabic_letters())
             .then(stop_words(&["_arabic_"], rules))
             .then(stem(Algorithm::Arabic)),
-        // With its letters normalized, the word for "on" is the name Ali.
+        // Remove stop words first, because normalizing letters turns the word for "on" into the
+        // name Ali.
         "arabic" => standard(rules)
             .then(ascii_digits())
             .then(arabic_vowels())
@@ -215,7 +218,8 @@ fn built_in(params: &Params<'_>, name: &Param<'_>) -> Result<Chain, InvalidAnaly
     }
 }
 
-/// A name, or an object with a type and parameters.
+/// Parses a tokenizer or filter that is given as a name, or as an object with a type and
+/// parameters.
 pub(crate) fn named<'a>(
     param: &Param<'a>,
 ) -> Result<(&'a str, Option<Params<'a>>), InvalidAnalyzer> {

@@ -13,21 +13,21 @@ use crate::{
 
 /// Type parameter with the definition of the only analyzer.
 pub(crate) const ONE: &str = "analyzer_params";
-/// Type parameter with the definitions of several.
+/// The type parameter that defines several analyzers for one field.
 pub(crate) const SEVERAL: &str = "multi_analyzer_params";
-/// The analyzer of rows whose value names none.
+/// The name of the analyzer for rows that select no known analyzer.
 const DEFAULT: &str = "default";
 
 /// The analyzers of one field.
 #[derive(Clone, Debug)]
 pub enum FieldAnalyzer {
-    /// One for all rows.
+    /// A single analyzer for all rows.
     One(Analyzer),
-    /// One of several for each row.
+    /// Several analyzers, of which each row selects one.
     Several(MultiAnalyzer),
 }
 
-/// Analyzers with names. The value of another field names the one for a row.
+/// A set of named analyzers. Each row selects one by the value of another field.
 #[derive(Clone, Debug)]
 pub struct MultiAnalyzer(Arc<Names>);
 
@@ -35,16 +35,17 @@ pub struct MultiAnalyzer(Arc<Names>);
 struct Names {
     by_field: String,
     default: Analyzer,
-    /// Names and aliases.
+    /// The analyzers, by name and by alias.
     analyzers: HashMap<String, Analyzer>,
 }
 
 impl FieldAnalyzer {
-    /// The analyzers that the stored type parameters of a field describe, without any the standard one.
+    /// Builds a field's analyzers from its stored type parameters. Without a definition, it gets
+    /// the standard analyzer.
     ///
     /// # Errors
-    /// As [`Analyzer::new`]; and both parameters were given, or `multi_analyzer_params` is not
-    /// complete. Whether the field that it names exists is for the caller to check.
+    /// As [`Analyzer::new`]. Also fails if both `analyzer_params` and `multi_analyzer_params` are
+    /// given, or the latter is incomplete. The caller must check that the selecting field exists.
     pub fn of(field: &FieldSchema) -> Result<Self, InvalidAnalyzer> {
         let param = |name| {
             let found = field.type_params.iter().find(|(key, _)| key == name);
@@ -60,8 +61,8 @@ impl FieldAnalyzer {
         }
     }
 
-    /// The analyzer for rows, or for a query, with this name. Without a name, and for an unknown
-    /// one, it is the default analyzer.
+    /// Returns the analyzer named `name`. Falls back to the default analyzer if the name is `None`
+    /// or unknown.
     #[must_use]
     pub fn for_name(&self, name: Option<&str>) -> &Analyzer {
         match self {
@@ -115,11 +116,11 @@ impl MultiAnalyzer {
             for (alias, name) in aliases.object()?.entries() {
                 let analyzer = match analyzers.get(name.text()?) {
                     Some(analyzer) => analyzer.clone(),
-                    // Releases without versions refuse it.
+                    // Releases without analyzer versions refuse an alias of an unknown analyzer.
                     None if rules.is_first() => {
                         return Err(name.invalid("names no analyzer of this field"));
                     }
-                    // As for a row that has this name itself.
+                    // Use the default, as for a row that names the unknown analyzer directly.
                     None => default.clone(),
                 };
                 analyzers.entry(alias.to_owned()).or_insert(analyzer);

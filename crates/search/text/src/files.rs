@@ -17,7 +17,7 @@ const PARAMETERS: [(&str, &str); 4] = [
     ("decompounder", "word_list_file"),
     ("synonym", "synonyms_file"),
 ];
-/// Maximum size of the files of a definition, each as often as it is named.
+/// Maximum total size of a definition's files, counting a file once per reference.
 const BYTES_MAX: usize = 2 << 20;
 
 /// The contents of files, by the names of their resources.
@@ -28,11 +28,12 @@ pub type Contents = BTreeMap<String, String>;
 pub struct NamedFile {
     /// The name of the file resource.
     pub resource_name: String,
-    /// The last part of its path.
+    /// The last component of the file's path.
     pub file_name: String,
 }
 
-/// The files that a client's definition names. It may be invalid: making its analyzer tells.
+/// Returns the files that a client's definition refers to. An invalid definition is reported only
+/// when its analyzer is built.
 #[must_use]
 pub fn named_in(definition: &str) -> Vec<NamedFile> {
     let mut named = Vec::new();
@@ -46,7 +47,8 @@ pub fn named_in(definition: &str) -> Vec<NamedFile> {
     named
 }
 
-/// The files that the definition of a field names, be it stored or not.
+/// Returns the files that a field's analyzer definition refers to, in either its stored or its
+/// original form.
 #[must_use]
 pub fn named_by(field: &FieldSchema) -> Vec<NamedFile> {
     version::as_sent(field).map_or(Vec::new(), named_in)

@@ -12,9 +12,9 @@ pub struct HighlightStyle {
     pub pre_tags: Vec<String>,
     /// The tags after a marked word.
     pub post_tags: Vec<String>,
-    /// Characters of a fragment before its first marked word.
+    /// Number of characters in a fragment before its first highlighted word.
     pub fragment_offset: usize,
-    /// Characters of a fragment. One whose marked words need more is longer.
+    /// Length of a fragment in characters. It is exceeded if the highlighted words need more.
     pub fragment_size: usize,
     /// Maximum fragments of a text.
     pub fragments_max: usize,
@@ -58,11 +58,11 @@ impl HighlightTerms {
         fragments
     }
 
-    /// The same, but `admit` receives the size of each fragment before it is built: tags and
-    /// fragments that overlap can take a thousand times as much memory as their text.
+    /// Like [`Self::fragments`], but calls `admit` with each fragment's size before building it.
+    /// Tags and overlapping fragments can take a thousand times as much memory as the text.
     ///
     /// # Errors
-    /// That of `admit`.
+    /// Any error of `admit`.
     pub fn try_fragments<E>(
         &self,
         analyzer: &Analyzer,
@@ -83,7 +83,7 @@ impl HighlightTerms {
             }
             let mut from = back(text, start, style.fragment_offset);
             let mut to = forward(text, from, style.fragment_size);
-            // A character keeps its marks.
+            // Do not cut between a character and its combining marks.
             if analyzer.version() > Version::One {
                 from = start - text[from..start].trim_start_matches(is_mark).len();
                 to = text.len() - text[to..].trim_start_matches(is_mark).len();
@@ -98,7 +98,7 @@ impl HighlightTerms {
         fragments.iter().map(mark).collect()
     }
 
-    /// Where the text has the terms, in bytes: ascending, and words that touch as one.
+    /// Returns the ascending byte ranges at which `text` has the terms. Adjacent ranges are merged.
     fn words(&self, analyzer: &Analyzer, text: &str) -> Vec<(usize, usize)> {
         let mut words: Vec<(usize, usize)> = Vec::new();
         analyzer.analyze(text, |token| {

@@ -44,7 +44,7 @@ impl TextIndex {
     /// Opens a file that [`TextIndexBuilder`] wrote. Reads all of it once.
     ///
     /// # Errors
-    /// A byte is wrong, or a number in the file would lead a search astray.
+    /// A checksum does not match, or an offset or count in the file is invalid.
     pub fn open(bytes: Bytes) -> Result<Self, DamagedTextIndex> {
         let layout = Layout::read(&bytes)?;
         let index = Self { bytes, layout };
@@ -74,7 +74,7 @@ impl TextIndex {
             }),
             Condition::Phrase { phrase, slop } => with_phrase(&terms, phrase, *slop, &query.stop),
         };
-        // Only a page of a mapped file that was lost after the check can lead further.
+        // Out-of-range rows can appear only if a mapped page was lost after the file was verified.
         rows.remove_range(self.layout.rows..);
         rows
     }
@@ -133,7 +133,8 @@ fn with_phrase(
     let mut cursors: Vec<Option<Cursor<'_>>> = cursors.collect();
     let mut positions = vec![Vec::new(); terms.len()];
     let mut row = 0;
-    // Each set of terms goes to the row or past it. When none went past it, the row has a term of each.
+    // Advance each set of terms to the row or beyond. If none goes beyond, the row has a term of
+    // every set.
     'rows: while !needs.is_empty() && !stop.is_set() {
         let mut agree = true;
         for terms in &needs {

@@ -21,10 +21,10 @@ use crate::{Analyzer, Version, stop::Stop};
 /// positions.
 pub const PHRASE_WORDS_MAX: usize = 256;
 
-/// What a text has to contain.
+/// An analyzed text query: a term, fuzzy or phrase match.
 #[derive(Clone, Debug)]
 pub struct TextQuery {
-    /// The terms, each with its number. These begin with 0.
+    /// The query's distinct terms, numbered from 0.
     pub(crate) terms: Terms,
     pub(crate) condition: Condition,
     pub(crate) stop: Stop,
@@ -63,11 +63,11 @@ pub(crate) enum Condition {
     Phrase { phrase: Phrase, slop: u32 },
 }
 
-/// A word of a query. A text has it if it has one of its terms.
+/// A word of a query, with its alternative terms. A text contains the word if it has any of them.
 #[derive(Clone, Debug)]
 pub(crate) struct Word {
     pub(crate) terms: Vec<usize>,
-    /// How often the query has it.
+    /// How often the word occurs in the query.
     pub(crate) times: usize,
 }
 
@@ -77,8 +77,9 @@ pub(crate) struct Word {
 pub struct PhraseTooLong(pub usize);
 
 impl TextQuery {
-    /// Texts with at least `minimum` of the words in `text`; 0 counts as 1. A word that `text` has
-    /// twice counts twice, and one with several terms once. Without any word, no text satisfies the query.
+    /// Creates a query for texts with at least `minimum` of the words in `text`; 0 counts as 1. A
+    /// repeated word counts each time, and a word with several terms counts once. A query without
+    /// words matches nothing.
     #[must_use]
     pub fn any_of(analyzer: &Analyzer, text: &str, minimum: u32) -> Self {
         let mut terms = Terms::default();
@@ -95,7 +96,8 @@ impl TextQuery {
                 by_position.entry(token.position).or_default().insert(term);
             }
         });
-        // A synonym of several words stands for each of them. If they have terms too, these tell which are stop words.
+        // A synonym that spans several words counts for each of them. If those words have terms of
+        // their own, a position without a term is a stop word and is skipped.
         for (positions, term) in of_several {
             by_position.entry(positions.start).or_default();
             let has_terms = by_position.range(positions.clone()).count() > 1;
@@ -137,9 +139,9 @@ impl TextQuery {
         }
     }
 
-    /// Texts with the words of `text` in the same order, next to each other except for `slop`
-    /// positions. With [`Self::slop_of`] it is the same as a result of at most `slop`, except that
-    /// without any word no text satisfies the query.
+    /// Creates a query for texts that have the words of `text` in order, allowing for `slop`
+    /// positions. A text matches if [`Self::slop_of`] is at most `slop`, except that a phrase
+    /// without words matches nothing.
     ///
     /// # Errors
     /// `text` has more than [`PHRASE_WORDS_MAX`] words.
@@ -219,7 +221,7 @@ impl TextQuery {
         });
     }
 
-    /// Where a text has each term, as a text index has it.
+    /// Returns the occurrences of each query term in `text`, numbered as in a text index.
     fn occurrences(&self, analyzer: &Analyzer, text: &str) -> Vec<Vec<u32>> {
         let mut lists = vec![Vec::new(); self.terms.0.len()];
         self.for_each_term(analyzer, text, |term, occurrence| {

@@ -43,8 +43,8 @@ impl MinHasher {
         })
     }
 
-    /// The same hasher, which gives up soon after `cancelled` becomes true. Signatures are then
-    /// wrong: the caller has to check `cancelled` afterwards, and discard them.
+    /// Makes the hasher stop soon after `cancelled` returns true. Signatures are then wrong, so the
+    /// caller must check `cancelled` afterwards and discard them.
     #[must_use]
     pub fn until(mut self, cancelled: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         self.stop = Stop::when(cancelled);
@@ -76,7 +76,8 @@ impl MinHasher {
         minima.into_iter().flat_map(u32::to_le_bytes).collect()
     }
 
-    /// `start` says where in `joined` a token begins, and for the number `tokens` where the last ends.
+    /// Returns each permutation's minimum hash over all shingles. `start(i)` is the offset of token
+    /// `i` in `joined`, and `start(tokens)` is the end of the last token.
     fn minima(&self, joined: &[u8], tokens: usize, start: impl Fn(usize) -> usize) -> Vec<u32> {
         let mut minima = vec![u32::MAX; self.permutations.len()];
         let size = self.function.shingle_size.min(tokens);
@@ -105,12 +106,13 @@ impl MinHasher {
     }
 }
 
-/// The analyzer of a field, which need not enable one. Of several, it is the default.
+/// Returns a field's analyzer, even if the field does not enable one. If it has several, returns
+/// the default.
 fn analyzer(input: &FieldSchema) -> Result<Analyzer, InvalidAnalyzer> {
     if input.enables_analyzer() {
         return Ok(FieldAnalyzer::of(input)?.for_name(None).clone());
     }
-    // Such a field is stored without a version, so it keeps the first.
+    // A field that enables no analyzer is stored without a version, so it keeps version 1.
     let sent = input.type_params.iter().find(|(key, _)| key == ONE);
     let sent = sent.map(|(_, definition)| definition.as_str());
     Analyzer::stored(&version::wrap_as(

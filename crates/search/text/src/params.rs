@@ -13,7 +13,7 @@ const KNOWN_WORD_BYTES_MAX: usize = 255;
 pub struct InvalidAnalyzer {
     /// The parameter, such as `analyzer_params.filter[1].stop_words`.
     pub path: String,
-    /// What is wrong with it.
+    /// What is wrong with the parameter.
     pub problem: String,
 }
 
@@ -76,7 +76,7 @@ impl<'a> Param<'a> {
         Ok(items.iter().enumerate().map(item).collect())
     }
 
-    /// A list of strings. None may be empty: no token is.
+    /// Reads a list of strings. Empty strings are refused, because no token is empty.
     pub(crate) fn words(&self) -> Result<Vec<&'a str>, InvalidAnalyzer> {
         let word = |item: &Param<'a>| match item.text()? {
             "" => Err(item.invalid("must not be empty")),
@@ -159,7 +159,8 @@ impl<'a> Params<'a> {
             .ok_or_else(|| InvalidAnalyzer::new(&self.path, format!("`{key}` is missing")))
     }
 
-    /// A list, and the lines of a file with more of the same. At least one of them is given.
+    /// Returns the parameters `key` and `{key}_file`: an inline list, and the lines of a file. At
+    /// least one must be present.
     pub(crate) fn list_and_file(
         &self,
         key: &str,

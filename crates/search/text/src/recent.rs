@@ -16,7 +16,7 @@ const KEPT_MAX: usize = 16;
 pub(crate) struct Recent<T>(LazyLock<Mutex<Kept<T>>>);
 
 struct Kept<T> {
-    /// With the number of the last request for each.
+    /// The cached values by definition, each with the sequence number of its last use.
     things: HashMap<String, (T, u64)>,
     requests: u64,
 }
@@ -31,7 +31,7 @@ impl<T: Clone> Recent<T> {
         }))
     }
 
-    /// What this definition describes: a cached one, or else what `make` returns.
+    /// Returns the cached value for `definition`, or builds it with `make` and caches it.
     pub(crate) fn get(
         &self,
         definition: &str,
@@ -41,7 +41,7 @@ impl<T: Clone> Recent<T> {
         if let Some(found) = kept().find(definition) {
             return Ok(found);
         }
-        // Without the lock, so that a slow definition delays nobody else.
+        // Build without holding the lock, so that a slow definition delays nobody else.
         let made = make()?;
         kept().keep(definition, &made);
         Ok(made)
@@ -85,7 +85,7 @@ mod tests {
         (0..KEPT_MAX).for_each(get);
         (0..KEPT_MAX).for_each(get);
         assert_eq!(made.get(), KEPT_MAX);
-        // The first one was asked for again, so another one makes room.
+        // The first definition was used again, so a different one is evicted.
         [0, KEPT_MAX, 0].into_iter().for_each(get);
         assert_eq!(made.get(), KEPT_MAX + 1);
         get(1);

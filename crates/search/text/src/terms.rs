@@ -2,7 +2,8 @@
 
 use crate::Analyzer;
 
-/// Bytes of a term that its number depends on. Terms that differ only after them count as one.
+/// Number of leading bytes of a term that are hashed. Terms that differ only after them get the
+/// same id.
 const HASHED_BYTES: usize = 100;
 
 /// The number of a term, the same that Milvus gives it: CRC-32 of its first 100 bytes, and 0

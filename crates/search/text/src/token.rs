@@ -22,22 +22,23 @@ pub struct Token {
     pub(crate) form: Form,
 }
 
-/// What a tokenizer found. The first version knows only words.
+/// The class of a token. Analyzer version 1 has only words.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It has a letter or a digit, and takes a position even if a filter drops it.
+    /// A token with a letter or a digit. It takes a position even if a filter drops it.
     #[default]
     Word,
-    /// It takes a position unless a filter drops it.
+    /// A symbol, which takes a position unless a filter drops it.
     Symbol,
-    /// It takes no place.
+    /// Punctuation, which takes no position.
     Punctuation,
-    /// It takes no position, and means nothing in a query.
+    /// Whitespace, which takes no position and means nothing in a query.
     Space,
 }
 
 impl Kind {
-    /// Of what a tokenizer passes on although it is between words.
+    /// Classifies a piece from a tokenizer that also emits the spaces and punctuation between
+    /// words.
     pub(crate) fn of_any(piece: &str) -> Self {
         if piece.chars().any(char::is_alphanumeric) {
             Self::Word
@@ -50,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// Of the text between the delimiters that a definition chose.
+    /// Classifies the text between a definition's delimiters as a word or a symbol.
     pub(crate) fn of_delimited(piece: &str) -> Self {
         if piece.chars().any(char::is_alphanumeric) {
             Self::Word
@@ -69,19 +70,20 @@ fn is_invisible(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{feff}')
 }
 
-/// What a term says of its word, the most exact first. A phrase looks for the most exact form that the filters leave.
+/// How a term relates to its original word, most exact first. A phrase looks for the most exact
+/// form that the filters leave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Form {
     /// The word, a synonym, or a part of a compound.
     #[default]
     Written,
-    /// A shorter word within it.
+    /// A shorter word within the original word.
     Within,
-    /// The pinyin of one of its characters.
+    /// The pinyin of one of the word's characters.
     Syllable,
-    /// The pinyin of all its characters.
+    /// The pinyin of the whole word.
     Sound,
-    /// The first letters of these pinyin syllables.
+    /// The first letters of the word's pinyin syllables.
     Initials,
 }
 
@@ -92,9 +94,9 @@ pub(crate) struct Part {
     to: u8,
 }
 
-/// Bits of a number of a character.
+/// Number of bits for a character offset within a word.
 const CHARACTER_BITS: u32 = 6;
-/// The end of a word, however long it is.
+/// The character offset that means the end of a word, whatever its length.
 const END: u8 = (1 << CHARACTER_BITS) - 1;
 
 impl Default for Part {
@@ -104,7 +106,7 @@ impl Default for Part {
 }
 
 impl Part {
-    /// The characters `from..to` of this part, which has `len`.
+    /// Returns the characters `from..to` of this part, which is `len` characters long.
     pub(crate) fn narrowed(self, from: usize, to: usize, len: usize) -> Self {
         let within = |at: usize, last: u8| (usize::from(self.from) + at).min(last.into()) as u8;
         let from = within(from, self.to - 1);
@@ -117,7 +119,7 @@ impl Part {
     }
 }
 
-/// A point in a text.
+/// A location in a text: a word's position, and a character offset within that word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Point {
     pub(crate) word: u32,
@@ -133,7 +135,7 @@ impl Point {
         self.character == END
     }
 
-    /// The words between this point and a later one. What is left of a word counts as one.
+    /// Counts the words between this point and `later`. A partial word counts as one.
     pub(crate) fn words_until(self, later: Self) -> u32 {
         match later.word - self.word {
             0 => u32::from(later.character > self.character),
@@ -182,14 +184,15 @@ impl Extent {
 /// What the numbers mean that a text index stores for the occurrences of a term: see `docs/formats/text-index.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbering {
-    /// Each is a position.
+    /// Each stored number is a word position.
     Positions,
-    /// Each is an extent. For analyzers whose tokens are not all one word long.
+    /// Each stored number encodes an [`Extent`]. For analyzers whose tokens are not all exactly one
+    /// word long.
     Extents,
 }
 
 impl Numbering {
-    /// The last word of a text that gets a number of its own.
+    /// The highest word position that this numbering can represent.
     pub(crate) fn word_max(self) -> u32 {
         match self {
             Self::Positions => u32::MAX,

@@ -73,7 +73,7 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
     })
 }
 
-/// Runs of letters and digits.
+/// The standard tokenizer, which emits runs of letters and digits.
 pub(crate) fn standard(rules: Rules) -> Chain {
     if rules.is_first() {
         Chain::new(Runs(char::is_alphanumeric, rules))
@@ -82,7 +82,7 @@ pub(crate) fn standard(rules: Rules) -> Chain {
     }
 }
 
-/// Thai words.
+/// A tokenizer that splits Thai text into words.
 pub(crate) fn thai(rules: Rules) -> Chain {
     Chain::new(AnyLanguage {
         only_words: true,
@@ -111,7 +111,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Passes on the next piece. In the first version each is a word.
+    /// Emits the next piece of the text as a token. In analyzer version 1, every piece is a word.
     fn next(&mut self, bytes: Range<usize>, kind: impl FnOnce(&str) -> Kind) {
         let kind = if self.rules.is_first() {
             Kind::Word
@@ -123,14 +123,14 @@ impl<'a> Output<'a> {
         self.position += usize::from(kind == Kind::Word);
     }
 
-    /// Passes on a word within the next one.
+    /// Emits a shorter word that lies within the next word, at that word's position.
     fn within(&mut self, bytes: Range<usize>, part: Part) {
         self.set(bytes, Kind::Word, self.position, 1);
         (self.token.part, self.token.form) = (part, Form::Within);
         (self.each)(&mut self.token);
     }
 
-    /// Passes on a piece whose positions are those of its characters, as in the first version.
+    /// Emits a token whose position and length count characters, as in analyzer version 1.
     fn at_characters(&mut self, bytes: Range<usize>, characters: Range<usize>) {
         self.set(bytes, Kind::Word, characters.start, characters.len());
         (self.each)(&mut self.token);

@@ -42,7 +42,7 @@ pub(crate) fn compose(text: &mut String) {
     }
 }
 
-/// A shortcut for the most frequent characters.
+/// A fast check for common characters that NFC never changes.
 fn is_always_composed(c: char) -> bool {
     matches!(c, '\0'..='\u{2ff}' | '\u{3000}'..='\u{3029}' | '\u{4e00}'..='\u{9fff}' | '！'..='～')
 }
@@ -56,7 +56,7 @@ fn can_combine(c: char) -> bool {
 /// A text in composed form, which knows the offsets of the original.
 pub(crate) struct Composed<'a> {
     pub(crate) text: Cow<'a, str>,
-    /// What differs, ascending: its bytes in `text`, and in the original.
+    /// The spans that NFC changed, in order: each span's byte range in `text`, and in the original.
     changes: Vec<(Range<usize>, Range<usize>)>,
 }
 

@@ -1,9 +1,9 @@
-//! Versions of the rules by which analyzers work, and how the definition of a field keeps its own.
+//! Versions of the analysis rules, and how a field's stored definition records its version.
 //!
-//! Terms are stored, so a field keeps the rules of its creation. Its stored definition is the
-//! client's within `{"analyzer_version":2,"definition":…}`. A release that knows no versions treats
-//! that as an invalid definition: it refuses to analyze the field's texts, and does not write other
-//! terms. The contents of the [files](crate::files) that a definition names are stored with it.
+//! Terms are stored, so a field keeps the rules with which it was created. The client's definition
+//! is stored wrapped in `{"analyzer_version":2,"definition":…}`. A release that knows no versions
+//! finds that invalid, and refuses to analyze the field's texts rather than write different terms.
+//! The contents of the [files](crate::files) that a definition names are stored with it.
 
 use holdfast_types::FieldSchema;
 use serde_json::Value;
@@ -25,14 +25,14 @@ const DEFINITION: &str = r#","definition":"#;
 /// The rules by which a definition turns texts into terms. `docs/reference/analyzers.md` lists the differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// That of fields whose stored definition names none.
+    /// The original rules, for fields whose stored definition names no version.
     One = 1,
     /// Positions count words, synonyms are alternatives, and combining marks belong to their word.
     Two = 2,
 }
 
 impl Version {
-    /// That of new fields.
+    /// The version that new fields get.
     pub const NEWEST: Self = Self::Two;
 
     /// The version with this number, if this release knows it.
@@ -44,7 +44,7 @@ impl Version {
     }
 }
 
-/// How a definition is read.
+/// The version and limits with which a definition is parsed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) version: Version,
@@ -81,7 +81,8 @@ pub(crate) fn wrap_as(version: Version, sent: Option<&str>, files: &Contents) ->
     }
 }
 
-/// The number, the client's text, and the list of files in a result of [`wrap`].
+/// Splits a result of [`wrap`] into the version number, the client's definition, and the list of
+/// files.
 fn split(stored: &str) -> Option<(u64, Option<&str>, &str)> {
     let inside = stored.strip_prefix(OPENING)?.strip_suffix('}')?;
     let (head, sent) = match inside.split_once(DEFINITION) {
@@ -100,7 +101,8 @@ pub(crate) fn files(stored: &str, path: &str) -> Result<Contents, InvalidAnalyze
     Ok(pairs.into_iter().collect())
 }
 
-/// The client's text of the definition of a field, be it stored or not.
+/// Returns a field's analyzer definition as the client sent it, unwrapping the stored form if
+/// needed.
 pub(crate) fn as_sent(field: &FieldSchema) -> Option<&str> {
     let mut params = field.type_params.iter();
     let (_, text) = params.find(|(key, _)| is_definition(key) && field.enables_analyzer())?;
@@ -141,8 +143,9 @@ pub fn assign_with_files(field: &mut FieldSchema, files: &Contents) {
     assign_as(Version::NEWEST, field, files);
 }
 
-/// Leaves the analyzers of a new field in the form that releases without versions read, which has the first one.
-/// Returns that, or the later version that the definition names: then the field can't be stored in this form.
+/// Puts a new field's analyzers into the unversioned form that older releases read, which means
+/// version 1. Returns version 1, or the later version that the definition asks for, in which case
+/// the field can't be stored in this form.
 ///
 /// # Errors
 /// The definition is not valid, or exceeds a limit of new definitions.
@@ -152,7 +155,7 @@ pub fn assign_first(field: &mut FieldSchema) -> Result<Version, InvalidAnalyzer>
     let version = FieldAnalyzer::of(&checked)?.for_name(None).version();
     let params = field.type_params.iter_mut();
     for (_, definition) in params.filter(|(key, _)| is_definition(key)) {
-        // Those releases refuse the key.
+        // Releases without analyzer versions refuse the `version` key.
         if let Ok(Value::Object(mut entries)) = serde_json::from_str(definition)
             && entries.shift_remove("version").is_some()
         {

@@ -11,11 +11,12 @@ use holdfast_types::Value;
 
 use crate::predicate::{CompareOp, FieldAccess, InList, Operand, Predicate};
 
-/// Fewer comparisons are faster than a list, because each is a vectorised loop.
+/// Minimum number of comparisons that are rewritten as a list. Fewer are faster as they are,
+/// because each is a vectorised loop.
 const TERMS_MIN: usize = 8;
 
-/// Replaces the comparisons by `op` of each column that has many by the first and a list of the
-/// others. `op` is `Eq` for the parts of an `or`, and `Ne` for those of an `and`.
+/// For each column with many `op` comparisons, keeps the first and replaces the rest with a list.
+/// `op` is `Eq` for the parts of an `or`, and `Ne` for the parts of an `and`.
 pub(super) fn to_lists(parts: Vec<Predicate>, op: CompareOp) -> Vec<Predicate> {
     if parts.len() < TERMS_MIN {
         return parts;
@@ -37,7 +38,7 @@ pub(super) fn to_lists(parts: Vec<Predicate>, op: CompareOp) -> Vec<Predicate> {
     parts.into_iter().flatten().collect()
 }
 
-/// The condition that stands for these comparisons of one column.
+/// Builds the `in` or `not in` condition that replaces these comparisons of one column.
 fn list(terms: &[Predicate], op: CompareOp) -> Option<Predicate> {
     let terms = || terms.iter().filter_map(|part| term(part, op));
     let list = Predicate::In {
@@ -50,7 +51,8 @@ fn list(terms: &[Predicate], op: CompareOp) -> Option<Predicate> {
     })
 }
 
-/// The column and the value of a comparison by `op`, if a list for that column can have the value.
+/// Returns the column and the literal if `part` is an `op` comparison that can be moved into a
+/// list.
 fn term(part: &Predicate, op: CompareOp) -> Option<(&FieldAccess, &Value)> {
     let Predicate::Compare {
         left: Operand::Column(access),

@@ -52,7 +52,7 @@ impl Checker<'_> {
         Ok(Typed::Condition(predicate))
     }
 
-    /// `first op field op last`.
+    /// Checks a range of the form `first op field op last`.
     pub(super) fn range(&self, at: usize, range: Box<Range<'_>>) -> Result<Typed, ExprError> {
         if time::is_literal(&range.first) {
             return self.time_range(at, range);
@@ -186,7 +186,7 @@ impl Checker<'_> {
     }
 }
 
-/// Milvus's words for a comparison of two types. Empty if the types are not what is wrong.
+/// Returns Milvus's error message for comparing two types. Empty if the types are not the problem.
 fn mismatch(left: &str, right: &str) -> String {
     if left == right || left == "JSON" {
         String::new()
@@ -239,7 +239,7 @@ fn with_integer_literal(op: CompareOp, float: f64) -> (CompareOp, Value) {
     };
     match exact_int(whole) {
         Some(int) => (op_to_int, Value::Int(int)),
-        // Beyond every integer.
+        // The float is outside the range of `i64`.
         None => (op, Value::Float(float)),
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn by_zero(at: usize, op: ArithOp) -> ExprError {
     )
 }
 
-/// What is wrong with a float for `%` or an operation on bits.
+/// Returns the error message for a float operand of `%` or a bitwise operator.
 pub(super) fn integers_only(op: ArithOp) -> String {
     let what = match op {
         ArithOp::Mod => "modulo",
@@ -84,7 +84,8 @@ pub(super) fn check_shift(at: usize, op: ArithOp, amount: &Value) -> Result<(), 
     }
 }
 
-/// An integer if both sides are integers and the result is a 64-bit integer, else a float.
+/// Computes a constant power. The result is an integer if both operands and the result are 64-bit
+/// integers, and otherwise a float.
 pub(super) fn power(at: usize, base: &Value, exponent: &Value) -> Result<Value, ExprError> {
     if let (Value::Int(base), Value::Int(exponent)) = (base, exponent) {
         let exact = u32::try_from(*exponent)

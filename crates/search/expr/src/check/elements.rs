@@ -9,8 +9,9 @@ use crate::{
     predicate::{FieldAccess, Operand, Predicate, Quantifier},
 };
 
-/// Refuses an `element_filter` that is not the last condition of the filter's `and`: it selects
-/// elements among the rows that the others pass. `problem` says why `expr` is no place for it.
+/// Refuses an `element_filter` that is not the last condition of the filter's `and`, because it
+/// selects elements of the rows that pass the other conditions. `problem`, if set, is the reason
+/// why `expr` may not contain one.
 pub(super) fn check_placement(expr: &Expr<'_>, problem: Option<&str>) -> Result<(), ExprError> {
     match (&expr.kind, problem) {
         (Kind::Elements(call), Some(problem))
@@ -129,8 +130,8 @@ impl Checker<'_> {
         ))
     }
 
-    /// Resolves `$[field]`, which is the only name inside a condition on elements. `None` for other
-    /// names outside of one.
+    /// Resolves `$[field]`, the only kind of name that a condition on elements allows. Returns
+    /// `None` for an ordinary name outside such a condition.
     pub(super) fn element_access(
         &self,
         raw: &UnresolvedAccess<'_>,
@@ -171,8 +172,8 @@ impl Checker<'_> {
     }
 }
 
-/// Why this is no condition for the elements. The `match_…` functions take less than
-/// `element_filter`, as in Milvus.
+/// Returns the reason why `condition` can't be applied to elements, or `None` if it can. As in
+/// Milvus, the `match_…` functions accept fewer conditions than `element_filter`.
 fn refusal(condition: &Predicate, quantifier: Quantifier) -> Option<&'static str> {
     let is_match = quantifier != Quantifier::Filter;
     match condition {

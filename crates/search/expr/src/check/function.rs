@@ -1,5 +1,5 @@
-//! `empty`, `starts_with`, `bloom_match` and `random_sample`: their arguments, and where a sample
-//! may stand.
+//! Checks the arguments of `empty`, `starts_with`, `bloom_match` and `random_sample`, and where
+//! `random_sample` appears.
 
 use holdfast_types::{DataType, Value};
 
@@ -12,9 +12,9 @@ use crate::{
     },
 };
 
-/// The least distance of a sample's share from 0 and from 1, as in Milvus.
+/// The fraction of `random_sample` must be at least this far from 0 and from 1, as in Milvus.
 const SHARE_MARGIN: f64 = 1e-10;
-/// Where `random_sample` may stand.
+/// The hint in errors about a misplaced `random_sample`.
 const PLACE: &str = "write it last, as in `a > 1 and random_sample(0.1)`";
 
 impl Checker<'_> {
@@ -75,7 +75,7 @@ impl Checker<'_> {
         Ok(Typed::Condition(predicate))
     }
 
-    /// An argument that is a string, or a text of the row.
+    /// Checks that an argument is a string literal or a string value of the row.
     fn text(&self, argument: Expr<'_>, asker: &str) -> Result<Operand, ExprError> {
         let at = argument.at;
         let found = match self.typed(argument)? {
@@ -175,7 +175,8 @@ fn take_sample<'a>(expr: &mut Expr<'a>) -> Option<Expr<'a>> {
     share
 }
 
-/// Refuses a sample among the operands of `or` or `not`, which Milvus calls `operator`.
+/// Refuses `random_sample` as an operand of `or` or `not`. `operator` is Milvus's name for that
+/// operator.
 pub(super) fn refuse_sample(operands: &[Expr<'_>], operator: &str) -> Result<(), ExprError> {
     let is_sample = |operand: &&Expr<'_>| matches!(&operand.kind, Kind::Call(call) if call.function == Builtin::RandomSample);
     match operands.iter().find(is_sample) {

@@ -11,9 +11,10 @@ use crate::{
     },
 };
 
-/// Maximum lists within the list of one `in`. Each takes a pass over the rows.
+/// Maximum number of nested lists in one `in` list. Each takes a pass over the rows.
 const LISTS_MAX: usize = 1_024;
-/// Maximum memory of a path that is compared with such lists. Each has a copy of it.
+/// Maximum memory of a path that is compared with the nested lists of an `in`. The path is copied
+/// for each list.
 const PATH_BYTES_MAX: usize = 512;
 
 impl Checker<'_> {
@@ -73,7 +74,7 @@ impl Checker<'_> {
         Ok(logic::or(parts))
     }
 
-    /// A value of the list of `in`, in the type of the operand.
+    /// Converts a value of an `in` list to the operand's type.
     fn member(&self, at: usize, operand: &Operand, value: Value) -> Result<Value, ExprError> {
         let wanted = operand.result_type();
         let fitted = match wanted {
@@ -162,7 +163,8 @@ fn equalities(
     Ok(lists.into_iter().map(equals).collect())
 }
 
-/// The same question with values of the type `element`. The error is a value that can't be one.
+/// Rewrites a contains condition as an equivalent one with values of the type `element`. Fails with
+/// a value that can't be converted.
 fn as_elements(
     mode: ContainsMode,
     values: Vec<Value>,
@@ -181,7 +183,8 @@ fn as_elements(
         }
     }
     Ok(match mode {
-        // No array has a fraction. Unlike `false`, this stays unknown for a null.
+        // No integer array contains a fraction. Unlike `false`, an empty `Any` stays unknown for a
+        // null array.
         ContainsMode::All if elements.len() < given => (ContainsMode::Any, Vec::new()),
         _ => (mode, elements),
     })

@@ -17,7 +17,7 @@ const LISTED_FIELDS: usize = 8;
 pub(super) enum AllowedFields {
     /// Scalar fields only.
     Scalar,
-    /// Also vector fields and whole arrays of structs, for their nulls and lengths.
+    /// Scalar fields, vector fields and whole arrays of structs, for null checks and lengths.
     Any,
 }
 
@@ -179,7 +179,7 @@ impl Checker<'_> {
         resolve_among(self.schema, raw.at, name, raw.steps, allowed)
     }
 
-    /// Whether this names an array of structs, or one field of all its elements.
+    /// Whether `raw` names an array of structs, or one field of all its elements.
     pub(super) fn is_whole_struct_column(&self, raw: &UnresolvedAccess<'_>) -> bool {
         raw.steps.is_empty() && self.schema.struct_named(raw.name).is_some()
     }

@@ -1,4 +1,4 @@
-//! `like`, `=~` and `!~`: what they read, and their patterns.
+//! Checks the operands and patterns of `like`, `=~` and `!~`.
 
 use holdfast_types::{DataType, Value};
 
@@ -42,8 +42,8 @@ impl Checker<'_> {
         Ok(condition(Predicate::Like { operand, pattern }, negated))
     }
 
-    /// The left side of an operator: a text of the row, or JSON. `refusal` has Milvus's words for
-    /// other fields.
+    /// Checks that the left side of a pattern operator is a string or JSON value of the row.
+    /// `refusal` is Milvus's error message for other fields.
     fn matched_text(
         &self,
         left: Expr<'_>,

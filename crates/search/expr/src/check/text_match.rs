@@ -28,7 +28,8 @@ impl Checker<'_> {
                 "the second argument is the text to look for, a string in quotes",
             ));
         };
-        // Each segment splits it into terms, which take many times its memory.
+        // Limit the length, because each segment splits the text into terms that take many times
+        // its memory.
         if text.len() > MAX_VARCHAR_LENGTH as usize {
             let problem = format!(
                 "the text to look for has {} bytes, and at most {MAX_VARCHAR_LENGTH} are allowed",
@@ -61,7 +62,7 @@ impl Checker<'_> {
         Ok(Typed::Condition(matched))
     }
 
-    /// The column of a field with `enable_match`.
+    /// Resolves the column of a text match function, whose field must have `enable_match`.
     fn matched_column(
         &self,
         column: Expr<'_>,
@@ -101,7 +102,7 @@ impl Checker<'_> {
         ))
     }
 
-    /// An integer in this range.
+    /// Checks that a function's option is an integer in `range`.
     fn option(
         &self,
         value: Expr<'_>,

@@ -1,7 +1,7 @@
 //! Comparisons of times: `field [± INTERVAL '…'] op ISO '…'`, either way round.
 //!
-//! They all become comparisons of the field with integers, which indexes and the ranges of segments
-//! answer.
+//! These comparisons are rewritten to compare the field with integers, so that indexes and the
+//! value ranges of segments apply.
 
 use std::cmp::Ordering;
 
@@ -18,7 +18,7 @@ pub(super) fn is_literal(expr: &Expr<'_>) -> bool {
     matches!(expr.kind, Kind::Time(_))
 }
 
-/// The error for a time or an interval anywhere else.
+/// The error for a time or interval literal outside a comparison of times.
 pub(super) fn misplaced(at: usize) -> ExprError {
     ExprError::new(
         at,
@@ -45,7 +45,7 @@ impl Checker<'_> {
         Ok(Typed::Condition(moved(&column, interval, op, limit)))
     }
 
-    /// `ISO '…' op field op ISO '…'`.
+    /// Checks a range of the form `ISO '…' op field op ISO '…'`.
     pub(super) fn time_range(&self, at: usize, range: Box<Range<'_>>) -> Result<Typed, ExprError> {
         let range = *range;
         let (Kind::Time(first), Kind::Time(last)) = (range.first.kind, range.last.kind) else {
@@ -90,7 +90,7 @@ fn without_interval(side: Expr<'_>) -> Result<(Expr<'_>, Interval), ExprError> {
     }
 }
 
-/// `column + interval op limit`.
+/// Builds the predicate for `column + interval op limit`.
 fn moved(column: &Operand, interval: Interval, op: CompareOp, limit: i64) -> Predicate {
     let thresholds = interval.thresholds(limit);
     if let Some(only) = thresholds.only() {
@@ -110,7 +110,8 @@ fn moved(column: &Operand, interval: Interval, op: CompareOp, limit: i64) -> Pre
     ])
 }
 
-/// `column op time`. A time that no field can hold has no literal, so the nearest one stands for it.
+/// Builds the predicate for `column op time`. A time outside the field's range has no literal, so
+/// the nearest valid time is used.
 fn compare(column: &Operand, op: CompareOp, time: i64) -> Predicate {
     let nearest = time.clamp(*RANGE.start(), *RANGE.end());
     let op = match nearest.cmp(&time) {

@@ -15,7 +15,8 @@ pub(super) struct Opening {
     quote: char,
     /// Backslashes are part of the text. A quote after a backslash does not end the literal.
     raw: bool,
-    /// Only the quote and the backslash are escaped. All other escapes are those of the expression.
+    /// Whether the literal is a regular expression. Only quotes and backslashes are then unescaped;
+    /// other escapes are left to the regex parser.
     is_regex: bool,
 }
 

@@ -8,7 +8,7 @@ use crate::{
     predicate::Quantifier,
 };
 
-/// The function of this name, if it is one over the elements of an array of structs.
+/// Looks up `element_filter` or a `match_…` function by name.
 pub(super) fn function(name: &str) -> Option<Function> {
     Some(match name {
         "element_filter" | "ELEMENT_FILTER" => Function::Plain(Quantifier::Filter),
@@ -22,7 +22,8 @@ pub(super) fn function(name: &str) -> Option<Function> {
 }
 
 impl<'a> Parser<'a> {
-    /// The arguments of such a function, from the opening parenthesis on.
+    /// Parses the arguments of `element_filter` or a `match_…` function, from the opening
+    /// parenthesis on.
     pub(super) fn elements(
         &mut self,
         at: usize,
@@ -55,7 +56,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// `, threshold=n`
+    /// Parses `, threshold=n`.
     fn threshold(&mut self) -> Result<Expr<'a>, ExprError> {
         const EXPECTED: &str = "the number of elements, as in `, threshold=2`";
         if self.token != Token::Symbol(Symbol::Comma) {

@@ -249,7 +249,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// The arguments of a function that takes `arity` of them.
+    /// Parses the `arity` arguments of a built-in function.
     fn builtin(
         &mut self,
         at: usize,
@@ -286,7 +286,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// The last argument of `membership_match`, which is the name of `bloom_match` in pymilvus.
+    /// Parses the last argument of `membership_match`, which is pymilvus's name for `bloom_match`.
     fn type_of_set(&mut self) -> Result<(), ExprError> {
         if !self.at_word("type") {
             return Err(self
@@ -306,7 +306,7 @@ impl<'a> Parser<'a> {
         self.advance()
     }
 
-    /// The arguments of a function that looks for terms.
+    /// Parses the arguments of a text match function.
     fn text_match(&mut self, at: usize, function: TextFunction) -> Result<Expr<'a>, ExprError> {
         self.advance()?;
         self.nested(at, |parser| {

@@ -8,11 +8,11 @@ use crate::{
     error::{ExprError, excerpt},
 };
 
-/// By how many levels a comparison with an interval may be deeper as a predicate.
+/// The extra nesting levels that a comparison with an interval may have once it is a predicate.
 const INTERVAL_LEVELS: usize = 2;
 
 impl<'a> Parser<'a> {
-    /// The literal that begins with `word`, which was consumed.
+    /// Parses the rest of an `ISO` or `INTERVAL` literal. The keyword `word` is already consumed.
     pub(super) fn time(&mut self, at: usize, word: &str) -> Result<Expr<'a>, ExprError> {
         let argument = self.expression(Precedence::Exists)?;
         let text = match &argument.kind {

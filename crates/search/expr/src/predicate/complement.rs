@@ -1,4 +1,5 @@
-//! The rows that a filter does not pass. `not` alone misses those for which it is unknown.
+//! Builds the complement of a filter. A plain `not` would miss the rows for which the filter is
+//! unknown.
 
 use holdfast_types::Value;
 
@@ -15,7 +16,7 @@ impl Predicate {
         self.is_not(true)
     }
 
-    /// The condition that this one is unknown or the opposite of `truth`.
+    /// Builds a condition that holds where `self` is unknown or the opposite of `truth`.
     fn is_not(&self, truth: bool) -> Self {
         let each = |children: &[Self]| children.iter().map(|c| c.is_not(truth)).collect();
         let mut cases = Vec::new();
@@ -34,7 +35,7 @@ impl Predicate {
             Self::Like { operand, pattern } => {
                 unknown(operand, &mut cases);
                 if pattern.is_regex() && operand.result_type().is_none() {
-                    // Every text matches this, and no other JSON value.
+                    // This pattern matches every string, and no other JSON value.
                     cases.push(not(Self::Like {
                         operand: operand.clone(),
                         pattern: LikePattern::new("%"),
@@ -67,7 +68,7 @@ fn unknown(operand: &Operand, cases: &mut Vec<Predicate>) {
         Operand::Column(access) => missing(access, cases),
         Operand::ArrayLength(access) => {
             missing(access, cases);
-            // Every array contains all of no values, and nothing else does.
+            // `All` with an empty list is true for every array, and for no other value.
             cases.push(not(Predicate::Contains {
                 access: access.clone(),
                 mode: ContainsMode::All,

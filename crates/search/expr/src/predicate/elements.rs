@@ -7,18 +7,18 @@ use super::Predicate;
 /// How many elements of a row must satisfy a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Quantifier {
-    /// `element_filter`: at least one. Queries, counts and searches by element then return those
-    /// elements, instead of the row.
+    /// `element_filter`: at least one element passes. Queries, counts and searches by element then
+    /// return the passing elements instead of the row.
     Filter,
-    /// `match_any`: at least one.
+    /// `match_any`: at least one element passes.
     Any,
-    /// `match_all`: no element fails it.
+    /// `match_all`: no element fails the condition.
     All,
-    /// `match_least`: at least this many, which is not 0.
+    /// `match_least`: at least this many elements pass. Never 0.
     AtLeast(u64),
-    /// `match_most`: at most this many.
+    /// `match_most`: at most this many elements pass.
     AtMost(u64),
-    /// `match_exact`: exactly this many.
+    /// `match_exact`: exactly this many elements pass.
     Exactly(u64),
 }
 
@@ -36,7 +36,7 @@ impl Quantifier {
         }
     }
 
-    /// The name of its function.
+    /// The name of the quantifier's function in the filter language.
     #[must_use]
     pub fn function(self) -> &'static str {
         match self {
@@ -49,7 +49,7 @@ impl Quantifier {
         }
     }
 
-    /// The number of elements, for the functions that take one.
+    /// The threshold of `match_least`, `match_most` or `match_exact`; otherwise `None`.
     #[must_use]
     pub fn threshold(self) -> Option<u64> {
         match self {

@@ -9,12 +9,13 @@ use super::Predicate;
 /// Maximum size of all Bloom filters of a filter, in bytes: 64 MiB of bits, and headers.
 pub const MAX_BLOOM_BYTES: usize = (64 << 20) + (4 << 10);
 
-/// A condition on its arguments. It is unknown if one of them is null.
+/// A boolean function. Its result is unknown if any argument is null.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Function {
-    /// The first text starts with the second.
+    /// The first argument starts with the second. Both are strings.
     StartsWith,
-    /// The integer or text may be in a set. Unknown for JSON values of other types.
+    /// The Bloom filter may contain the integer or string argument. Unknown for JSON values of
+    /// other types.
     BloomMatch(BloomFilter),
     /// The primary key is in the sample.
     RandomSample(Sample),
@@ -31,24 +32,24 @@ impl Function {
     }
 }
 
-/// A random share of all keys. The seed gives each key a rank from 0 to 1, the same on every node,
-/// and the sample has those that are below `share`.
+/// A random sample of primary keys. The seed gives each key a rank from 0 to 1, the same on every
+/// node. Keys that rank below `share` are in the sample.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
-    /// From 0 to 1.
+    /// The fraction of keys to sample, from 0 to 1.
     pub share: f64,
-    /// 0 after parsing. Whoever runs the filter chooses one.
+    /// The random seed. It is 0 after parsing; the caller that runs the filter chooses it.
     pub seed: u64,
 }
 
 impl Sample {
-    /// The rank of an integer key.
+    /// The pseudo-random rank of an integer key, from 0 to 1.
     #[must_use]
     pub fn rank_of_int(&self, key: i64) -> f64 {
         self.rank(&key.to_le_bytes())
     }
 
-    /// The rank of a text key.
+    /// The pseudo-random rank of a string key, from 0 to 1.
     #[must_use]
     pub fn rank_of_text(&self, key: &str) -> f64 {
         self.rank(key.as_bytes())
@@ -60,7 +61,8 @@ impl Sample {
 }
 
 impl Predicate {
-    /// The sample of a filter. [`crate::parse`] accepts it as the last conjunct only.
+    /// Returns the filter's `random_sample`, if any. [`crate::parse`] accepts it only as the last
+    /// conjunct.
     #[must_use]
     pub fn sample(&self) -> Option<Sample> {
         match self.conjuncts().last()? {
@@ -72,7 +74,7 @@ impl Predicate {
         }
     }
 
-    /// The same filter with another sample, if it has one.
+    /// Replaces the filter's `random_sample` with `sample`. A filter without one is unchanged.
     #[must_use]
     pub fn with_sample(mut self, sample: Sample) -> Self {
         let last = match &mut self {
@@ -89,8 +91,8 @@ impl Predicate {
         self
     }
 
-    /// Whether a cache may keep it: it has no sample, which differs each time, and neither a regular
-    /// expression nor a Bloom filter, which take far more memory than their texts.
+    /// Whether the predicate may be cached. It must have no random sample, which differs each time,
+    /// and no regular expression or Bloom filter, which take far more memory than their text.
     #[must_use]
     pub fn is_cacheable(&self) -> bool {
         !self.has(&|part| match part {
@@ -100,7 +102,7 @@ impl Predicate {
         })
     }
 
-    /// Whether it has `bloom_match`, which is true for some rows that are not in its set.
+    /// Whether the predicate uses `bloom_match`, which has false positives.
     #[must_use]
     pub fn is_approximate(&self) -> bool {
         self.has(&|part| {
@@ -117,7 +119,7 @@ impl Predicate {
 
 const HEADER_BYTES: usize = 32;
 const BLOCK_BYTES: usize = 32;
-/// Offset in the header of the flags that say what the set has.
+/// Header offset of the flags that say whether the Bloom filter holds integers or strings.
 const DOMAINS: usize = 28;
 const INTEGERS: u8 = 1;
 const TEXTS: u8 = 2;
@@ -133,7 +135,8 @@ const SALT: [u32; 8] = [
     0x5c6b_fb31,
 ];
 
-/// A set as Milvus's clients build it: a header, and the split-block Bloom filter of Parquet.
+/// A Bloom filter as Milvus's clients build it: a header, followed by Parquet's split-block Bloom
+/// filter.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BloomFilter(Arc<[u8]>);
 
@@ -144,10 +147,10 @@ impl fmt::Debug for BloomFilter {
 }
 
 impl BloomFilter {
-    /// Checks the bytes of a filter.
+    /// Validates and wraps a serialized Bloom filter.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// A message that says why the bytes are invalid.
     pub fn new(bytes: Arc<[u8]>) -> Result<Self, String> {
         let Some((header, body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Err(format!(
@@ -178,7 +181,7 @@ impl BloomFilter {
         Err(problem)
     }
 
-    /// The bytes that it was made from.
+    /// The serialized Bloom filter.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.0

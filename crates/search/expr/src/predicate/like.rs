@@ -21,24 +21,24 @@ pub enum LikePattern {
     Suffix(Box<str>),
     /// `%text%`
     Infix(Box<str>),
-    /// Anything else.
+    /// A `like` pattern that has none of the simple forms.
     General(GeneralPattern),
     /// The regular expression of `=~`.
     Regex(Regex),
 }
 
-/// What every text that matches a pattern contains.
+/// The substrings that every match of a pattern must contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Substrings {
-    /// This text.
+    /// A match contains this string.
     One(String),
-    /// All of these. Nothing is known if there are none.
+    /// A match meets all of these requirements. An empty list requires nothing.
     All(Vec<Substrings>),
-    /// At least one of these.
+    /// A match meets at least one of these requirements.
     Any(Vec<Substrings>),
 }
 
-/// A pattern of any other form: pieces with arbitrary text between them.
+/// A `like` pattern in general form: pieces that are separated by `%`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GeneralPattern {
     /// The parts of the pattern between the `%`. The first piece must match the start of the text,
@@ -106,7 +106,7 @@ impl LikePattern {
         }
     }
 
-    /// What every match contains. For indexes of n-grams.
+    /// Returns the substrings that every match must contain, for lookups in n-gram indexes.
     #[must_use]
     pub fn substrings(&self) -> Substrings {
         match self {
@@ -125,7 +125,7 @@ impl LikePattern {
         }
     }
 
-    /// Whether it is a regular expression.
+    /// Whether the pattern is a regular expression.
     #[must_use]
     pub fn is_regex(&self) -> bool {
         matches!(self, Self::Regex(_))
@@ -213,7 +213,7 @@ impl GeneralPattern {
 }
 
 impl Token {
-    /// Its characters; `None` stands for any.
+    /// Returns the token's characters, with `None` for each `_` wildcard.
     fn chars(&self) -> impl Iterator<Item = Option<char>> {
         let (text, any) = match self {
             Self::Text(text) => (text.as_str(), 0),
@@ -270,7 +270,7 @@ impl Piece {
     /// The rest of `text` after the leftmost match of the piece.
     fn find<'t>(&self, text: &'t str) -> Option<&'t str> {
         if let Some(s) = self.as_text() {
-            // A search begins with a pass over what is searched for.
+            // Compare lengths first, because `find` begins with a pass over the whole needle.
             let at = (s.len() <= text.len()).then(|| text.find(s))??;
             return Some(&text[at + s.len()..]);
         }

@@ -48,7 +48,7 @@ impl Predicate {
         }
     }
 
-    /// The stored value that a single condition is about.
+    /// Returns the column or path that a leaf condition tests.
     fn tested_value(&self) -> Option<&FieldAccess> {
         match self {
             Self::Compare { left: operand, .. }

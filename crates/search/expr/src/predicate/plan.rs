@@ -246,7 +246,7 @@ fn higher(a: Bound<Pk>, b: Bound<Pk>) -> Bound<Pk> {
     match x.cmp(y) {
         std::cmp::Ordering::Less => b,
         std::cmp::Ordering::Greater => a,
-        // The exclusive one is tighter.
+        // Of two equal bounds, the exclusive bound is tighter.
         std::cmp::Ordering::Equal => match a {
             Bound::Excluded(_) => a,
             Bound::Included(_) | Bound::Unbounded => b,

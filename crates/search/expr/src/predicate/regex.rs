@@ -10,13 +10,14 @@ use super::Substrings;
 
 /// Maximum length of a regular expression, in bytes.
 pub const MAX_REGEX_BYTES: usize = 16 << 10;
-/// Maximum size of each of its automata, in bytes.
+/// Maximum size of each automaton of a regular expression, in bytes.
 const AUTOMATON_BYTES_MAX: usize = 2 << 20;
-/// Maximum size of the states that a thread keeps of it, in bytes.
+/// Maximum size of a thread's state cache for one regular expression, in bytes.
 const STATES_BYTES_MAX: usize = 512 << 10;
 /// Memory of the shortest expression.
 const BASE_BYTES: usize = 128 << 10;
-/// Memory for a byte of an expression with its counts and its classes of Unicode written out.
+/// Estimated memory per byte of a regular expression, with counted repetitions and Unicode classes
+/// expanded.
 const BYTE_BYTES: usize = 4 << 10;
 
 /// A regular expression. It matches a text if it matches any part of it. Cheap to clone.
@@ -42,7 +43,7 @@ impl Regex {
     /// Compiles an expression.
     ///
     /// # Errors
-    /// What is wrong with it, or which limit it exceeds.
+    /// A message that names the syntax error or the exceeded limit.
     pub fn new(pattern: &str) -> Result<Self, String> {
         if pattern.len() > MAX_REGEX_BYTES {
             return Err(format!(
@@ -72,8 +73,8 @@ impl Regex {
         })))
     }
 
-    /// An estimate of the work to compile an expression, found without compiling it. [`Self::new`]
-    /// says what is wrong with an invalid one.
+    /// Estimates the work to compile a pattern, without compiling it. Invalid patterns are reported
+    /// by [`Self::new`], not here.
     pub(crate) fn cost(pattern: &str) -> usize {
         if pattern.len() > MAX_REGEX_BYTES {
             return 0;
@@ -81,7 +82,7 @@ impl Regex {
         syntax::translate(pattern).map_or(pattern.len(), |translation| translation.cost)
     }
 
-    /// About the most memory that an expression takes, found without compiling it.
+    /// Estimates the peak memory of a pattern in bytes, without compiling it.
     pub(crate) fn bytes_max(pattern: &str) -> usize {
         let length = if ["{", "\\p", "\\P"].iter().any(|it| pattern.contains(it)) {
             Self::cost(pattern)
@@ -108,7 +109,8 @@ impl Regex {
     }
 }
 
-/// The limit on the nesting of groups also limits this recursion.
+/// Returns the substrings that every match must contain. The limit on group nesting bounds the
+/// recursion.
 fn substrings(tree: &Hir) -> Substrings {
     match tree.kind() {
         HirKind::Literal(literal) => match std::str::from_utf8(&literal.0) {

@@ -207,7 +207,7 @@ impl Printer<'_> {
         }
     }
 
-    /// The bytes of a Bloom filter have no text, so a template stands for them.
+    /// Writes a function call. A Bloom filter has no text form, so it is written as a template.
     fn call(
         &self,
         function: &Function,

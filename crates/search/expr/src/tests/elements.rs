@@ -7,7 +7,8 @@ use crate::{ExprError, Predicate};
 
 const PARTS: FieldId = FieldId(200);
 
-/// Also the structs `parts`, with `v`, `n`, `x`, `s` and `b`, and `clips`, with only a vector.
+/// The common test schema, plus the structs `parts` (fields `v`, `n`, `x`, `s` and `b`) and `clips`
+/// (only a vector).
 fn schema() -> CollectionSchema {
     let mut schema = dynamic_schema();
     for (id, name) in [(PARTS, "parts"), (FieldId(210), "clips")] {

@@ -7,11 +7,12 @@
 use super::RecallTarget;
 use crate::kernel::floats;
 
-/// Rows share a direction if their mean has this part of a row's length.
+/// Rows share a direction if the length of their mean is at least this fraction of a row's length.
 const SHARED_MIN: f32 = 0.3;
-/// A query is like the samples if it has this much of the direction, where a typical row has 1.
+/// Minimum alignment with the rows' shared direction at which the calibration holds for a query. A
+/// typical row has 1.
 const ALIGNMENT_CALIBRATED: f32 = 0.4;
-/// A query with less of the direction than this is compared with all rows.
+/// A query whose alignment with the rows' shared direction is below this is compared with all rows.
 const ALIGNMENT_SCANNED: f32 = -0.2;
 
 /// The direction that the rows of an index by inner product have in common.
@@ -23,7 +24,7 @@ pub(crate) struct SharedDirection<'a> {
 }
 
 impl SharedDirection<'_> {
-    /// The target at which a search for this query reaches `recall`.
+    /// Returns the raised target that a search for `query` must use to really reach `recall`.
     pub(crate) fn target_for(&self, query: &[f32], recall: f32) -> f32 {
         let length = |vector| floats::dot(vector, vector).sqrt();
         let mean_length = length(self.mean);

@@ -11,38 +11,40 @@ use super::{
 /// The values of [`Rule::caution`] that are tried. None is zero, because real queries may be more remote
 /// than any sample.
 const CAUTIONS: [f32; 4] = [0.15, 0.35, 0.55, 0.75];
-/// With the first confidence every search stops at once, and with the second none does.
+/// The range in which a rule's confidence is sought. At the low end every search stops at once, and
+/// at the high end none does.
 const CONFIDENCES: (f32, f32) = (-5.0, 11.0);
-/// Number of times that this range is halved.
+/// Number of bisection steps over [`CONFIDENCES`].
 const BISECTIONS: usize = 10;
-/// Means of two rows may miss this many times as much. Meeting the target for them would double the cost
-/// of all queries.
+/// Queries that are the mean of two rows may exceed the target miss rate by this factor. Meeting
+/// the target for them would double the cost of all queries.
 const PAIR_TOLERANCE: f32 = 2.5;
 /// Recall may be this much below its target if the samples were easier than real queries by chance.
 const TOLERANCE: f32 = 0.008;
-/// The cost of queries like the rows counts this many times as much as that of others.
+/// The weight of queries that are indexed rows in a rule's cost, relative to other sample queries.
 const ROW_WEIGHT: f32 = 3.0;
-/// Smaller differences in remoteness are noise.
+/// Lower limit of the deviation of remoteness. Smaller differences are noise.
 const DEVIATION_MIN: f32 = 0.03;
 
-/// A search after one step.
+/// The state of a sample search after one widening step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Observed {
     pub(crate) evidence: Evidence,
-    /// How many of the nearest rows it has.
+    /// How many of the true nearest rows the search has found.
     pub(crate) found: usize,
 }
 
-/// The search for one sample and limit.
+/// The recorded steps of the search for one sample query and limit.
 pub(crate) struct Trace {
     family: Family,
     pub(crate) limit: usize,
-    /// From the first step on. They may end once all rows are found.
+    /// The state after each step, from the first on. The list may end early once all nearest rows
+    /// are found.
     pub(crate) steps: Vec<Observed>,
 }
 
 impl Trace {
-    /// One without steps for each limit of a sample.
+    /// Creates an empty trace for each limit of a sample.
     pub(crate) fn all_of(sample: &Sample) -> Vec<Self> {
         let limits = LIMITS.into_iter().filter(|&limit| limit <= sample.limit);
         limits
@@ -63,8 +65,9 @@ impl Trace {
 }
 
 impl Calibration {
-    /// The rules for searches that can take these `steps`, the last of which costs as much as a scan.
-    /// `is_beam` says whether a width is that of a beam: it must hold the hits, and a scan after it starts anew.
+    /// Fits rules to `traces`, for searches that can take `steps`. The last step costs as much as a
+    /// scan. `is_beam` is true for graphs, whose beam must hold all hits, and whose work a later
+    /// scan can't reuse.
     pub(crate) fn fit(traces: &[Trace], steps: RangeInclusive<usize>, is_beam: bool) -> Self {
         let of_limit = |limit| traces.iter().filter(move |trace| trace.limit == limit);
         let rows = of_limit(JUDGED).filter(|trace| trace.family == Family::Row);
@@ -92,7 +95,7 @@ impl Calibration {
     }
 }
 
-/// The searches for one limit.
+/// Replays the recorded searches of one limit under candidate rules.
 struct Replay<'a> {
     calibration: &'a Calibration,
     traces: Vec<&'a Trace>,
@@ -107,7 +110,7 @@ impl Replay<'_> {
             first: first as f32,
             ..Rule::default()
         };
-        // One caution for all targets: a choice for each would fit the chance in the samples.
+        // Use one caution for all targets. Choosing it per target would overfit the samples.
         let cost_with = |caution| {
             let cost = |missed| {
                 let rule = self.loosest(rule(caution), missed);
@@ -122,7 +125,7 @@ impl Replay<'_> {
             .map_or(0.0, |it| it.1);
         MISSED.map(|missed| {
             let mut rule = self.loosest(rule(caution), missed);
-            // Steps after which hardly a search stops are not worth judging.
+            // Skip the early steps, after which hardly any search stops.
             let early = quantile(&mut self.costs(&rule, Family::Row), 0.25);
             rule.first = step_of(early as usize).min(*self.steps.end()).max(first) as f32;
             rule = self.loosest(rule, missed);
@@ -131,12 +134,14 @@ impl Replay<'_> {
         })
     }
 
-    /// `rule` with the lowest confidence at which no family misses too much.
+    /// Returns `rule` with the lowest confidence at which every query family meets the miss rate
+    /// `missed`.
     fn loosest(&self, mut rule: Rule, missed: f32) -> Rule {
         let (mut low, mut high) = CONFIDENCES;
         for _ in 0..BISECTIONS {
             rule.confidence = f32::midpoint(low, high);
-            // Lists need most of it for the rows that their estimates lose, which traces do not show.
+            // IVF indexes need most of the tolerance for rows that are lost to estimation errors,
+            // which traces do not show.
             let tolerated = missed + TOLERANCE / if self.is_beam { 1.0 } else { 4.0 };
             let is_enough = self.missed(&rule, Family::Mean, 1.7) <= tolerated
                 && self.missed(&rule, Family::Row, 2.5) <= tolerated
@@ -157,7 +162,7 @@ impl Replay<'_> {
         }
     }
 
-    /// The mean share of hits that a family misses, plus this number of its standard errors.
+    /// Returns a query family's mean miss rate under `rule`, plus `errors` standard errors.
     fn missed(&self, rule: &Rule, family: Family, errors: f32) -> f32 {
         let mut count = 0.0_f32;
         let mut sum = 0.0;
@@ -171,7 +176,7 @@ impl Replay<'_> {
         (sum + errors * (squares - sum * sum / count).max(0.0).sqrt()) / count
     }
 
-    /// What each search of a family costs, as a width.
+    /// Returns the cost of each search of a query family under `rule`, expressed as a search width.
     fn costs(&self, rule: &Rule, family: Family) -> Vec<f32> {
         let scan = width_at(*self.steps.end());
         let cost = |trace| match self.run(rule, trace) {
@@ -182,7 +187,8 @@ impl Replay<'_> {
         self.of(family).map(|trace| cost(trace) as f32).collect()
     }
 
-    /// The last step of a search, and the hits that it has found; `None` if it ends with a scan.
+    /// Replays a search under `rule`. Returns its last step, and the number of true hits found,
+    /// which is `None` if it ends with a scan.
     fn run(&self, rule: &Rule, trace: &Trace) -> (usize, Option<usize>) {
         let mut step = rule.first_step();
         let last = *self.steps.end();
@@ -209,7 +215,7 @@ fn mean(values: &[f32]) -> f32 {
     values.iter().sum::<f32>() / values.len() as f32
 }
 
-/// `values` is not empty.
+/// Returns the `share` quantile of `values`, which must not be empty.
 fn quantile(values: &mut [f32], share: f32) -> f32 {
     let at = (values.len() as f32 * share) as usize;
     *values.select_nth_unstable_by(at, f32::total_cmp).1

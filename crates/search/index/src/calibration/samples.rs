@@ -1,5 +1,5 @@
-//! Queries that are made from the rows of an index. Real queries are often harder than rows, so most
-//! of these lie between or beside them.
+//! Generates calibration queries from the rows of an index. Real queries are often harder than
+//! rows, so most samples lie between or beside the rows.
 
 use half::{bf16, f16};
 use holdfast_types::{Metric, VectorType};
@@ -11,14 +11,14 @@ use crate::{
     vectors::{QueryVector, VectorData},
 };
 
-/// How a query is made.
+/// How a sample query is derived from the indexed rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
-    /// A row, which its search must leave out.
+    /// An indexed row, which is excluded from its own results.
     Row,
     /// The mean of five rows, as a recommender's query is.
     Mean,
-    /// The mean of two. A walk that finds the surroundings of one sees no sign of the other.
+    /// The mean of two rows. A walk that finds one row's neighbourhood sees no sign of the other's.
     Pair,
     /// A row with as much noise as rows differ from their mean, like a query from another model.
     Noisy,
@@ -31,13 +31,13 @@ const FAMILIES: [Family; 8] = {
 /// One in this many rounds through [`FAMILIES`] is for the largest limit. It costs most, and varies least.
 const ROUNDS_PER_LARGE: usize = 4;
 
-/// One query.
+/// A sample query for calibration.
 pub(crate) struct Sample {
     pub(super) family: Family,
     pub(crate) query: QueryVector,
-    /// The data row that does not count as a hit.
+    /// The data row that the query was copied from. It does not count as a hit.
     pub(crate) own_row: Option<u32>,
-    /// The largest of [`LIMITS`] that it is for.
+    /// The largest of [`LIMITS`] that this sample is used for.
     pub(crate) limit: usize,
 }
 
@@ -50,13 +50,14 @@ pub(crate) struct Samples<'a> {
 }
 
 impl<'a> Samples<'a> {
-    /// So many have each family and limit in its proportion.
+    /// A batch of this many samples contains each query family and limit in the intended
+    /// proportion.
     pub(crate) const BATCH: usize = FAMILIES.len() * ROUNDS_PER_LARGE;
 
-    /// `None` unless there are dense, non-binary rows.
+    /// Creates the sample generator. Returns `None` if `data` is empty, sparse or binary.
     pub(crate) fn of(data: &VectorData<'a>) -> Option<Self> {
         Some(Self {
-            // Not scaled to unit length, which integers can't have.
+            // `L2` avoids normalizing the rows, because integer vectors can't have unit length.
             rows: FloatRows::new(*data, Metric::L2).filter(|_| !data.is_empty())?,
             data_type: data.data_type(),
             made: 0,

@@ -12,7 +12,7 @@ use crate::{
 const HNSW: &[u8] = include_bytes!("../../testdata/hnsw-v2.idx");
 const IVF: &[u8] = include_bytes!("../../testdata/ivf-v1.idx");
 
-/// Its numbers count from 0 in the order of the file.
+/// A calibration whose numbers count up from 0 in their stored order.
 fn counting() -> Calibration {
     let rule = |at: usize| Rule::of_numbers(from_fn(|i| (2 + 4 * at + i) as f32));
     Calibration {

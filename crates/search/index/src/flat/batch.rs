@@ -27,11 +27,11 @@ use crate::{
 
 /// [`flat_search_batch`] takes as long for any number of queries as for the next multiple of this.
 pub const BATCH_QUERIES: usize = LANES;
-/// Fewer queries are compared one by one.
+/// Minimum number of queries for a matrix product. Fewer are searched one by one.
 const QUERIES_MIN: usize = 4;
 /// Number of queries in one pass over the rows.
 const QUERIES_PER_PASS: usize = 16 * LANES;
-/// The product pays off from this number of allowed rows for each hit.
+/// Minimum number of allowed rows per requested hit at which the matrix product pays off.
 const ROWS_PER_HIT_MIN: usize = 8;
 /// Number of rows that stay in the processor's cache while all queries are compared with them.
 const BLOCK_ROWS: usize = 4 * ROWS;
@@ -84,7 +84,7 @@ pub fn flat_search_batch(
     Ok(found)
 }
 
-/// Offers every allowed row to every panel.
+/// Compares every allowed row with every panel of queries, which collect their candidates.
 fn multiply(
     data: &VectorData<'_>,
     metric: Metric,
@@ -127,7 +127,8 @@ struct Row<'a> {
     elements: &'a [f32],
     square: f32,
     factor: f32,
-    /// `|factor| * |x|`. NaN if nothing is known about the rounding of its distances.
+    /// `|factor| * |x|`, which scales the rounding error of the row's distances. NaN if that error
+    /// can't be bounded.
     size: f32,
 }
 
@@ -155,12 +156,12 @@ impl<'a> Row<'a> {
 /// Up to [`LANES`] queries, and their candidates.
 struct Panel {
     elements: Vec<Lanes>,
-    /// The squared lengths for L2, or else zeros.
+    /// The queries' squared lengths for L2, and zeros for other metrics.
     squares: [f32; LANES],
     lengths: [f32; LANES],
-    /// That of each list.
+    /// The cached [`Shortlist::farthest`] of each query.
     farthest: [f32; LANES],
-    /// `None` for a query that must be searched alone.
+    /// The candidates of each query; `None` for a query that must be searched alone.
     lists: [Option<Shortlist>; LANES],
     candidates_max: usize,
     rounding: f32,
@@ -205,7 +206,7 @@ impl Panel {
     /// Compares the queries with 1 to [`ROWS`] rows.
     #[inline(always)]
     fn compare(&mut self, rows: &[Row<'_>]) {
-        // The last row fills the tile.
+        // Repeat the last row to fill the tile.
         let tile = from_fn(|i| rows[i.min(rows.len() - 1)].elements);
         for (row, sums) in rows.iter().zip(&tile::sums::<false>(&self.elements, tile)) {
             let mut ruled_out = 0_u16;
@@ -263,7 +264,8 @@ mod tests {
         (0..len).map(|_| rng.random_range(-99.0..99.0)).collect()
     }
 
-    /// `queries` holds one vector after the other.
+    /// Checks a batch search against single searches. `queries` holds the concatenated query
+    /// vectors.
     #[track_caller]
     fn check(data: &VectorData<'_>, queries: &QueryVector) {
         let queries = queries.split(data.dim());

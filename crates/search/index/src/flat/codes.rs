@@ -28,9 +28,10 @@ use crate::{
     vectors::{QueryVector, VectorData},
 };
 
-/// With fewer dimensions, padded codes and their bounds are hardly smaller than the vectors.
+/// Minimum dimension for using codes. Below it, padded codes and their bounds are hardly smaller
+/// than the vectors.
 const DIM_MIN: usize = 48;
-/// Codes pay off from this number of allowed rows for each hit.
+/// Minimum number of allowed rows per requested hit at which codes pay off.
 const ROWS_PER_HIT_MIN: usize = 4;
 /// Maximum number of rows in the sample that gives the mean.
 const MEAN_SAMPLE: usize = 64;
@@ -45,7 +46,7 @@ pub struct FlatCodes {
     rows: Vec<Quantized>,
 }
 
-/// How a vector relates to its codes.
+/// The scale and quantization error of one vector's codes.
 #[derive(Clone, Copy)]
 struct Quantized {
     step: f32,
@@ -57,8 +58,8 @@ struct Quantized {
 }
 
 impl Quantized {
-    /// Writes the codes of `vector`, and leaves the error in it. `None` if it is too long or not
-    /// finite.
+    /// Quantizes `vector` into `codes`, and overwrites `vector` with the residual. `None` if its
+    /// norm is too large or not finite.
     fn new(vector: &mut [f32], codes: &mut [i8]) -> Option<Self> {
         with_wide_vectors(
             #[inline(always)]
@@ -205,11 +206,13 @@ fn sample_mean(rows: &FloatRows<'_>) -> Vec<f32> {
 struct Intervals<'a> {
     codes: &'a FlatCodes,
     query: CodeQuery,
-    /// The middle is `base + per_square * |x|² + per_dot * s * <d, c>`.
+    /// The constant term of the interval's midpoint, `base + per_square * |x|² + per_dot * s * <d,
+    /// c>`.
     base: f32,
     per_square: f32,
     per_dot: f32,
-    /// The radius is `slack + slack_per_square * |x|² + per_length * |x| + per_error * |e|`.
+    /// The constant term of the interval's radius, `slack + slack_per_square * |x|² + per_length *
+    /// |x| + per_error * |e|`.
     slack: f32,
     slack_per_square: f32,
     per_length: f32,
@@ -217,7 +220,7 @@ struct Intervals<'a> {
 }
 
 impl<'a> Intervals<'a> {
-    /// `None` if the query is too long or not finite.
+    /// Prepares the distance bounds for a query. `None` if its norm is too large or not finite.
     fn new(codes: &'a FlatCodes, query: &QueryVector) -> Option<Self> {
         let dim = codes.mean.len();
         let mut vector = float_query(query, codes.metric);
@@ -260,7 +263,8 @@ impl<'a> Intervals<'a> {
         (middle - radius, middle + radius)
     }
 
-    /// The rows that could be hits, each with the start of its interval, nearest first.
+    /// Returns the rows that could be hits, each with the lower bound of its distance, nearest
+    /// first.
     fn candidates(
         &self,
         rows: impl Iterator<Item = usize>,
@@ -282,7 +286,7 @@ impl<'a> Intervals<'a> {
 /// Compares candidates exactly, until no further one can be a hit.
 pub(crate) struct Rescore<'a> {
     pub(crate) data: &'a VectorData<'a>,
-    /// Rows with the least distance that each can have, ascending by that.
+    /// The candidate rows, in ascending order of the lower bounds of their distances.
     pub(crate) candidates: &'a [Neighbor],
     pub(crate) k: usize,
     pub(crate) within: &'a DistanceRange,

@@ -6,19 +6,20 @@ use std::ops::Bound;
 
 use crate::search::{DistanceRange, Neighbor, TopK};
 
-/// Up to this length of rows and queries, no sum overflows.
+/// The largest norm of a row or query for which no sum overflows.
 const LENGTH_MAX: f32 = 1e15;
-/// Added to each length. It is more than all squares that underflow could have contributed.
+/// Added to each norm, to cover all squares that may have underflowed.
 const LENGTH_MIN: f32 = 1e-15;
 
-/// The length of a vector from its square. `None` if it is too long or not finite.
+/// Returns a vector's norm, given its squared norm. `None` if the norm is too large or not finite.
 #[inline(always)]
 pub(super) fn length_from(square: f32) -> Option<f32> {
     Some(square.sqrt() + LENGTH_MIN).filter(|&length| length <= LENGTH_MAX)
 }
 
-/// A sum of `dim` products, in any order, is off by about `dim * EPSILON / 2` of their absolute values
-/// at most. This covers eight such sums: those of the exact kernel and those of an interval.
+/// Returns the relative allowance for rounding errors. A sum of `dim` products, in any order, is
+/// off by at most about `dim * EPSILON / 2` of their absolute sum. The allowance covers eight such
+/// sums, in the exact kernel and in an interval.
 pub(super) fn rounding(dim: usize) -> f32 {
     4.0 * (dim + 16) as f32 * f32::EPSILON
 }
@@ -28,12 +29,12 @@ pub(super) struct Shortlist {
     nearest: f32,
     farthest: f32,
     ends: TopK,
-    /// Each with the start of its interval.
+    /// The candidate rows, each with the lower bound of its distance.
     candidates: Vec<Neighbor>,
 }
 
 impl Shortlist {
-    /// For `k` hits among this many rows.
+    /// Creates a shortlist for the `k` nearest of `rows` rows.
     pub(super) fn new(k: usize, rows: usize, within: &DistanceRange) -> Self {
         let value = |bound, unbounded| match bound {
             Bound::Included(value) | Bound::Excluded(value) => value,
@@ -47,7 +48,7 @@ impl Shortlist {
         }
     }
 
-    /// No hit is farther than this.
+    /// The current upper bound on the distance of any hit.
     #[inline(always)]
     pub(super) fn farthest(&self) -> f32 {
         self.farthest
@@ -81,7 +82,7 @@ impl Shortlist {
         self.candidates.retain(|it| it.distance <= self.farthest);
     }
 
-    /// The candidates, each with the start of its interval, nearest first.
+    /// Returns the candidates, each with the lower bound of its distance, nearest first.
     pub(super) fn into_sorted(mut self) -> Vec<Neighbor> {
         self.prune();
         self.candidates.sort_unstable();

@@ -20,13 +20,13 @@ use crate::{
 
 /// A walk in a range may compute at least this number of distances before a scan replaces it.
 const BUDGET_MIN: usize = 1024;
-/// The beam widths with which the rows before the bound are counted. If the last one is too narrow,
-/// there are too many of them to find and drop.
+/// The beam widths that are tried for counting the rows nearer than the lower bound. If even the
+/// last is too narrow, there are too many such rows to find and drop.
 const COUNTING_WIDTHS: [usize; 7] = [32, 64, 96, 128, 192, 320, 512];
 
 impl Search<'_> {
-    /// The hits by an ordinary search that also finds the rows before the bound, and drops them. Such a
-    /// search stops at its recall target. `None` if there is no target, or too many rows are before the bound.
+    /// Runs an ordinary search, which stops at its recall target, and drops the rows nearer than
+    /// `bound`. Returns `None` if there is no target, or too many rows are nearer.
     pub(super) fn hits_after_nearer_rows(
         &self,
         bound: f32,
@@ -40,7 +40,8 @@ impl Search<'_> {
         let Some(nearer) = self.count_nearer(bound, query, by_codes)? else {
             return Ok(None);
         };
-        // The count may be a little low. Most misses are among the last rows, which are then not needed.
+        // Add slack, because the count may be a little low. Most misses are among the last rows,
+        // which are then surplus.
         let k = self.k + nearer + nearer / 4 + 2;
         let unbounded = Search {
             k,
@@ -63,7 +64,8 @@ impl Search<'_> {
         Ok(Some((hits.into(), method)))
     }
 
-    /// About how many allowed rows are before the bound. `None` if there are many.
+    /// Estimates how many allowed rows are nearer than `bound`. `None` if there are too many to
+    /// count.
     fn count_nearer(
         &self,
         bound: f32,
@@ -91,7 +93,8 @@ impl Search<'_> {
         }
     }
 
-    /// The hits beyond a lower bound, by a walk that reads only the vectors near the bound or before it.
+    /// Finds the hits beyond a lower bound with a walk over codes. Reads full vectors only for rows
+    /// that are near or below the bound.
     pub(super) fn hits_beyond_by_codes(
         &self,
         bound: f32,
@@ -107,7 +110,8 @@ impl Search<'_> {
         }
         nearest.sort();
         let mut rescore = Rescore::new(self, by_vectors.exact, by_codes)?;
-        // Rows that codes can't tell from the hits may have kept nearer ones out of the beam.
+        // Rows whose codes are indistinguishable from the hits' may have kept nearer rows out of
+        // the beam.
         if !rescore.add(&nearest)? || rescore.is_crowded(&nearest) {
             return self.hits_beyond(by_vectors, by_codes);
         }

@@ -17,28 +17,31 @@ use crate::{
     vectors::VectorData,
 };
 
-/// The codes of near-duplicates differ by at most this mean square. From there on, rounding is small
-/// compared with the differences, and links are as good as those between other rows.
+/// Maximum mean squared difference between the codes of near-duplicates. Above it, rounding is
+/// small compared with the differences, and links are as good as those between other rows.
 const MEAN_SQUARE_MAX: usize = 8;
-/// Number of a node's links to near-duplicates that are kept, each in both directions: the first half
-/// of these, and the last. The first ones may all lead to rows with the same codes as its own.
+/// How many links to near-duplicates are kept per node, each in both directions. Half come from the
+/// start of its list and half from the end, because the first links may all lead to rows with
+/// identical codes.
 pub(super) const LINKS_KEPT: usize = 4;
-/// Clipping matters from an error of one step for this number of dimensions.
+/// Clipping matters once its error reaches one quantization step per this many dimensions.
 const DIMENSIONS_PER_STEP: f32 = 6.0;
 /// The stored forms of the codes -127 and 127, which clipped values get.
 const CLIPPED: [u8; 2] = [1, 255];
 
-/// What a search must look at besides the nodes that its walk finds.
+/// The near-duplicates and outliers that a search must check besides the nodes that its walk finds.
 pub(super) struct BlindSpots {
-    /// With `links`, the links between near-duplicates. Empty if there are none.
+    /// The start of each node's near-duplicates in `links`. Empty if the index has no
+    /// near-duplicates.
     offsets: Vec<u32>,
     links: Vec<u32>,
     outliers: Vec<u32>,
 }
 
 impl BlindSpots {
-    /// Reads all codes, and the vectors of rows that may have been clipped. Without codes, it reads all
-    /// vectors, and only equal ones count as near-duplicates.
+    /// Finds the near-duplicates and outliers of an index. Reads all codes, and the vectors of rows
+    /// that may have been clipped. Without codes, reads all vectors, and only equal vectors count
+    /// as near-duplicates.
     pub(super) fn find(index: &HnswIndex, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> Self {
         let Some(codes) = index.codes() else {
             let row = |node: u32| data.row_bytes(index.order()[node as usize] as usize);
@@ -86,7 +89,8 @@ impl BlindSpots {
         }
     }
 
-    /// Some near-duplicates of a node. Theirs lead to the rest of the group.
+    /// Returns some near-duplicates of a node. Following them transitively reaches the rest of the
+    /// group.
     #[inline]
     pub(super) fn near_duplicates(&self, node: u32) -> &[u32] {
         if self.offsets.is_empty() {
@@ -123,8 +127,8 @@ fn differ_by_at_most(a: &[u8], b: &[u8], limit: usize) -> bool {
     })
 }
 
-/// All nodes with a value far outside of the range of codes. While they are few, also the worst of the
-/// others that were clipped.
+/// Returns every node with a value far outside the quantizer's range. If there are few, adds the
+/// most heavily clipped of the other nodes.
 fn outliers(
     index: &HnswIndex,
     codes: &Codes,

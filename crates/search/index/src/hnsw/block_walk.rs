@@ -16,7 +16,7 @@ use crate::{
     search::{Cancel, Cancelled},
 };
 
-/// A query for estimates.
+/// A query that is prepared for estimating distances from 1-bit codes.
 pub(super) struct EstimateQuery {
     pub(super) lookup: LookupQuery,
     /// Estimates are this many times as large as distances.
@@ -25,15 +25,15 @@ pub(super) struct EstimateQuery {
     pub(super) estimates: Cell<u64>,
 }
 
-/// Estimates are less precise than distances by 8-bit codes. With this width, recall is the same as
-/// that of the compact layout at `ef`.
+/// Returns the beam width at which a walk over blocks has the same recall as the compact layout at
+/// `ef`. It is wider, because estimates are less precise than 8-bit distances.
 pub(super) fn width_for(ef: usize) -> usize {
     ef + ef / 2
 }
 
 /// The nodes that a walk can expand.
 pub(super) trait Frontier {
-    /// Only nodes with a smaller estimate can still be expanded.
+    /// Returns the cutoff: only nodes with a smaller estimate can still be expanded.
     fn farthest(&self) -> f32;
     /// Adds a node that is not in `visited`, with its estimate.
     fn insert(&mut self, candidate: Candidate, visited: &mut Visited);
@@ -113,13 +113,13 @@ pub(super) fn walk_blocks<D: NodeDistance>(
 /// ends a walk sooner if it keeps meeting the same nodes.
 pub(super) struct NearestPool {
     pool: Pool,
-    /// Number of further repeated nodes that may keep their slots.
+    /// How many more duplicate entries of nodes may keep their slots in the pool.
     repeats: usize,
 }
 
 impl NearestPool {
-    /// A pool that finds as much as a walk over links with beam width `ef`. A third of `ef` may go to
-    /// repeated nodes.
+    /// Creates a pool with the same recall as a walk over links with beam width `ef`. Duplicate
+    /// entries may take a third of `ef`.
     pub(super) fn new(ef: usize) -> Self {
         Self {
             pool: Pool::new(width_for(ef)),
@@ -166,14 +166,14 @@ impl Frontier for NearestPool {
 /// the same recall takes half the expansions if one in ten nodes passes.
 pub(super) struct PassingPool<P, E> {
     filter: NodeFilter<P, E>,
-    /// A node that does not pass is expanded unless this number of passing ones are nearer.
+    /// A node that fails the filter is expanded unless this many passing nodes are nearer.
     detour: usize,
     passing: Pool,
     others: BinaryHeap<Reverse<Candidate>>,
 }
 
 impl<P: Fn(u32) -> bool, E: Fn(u32)> PassingPool<P, E> {
-    /// The `width` nearest passing nodes are expanded.
+    /// Creates a frontier that expands the `width` nearest nodes that pass `filter`.
     pub(super) fn new(width: usize, detour: usize, filter: NodeFilter<P, E>) -> Self {
         Self {
             filter,

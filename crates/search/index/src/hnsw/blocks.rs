@@ -1,4 +1,4 @@
-//! The neighbours of each node in blocks: their 1-bit codes next to their numbers.
+//! Stores each node's neighbours in blocks, with their 1-bit codes next to their node ids.
 //!
 //! A walk that expands a node reads its block from start to end and gets an estimated distance to
 //! each neighbour. So it reads one place in memory per expanded node, not one per neighbour
@@ -38,7 +38,7 @@ pub(super) struct Blocks<'a> {
     /// The blocks of node `i` are those from `offsets[i]` to `offsets[i + 1]`.
     pub(super) offsets: &'a [u32],
     pub(super) words: &'a [u32],
-    /// Words of a block.
+    /// Size of a block, in 32-bit words.
     pub(super) stride: usize,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Blocks<'a> {
     }
 }
 
-/// The parts of a file that the blocks need.
+/// The encoded neighbour blocks, ready to be written as file sections.
 pub(super) struct Encoded {
     pub(super) signs: Vec<f32>,
     pub(super) offsets: Vec<u32>,
@@ -119,7 +119,8 @@ pub(super) fn encode(
     }))
 }
 
-/// For each node, the nodes that link to it: a list of all, and the offsets of each node's part.
+/// Returns the incoming links of every node, as one concatenated list and the offsets of each
+/// node's part.
 fn reversed(links: Links<'_>) -> (Vec<u32>, Vec<u32>) {
     let nodes = links.offsets.len() - 1;
     let mut offsets = vec![0_u32; nodes + 1];
@@ -150,13 +151,14 @@ struct RotatedRows {
 
 #[derive(Clone, Copy, Default)]
 struct Scale {
-    /// The elements of the row are multiples of this.
+    /// The scale factor of the row's 16-bit elements.
     unit: f32,
-    /// Squared length of the row as it was, with its mean.
+    /// Squared length of the original row, before the mean was subtracted.
     norm: f32,
 }
 
-/// What the code of a neighbour needs to know about `o`, the difference between it and the node.
+/// The inner products needed to encode a neighbour, where `o` is the neighbour's vector minus the
+/// node's.
 struct Offset {
     /// `<o, o>`
     square: f32,
@@ -260,7 +262,7 @@ impl RotatedRows {
         let mut finite = own.is_finite();
         let mut offset = Vec::new();
         for i in 0..ROWS {
-            // Without a neighbour: infinitely far, so that no walk goes there.
+            // An empty slot is infinitely far, so that no walk goes there.
             let mut addend = f32::INFINITY;
             let mut factor = 0.0;
             let mut to = node;
@@ -276,7 +278,8 @@ impl RotatedRows {
                 (addend, factor) = match metric {
                     Metric::L2 => (o.square + 2.0 * ratio * o.centre, -2.0 * ratio),
                     _ => {
-                        // <c, o>, from the squared lengths of all three.
+                        // Compute <c, o> from the squared lengths of the node, the neighbour and
+                        // their difference.
                         let along = (self.scales[to as usize].norm - own - o.square) / 2.0;
                         (ratio * o.centre - along, -ratio)
                     }

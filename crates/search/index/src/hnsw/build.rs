@@ -1,4 +1,4 @@
-//! Builds the index.
+//! Builds an HNSW index.
 //!
 //! The graph is built over 8-bit codes, with exact integer arithmetic, unless the codes are too coarse to tell neighbours
 //! apart.
@@ -61,7 +61,8 @@ pub struct HnswParams {
 }
 
 impl HnswParams {
-    /// The parameters nearest to those of an index definition. Milvus allows larger ones than a graph can have.
+    /// Clamps an index definition's parameters to the supported ranges. Milvus allows larger values
+    /// than a graph can have.
     #[must_use]
     pub fn nearest(m: u32, ef_construction: u32) -> Self {
         Self {
@@ -70,7 +71,7 @@ impl HnswParams {
         }
     }
 
-    /// Checks the ranges.
+    /// Checks that the parameters are within their ranges.
     ///
     /// # Errors
     /// [`BuildError::Parameter`] names the parameter that is out of range.
@@ -109,7 +110,7 @@ impl HnswParams {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GraphBuilder {
-    /// This crate. The same rows give the same graph, on any number of threads.
+    /// This crate's own builder. The same rows give the same graph, on any number of threads.
     #[default]
     Holdfast,
     /// The crate `hnsw_rs`. It takes several times as long and as much memory, and does not use the graphs of merged
@@ -118,7 +119,7 @@ pub enum GraphBuilder {
 }
 
 impl GraphBuilder {
-    /// Its name in settings and log lines.
+    /// The builder's name in settings and log lines.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -160,7 +161,7 @@ pub struct HnswBuild<'a> {
 }
 
 impl HnswBuild<'_> {
-    /// The default builder, with nothing to start from.
+    /// Creates a build from scratch with the default builder.
     #[must_use]
     pub fn new(metric: Metric, params: HnswParams) -> Self {
         Self {

@@ -25,19 +25,21 @@ use crate::{
     vectors::VectorData,
 };
 
-/// More samples would hardly change the rules.
+/// Maximum number of sample queries. More would hardly change the rules.
 const SAMPLES_MAX: usize = 1_024;
-/// The work of a calibration, in scans of all codes for each unit of `efConstruction`. That keeps it below a
-/// tenth of the build.
+/// The work budget of a calibration, in full code scans per unit of `efConstruction`. It keeps
+/// calibration below a tenth of the build time.
 const SCANS_PER_EF: f32 = 1.25;
-/// The exact answer of a query in a batch costs this part of a scan.
+/// The cost of a query's exact answer within a batch, as a fraction of a code scan.
 const EXACT_COST: f32 = 0.3;
-/// With fewer dimensions than this, it costs less in proportion, unlike a scan.
+/// Below this dimension, [`EXACT_COST`] shrinks in proportion: exact answers get cheaper, and scans
+/// do not.
 const EXACT_COST_DIM: f32 = 384.0;
 /// Exact answers have this many more rows than the limit, because codes order the last ones differently.
 const SPARE_HITS: usize = 6;
 
-/// Adds its calibration to a graph that was just built over `data` and laid out.
+/// Calibrates a graph that was just built over `data` and laid out. Returns the file with the
+/// calibration added.
 ///
 /// # Errors
 /// [`BuildError::Cancelled`].
@@ -59,7 +61,8 @@ pub fn calibrate_hnsw(
 }
 
 impl HnswIndex {
-    /// Whether searches for a recall follow cautious rules, until [`Self::calibrate`] has run.
+    /// Whether the index still needs [`Self::calibrate`]. Until then, searches with a recall target
+    /// use conservative rules.
     #[must_use]
     pub fn needs_calibration(&self) -> bool {
         self.calibration.get().is_none() && self.len() >= ROWS_MIN
@@ -173,13 +176,14 @@ impl Walks<'_> {
             .map(|hit| candidate(node_of(hit.row)))
             .collect();
         nearest.sort_unstable();
-        // Every search compares these, whatever its walk finds.
+        // Every search compares the outliers, whatever its walk finds.
         let is_outlier = |c: &Candidate| self.blind_spots.outliers().contains(&c.node);
         let outliers: Vec<_> = nearest.iter().copied().filter(is_outlier).collect();
         let found_in = |beam: &[Candidate], limit: usize| {
             let last = nearest.get(limit - 1).map_or(f32::INFINITY, |c| c.distance);
             let margin = 2.0 * distance.deviation(last);
-            // A row that ties is as good, and a near-duplicate leads to the others of its group.
+            // A row that ties with an exact hit counts as found. So does a near-duplicate, which
+            // leads to the rest of its group.
             let counts = |c: &&Candidate| {
                 let is_in_group = || !self.blind_spots.near_duplicates(c.node).is_empty();
                 c.distance <= last || (c.distance <= last + margin && is_in_group())

@@ -57,7 +57,7 @@ pub(super) struct ExactDistances<'a> {
     pub(super) order: &'a [u32],
     /// The distance to a data row.
     pub(super) exact: &'a dyn Fn(usize) -> f32,
-    /// Is told the data rows that are compared soon.
+    /// Called with each data row that will be compared soon, so that its vector can be prefetched.
     pub(super) read_ahead: Option<&'a dyn Fn(u32)>,
 }
 
@@ -75,8 +75,8 @@ impl NodeDistance for ExactDistances<'_> {
     }
 }
 
-/// Distances by codes, except for the nodes that may be nearer than a bound. Those are exact, so that a
-/// walk never takes a node beyond the bound for a nearer one.
+/// Distances by codes, but exact for nodes that may be nearer than a bound. So a walk never
+/// mistakes a node beyond the bound for a nearer node.
 pub(super) struct ExactUpTo<'a> {
     by_codes: &'a CodeDistances<'a>,
     by_vectors: &'a ExactDistances<'a>,
@@ -90,7 +90,7 @@ impl<'a> ExactUpTo<'a> {
         by_codes: &'a CodeDistances<'a>,
         by_vectors: &'a ExactDistances<'a>,
     ) -> Self {
-        /// The allowance, in standard deviations.
+        /// The allowance for the error of codes, in standard deviations.
         const DEVIATIONS: f32 = 6.0;
         Self {
             by_codes,

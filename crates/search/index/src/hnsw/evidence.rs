@@ -1,8 +1,8 @@
-//! What the beam of a walk shows about the hits that it lacks.
+//! Estimates from a walk's beam how likely it is that hits are missing.
 //!
-//! A hit is missed if no node of the beam links to it. The more links the hits that were found have with
-//! the beam, the less likely that is. It says nothing about other parts of the graph, which matter if
-//! the query is farther from its hits than those are from their neighbours.
+//! A hit is missed if no node of the beam links to it. That is less likely the more links there are
+//! between the found hits and the beam. This count says nothing about other parts of the graph,
+//! which matter if the query is farther from its hits than they are from their neighbours.
 
 use holdfast_types::Metric;
 
@@ -16,10 +16,10 @@ use crate::{
 const LINKS_MEASURED: usize = 3;
 /// The links of at most this many hits are counted.
 const HITS_COUNTED: usize = 32;
-/// Size of the hashed set of a beam's nodes. One in 256 other nodes seems to be in it.
+/// Words per node in the hashed bit set of a beam's nodes. The false positive rate is 1 in 256.
 const WORDS_PER_NODE: usize = 4;
 
-/// Judges the beams of one walk.
+/// Computes the [`Evidence`] for each successive beam of one walk.
 pub(super) struct Judge<'a> {
     index: &'a HnswIndex,
     query_length: f32,
@@ -42,7 +42,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Takes the next beam, nearest first.
+    /// Records the walk's next beam, which must be sorted nearest first.
     pub(super) fn look_at(&mut self, beam: &[Candidate]) {
         let nearest = &beam[..JUDGED.min(beam.len())];
         for hit in nearest {
@@ -74,7 +74,7 @@ impl<'a> Judge<'a> {
             from_query += squares[0];
             from_links += squares[1];
         }
-        // Rounding may leave nothing of the distance to copies of the query.
+        // The distance to copies of the query may round to zero, so keep the ratio positive.
         self.remoteness = (from_query / from_links).max(1e-3);
     }
 

@@ -55,9 +55,9 @@ pub struct HnswIndex {
     /// The inverse of `order`: the node of each data row. Built by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
     pub(super) signs: Arc<OnceLock<SignCodes>>,
-    /// Found by [`Self::prepare`], or by the first search.
+    /// The blind spots and search tuning, computed by [`Self::prepare`] or by the first search.
     prepared: Arc<(OnceLock<BlindSpots>, OnceLock<Tuning>)>,
-    /// From the file, or from [`Self::calibrate`].
+    /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
     pub(super) calibration: Arc<OnceLock<Calibration>>,
     pub(super) ef_construction: u32,
     rows: Option<Section<u32>>,
@@ -69,7 +69,8 @@ pub struct HnswIndex {
     level_offsets: Section<u32>,
     level_links: Section<u32>,
     codes: Option<Codes>,
-    /// Only in the fast layout, which always has codes too.
+    /// The 1-bit codes of each node's neighbours. Present only in the fast layout, which always has
+    /// 8-bit codes too.
     neighbours: Option<NeighbourCodes>,
     file_bytes: usize,
 }
@@ -77,7 +78,8 @@ pub struct HnswIndex {
 /// What a search returns.
 #[derive(Clone, Copy)]
 enum Wanted<'a> {
-    /// See [`HnswIndex::search_reading_ahead`] for the function.
+    /// Hits with exact distances in this range. The callback is the `read_ahead` of
+    /// [`HnswIndex::search_reading_ahead`].
     Hits(&'a DistanceRange, Option<&'a dyn Fn(u32)>),
     Estimates,
     Beam,
@@ -362,8 +364,7 @@ impl HnswIndex {
         }
     }
 
-    /// Whether the index can be searched with these vectors: as many, of the same type and
-    /// dimension.
+    /// Whether `data` has the same row count, type and dimension as the indexed vectors.
     #[must_use]
     pub fn fits(&self, data: &VectorData<'_>) -> bool {
         data.len() == self.len
@@ -371,9 +372,10 @@ impl HnswIndex {
             && data.data_type() == self.data_type
     }
 
-    /// Looks for near-duplicates and outliers, and tries searches for a sample of the rows. That is a
-    /// pass over the index, which the first search makes otherwise. `read_ahead` is told the data
-    /// rows whose vectors are read here and there, so that a disk need not read what is around them.
+    /// Finds near-duplicates and outliers, and tunes searches on a sample of the rows. This takes a
+    /// pass over the index, which the first search would otherwise make. `read_ahead` is called
+    /// with the data rows that are read at random, so that the disk need not read the data around
+    /// them.
     ///
     /// # Panics
     /// If `data` does not fit the index ([`Self::fits`]).
@@ -434,8 +436,8 @@ impl HnswIndex {
         self.search_reading_ahead(data, query, k, effort, allow, (within, None), cancel)
     }
 
-    /// Like [`Self::search_explained`]. `read_ahead` is told each row of `data` some time before its
-    /// vector is compared.
+    /// Like [`Self::search_explained`], and calls `read_ahead` with each row of `data` some time
+    /// before its vector is compared.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
@@ -458,8 +460,9 @@ impl HnswIndex {
         Ok((found.exact, stats))
     }
 
-    /// The rows that [`Self::search`] would compare exactly, without reading their vectors. Rows
-    /// whose codes say nothing are compared, and so are all if the index has no codes.
+    /// Returns the candidates that [`Self::search`] would rescore, with estimated distances.
+    /// Vectors are read only for rows whose codes are unreliable, or for all candidates if the
+    /// index has no codes.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
@@ -482,8 +485,9 @@ impl HnswIndex {
         self.run(data, query, k, effort, allow, wanted, cancel)
     }
 
-    /// Allowed rows near the query, with estimated distances: what one walk with beam width `ef` ends
-    /// with, and at least half of that. Unlike [`Self::estimate`] it takes no care to have the nearest.
+    /// Returns the allowed rows in the final beam of one walk of width `ef`, at least half of `ef`,
+    /// with estimated distances. Unlike [`Self::estimate`], it makes no extra effort to include the
+    /// nearest rows.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.

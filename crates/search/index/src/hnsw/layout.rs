@@ -17,7 +17,7 @@ use crate::{
     vectors::VectorData,
 };
 
-/// Number of rows in the sample that gives the length of hits.
+/// Number of rows that are sampled to estimate the typical norm of a hit.
 const LENGTH_SAMPLE: usize = 10_000;
 
 /// How a graph is laid out in its file, and so in memory.
@@ -25,13 +25,13 @@ const LENGTH_SAMPLE: usize = 10_000;
 pub enum HnswLayout {
     /// Links and 8-bit codes.
     Compact,
-    /// In addition, the 1-bit codes of all neighbours of a node next to each other. Several times
-    /// as large, and several times as fast.
+    /// The compact layout, plus the 1-bit codes of each node's neighbours, stored together. Several
+    /// times as large, and several times as fast.
     Fast,
 }
 
 impl HnswLayout {
-    /// The layout of an index that is fast, or of one that is not.
+    /// Returns [`Self::Fast`] if `fast` is set, and otherwise [`Self::Compact`].
     #[must_use]
     pub fn of(fast: bool) -> Self {
         if fast { Self::Fast } else { Self::Compact }
@@ -121,7 +121,7 @@ fn encode(
     Ok(encoded.map(|encoded| (bits, length, encoded)))
 }
 
-/// The length that one in twenty rows exceeds, from a sample.
+/// Estimates the 95th percentile of the rows' norms from a sample.
 ///
 /// The length of a query does not change which rows have the largest inner products. But estimates
 /// are best if the query is near the hits, and these are among the longest rows. So queries are

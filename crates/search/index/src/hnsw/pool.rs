@@ -8,10 +8,11 @@ use super::walk::Candidate;
 
 /// Number of entries that are handled without a branch.
 const GROUP: usize = 16;
-/// With more entries, a binary search and a move are faster.
+/// Maximum pool size for branch-free insertion. With more entries, a binary search and a move are
+/// faster.
 const SHIFTED_MAX: usize = 256;
-/// The lowest bit of an entry is set once it has been chosen. Then come 31 bits of the node, and
-/// the 32 of the distance. No f32 other than NaN makes this a NaN.
+/// An entry's lowest bit, set once its node has been chosen for expansion. Above it are 31 bits of
+/// node id and the 32 bits of the distance. The entry is a NaN only if the distance is.
 const CHOSEN: u64 = 1;
 /// A free slot. It comes after all entries, and counts as chosen.
 const FREE: f64 = f64::from_bits((f32::INFINITY.to_bits() as u64) << 32 | 0xffff_ffff);
@@ -26,7 +27,7 @@ fn unpack(entry: f64) -> Candidate {
 
 /// The `width` nearest nodes so far, nearest first.
 pub(super) struct Pool {
-    /// Entries from `width` on have dropped out.
+    /// The sorted entries, in groups. Entries from position `width` on have been evicted.
     groups: Vec<[f64; GROUP]>,
     width: usize,
     len: usize,
@@ -35,7 +36,7 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// `width` is at least 1.
+    /// Creates an empty pool with `width` slots, at least 1.
     pub(super) fn new(width: usize) -> Self {
         Self {
             groups: vec![[FREE; GROUP]; width.div_ceil(GROUP)],
@@ -45,7 +46,8 @@ impl Pool {
         }
     }
 
-    /// Adds free slots up to `width`. Returns the distance from which nodes were kept out so far.
+    /// Grows the pool to `width` slots. Returns the previous [`Self::farthest`], beyond which nodes
+    /// were rejected.
     pub(super) fn widen(&mut self, width: usize) -> f32 {
         let reached = self.farthest();
         self.groups.as_flattened_mut()[self.len..].fill(FREE);
@@ -61,7 +63,7 @@ impl Pool {
         unpack(self.groups.as_flattened()[position]).distance
     }
 
-    /// Only nearer nodes get into a full pool.
+    /// The distance in the last slot, which a node must be below to enter a full pool.
     #[inline(always)]
     pub(super) fn farthest(&self) -> f32 {
         self.distance_at(self.width - 1)
@@ -126,13 +128,13 @@ impl Pool {
         Some(node)
     }
 
-    /// The position that [`Self::choose`] has reached, until the next change.
+    /// The position that [`Self::choose`] has reached. Valid only until the pool changes.
     #[inline(always)]
     pub(super) fn rank(&self) -> usize {
         self.next
     }
 
-    /// Directly after [`Self::choose`]: removes the chosen entry.
+    /// Removes the entry that was just chosen. Must be called directly after [`Self::choose`].
     pub(super) fn remove_chosen(&mut self) {
         let entries = self.groups.as_flattened_mut();
         entries.copy_within(self.next + 1.., self.next);
@@ -176,7 +178,8 @@ mod plain {
     }
 }
 
-/// The same with SSE2. The plain `min` and `max` take several instructions here, to handle NaN.
+/// SSE2 versions of the pool's group operations. On x86, the portable `min` and `max` take several
+/// instructions to handle NaN.
 #[cfg(target_arch = "x86_64")]
 mod x86 {
     use std::arch::x86_64::{
@@ -205,7 +208,7 @@ mod x86 {
     pub(super) fn chosen_bits(group: &[f64; GROUP]) -> u32 {
         let mut bits = 0;
         for (i, pair) in group.as_chunks::<2>().0.iter().enumerate() {
-            // SAFETY: as above.
+            // SAFETY: every x86-64 processor has SSE2, and a pair has two elements.
             let two = unsafe {
                 let lowest = _mm_slli_epi64::<63>(_mm_castpd_si128(_mm_loadu_pd(pair.as_ptr())));
                 _mm_movemask_pd(_mm_castsi128_pd(lowest))

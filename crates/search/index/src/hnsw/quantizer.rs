@@ -73,7 +73,7 @@ impl Quantizer {
             }));
             let at = n - 1 - OUTLIERS_MAX;
             let largest = *sizes.select_nth_unstable_by(at, f32::total_cmp).1;
-            // A little more, so that rounding makes no outliers of all rows with this value.
+            // Add 1%, so that rounding does not turn all rows with this value into outliers.
             limit = limit.max(1.01 * largest / OUTLIER_FACTOR);
         }
         let scale = limit / 127.0;
@@ -174,7 +174,7 @@ impl QuantizedQuery {
         self.codes.stride()
     }
 
-    /// The standard deviation that the rounding of rows gives a distance of this size.
+    /// The standard deviation of the quantization error in a distance of this size.
     pub(super) fn deviation(&self, distance: f32) -> f32 {
         self.scale * (self.variance.0 + self.variance.1 * distance.abs()).sqrt()
     }

@@ -1,7 +1,8 @@
-//! Compares candidates exactly, until no further one can be a hit.
+//! Rescores candidates with their full vectors, until no remaining candidate can be a hit.
 //!
-//! The comparisons show how far codes are off. A node whose distance by codes is larger than the
-//! last hit's by more than twice that is not a hit. All others are compared, however many they are.
+//! The exact comparisons reveal the error of the codes. A node is ruled out if its distance by
+//! codes exceeds the last hit's by more than twice that error. All other nodes are compared,
+//! however many there are.
 //!
 //! If the caller wants estimates, the same nodes are chosen, but their distances by codes stand in
 //! for the exact ones, and the error of codes is assumed.
@@ -22,29 +23,31 @@ use crate::{
 
 /// Minimum number of exact comparisons that show how far codes are off.
 pub(super) const MARGIN_SAMPLE: usize = 8;
-/// Codes count as off by at least this number of standard deviations. Near-duplicates are all off by
-/// the same amount, which may be small by chance.
+/// Lower limit of the assumed error of codes, in standard deviations. Near-duplicates all have the
+/// same error, which may be small by chance.
 const DEVIATIONS_MIN: f32 = 1.5;
-/// Minimum number of nodes at the end of a beam that show that it ends among rows which codes cannot
-/// tell apart.
+/// Minimum number of nodes that codes can't distinguish from the last hit for a beam to count as
+/// crowded.
 const CROWD_MIN: usize = 7;
-/// Without comparisons, codes count as off by this number of standard deviations: about the largest
-/// error among a dozen.
+/// The assumed error of codes when no vector is compared, in standard deviations: about the largest
+/// error among a dozen rows.
 const DEVIATIONS_ASSUMED: f32 = 2.0;
-/// Estimates reach this number of margins beyond the last hit, in case the error is larger. For a
-/// clipped row it often is, several times.
+/// Candidates are listed up to this many error margins beyond the last hit, in case the real error
+/// is larger. For a clipped row it is often several times larger.
 const MARGINS_LISTED: f32 = 8.0;
 
-/// The hits among the nodes that have been compared.
+/// Rescores a search's candidates, and keeps the best hits so far.
 pub(super) struct Rescore<'a> {
     search: &'a Search<'a>,
     exact: &'a dyn Fn(usize) -> f32,
-    /// The distances that candidates have.
+    /// The distance function by which the candidates were ranked.
     distance: &'a dyn NodeDistance,
     blind_spots: &'a BlindSpots,
-    /// Without the upper bound, so that there is a last hit to measure from.
+    /// The search's distance range without its upper bound, so that there is a last hit to measure
+    /// from.
     within: DistanceRange,
-    /// At most `k`, nearest first. They come almost in order, so this is faster than a heap.
+    /// The best hits so far: at most `k`, nearest first. They arrive almost in order, so a sorted
+    /// list is faster than a heap.
     hits: Vec<Neighbor>,
     /// The nodes that need no further examination.
     seen: Visited,
@@ -59,7 +62,7 @@ pub(super) struct Rescore<'a> {
 }
 
 impl<'a> Rescore<'a> {
-    /// Begins with the outliers, whose codes rule nothing out.
+    /// Starts rescoring with the outliers, which can't be ruled out by their codes.
     pub(super) fn new(
         search: &'a Search<'a>,
         exact: &'a dyn Fn(usize) -> f32,
@@ -92,7 +95,8 @@ impl<'a> Rescore<'a> {
         Ok(rescore)
     }
 
-    /// Compares what a walk or a scan has found, nearest first. Returns whether codes ruled out any.
+    /// Rescores the candidates of a walk or scan, which must be sorted nearest first. Returns
+    /// whether codes ruled out any of them.
     pub(super) fn add(&mut self, nearest: &[Candidate]) -> Result<bool, Cancelled> {
         let search = self.search;
         if search.only_estimates {
@@ -171,7 +175,7 @@ impl<'a> Rescore<'a> {
         Ok(ruled_out)
     }
 
-    /// Compares those of `nodes` that codes do not rule out. They are allowed.
+    /// Rescores the `nodes` that codes do not rule out. All of them must pass the filter.
     pub(super) fn add_all(&mut self, nodes: &[u32]) -> Result<(), Cancelled> {
         scan(nodes, self.distance, self.search.cancel, |candidate| {
             if candidate.distance <= self.bound(1.0) {
@@ -180,8 +184,8 @@ impl<'a> Rescore<'a> {
         })
     }
 
-    /// Compares the near-duplicates of the nodes so far and of the walk's detours, and theirs, unless
-    /// codes rule them out.
+    /// Rescores the near-duplicates of the nodes so far and of the walk's detours, transitively,
+    /// unless codes rule them out.
     pub(super) fn add_near_duplicates(&mut self) -> Result<(), Cancelled> {
         for node in self.search.detours.take() {
             self.look_at(node);
@@ -202,7 +206,7 @@ impl<'a> Rescore<'a> {
         Ok(())
     }
 
-    /// Compares a node if it can be a hit, and records it if its near-duplicates can.
+    /// Rescores a node if it may be a hit, and queues it if its near-duplicates may be hits.
     fn look_at(&mut self, node: u32) {
         if self.seen.contains(node) {
             return;
@@ -212,14 +216,14 @@ impl<'a> Rescore<'a> {
             return self.offer(Candidate { distance, node });
         }
         self.seen.insert(node);
-        // Not a hit, but the only link to one may be among its own.
+        // This node is not a hit, but it may have the only link to one.
         if distance <= self.bound(2.0) {
             self.open.push(node);
         }
     }
 
-    /// Whether codes cannot tell a large part of a beam from the last hit. If they ruled out none of
-    /// it, more such nodes have dropped out.
+    /// Whether codes can't distinguish a large part of the beam from the last hit. If they also
+    /// ruled out no node, more such nodes have dropped out of the beam.
     pub(super) fn is_crowded(&self, nearest: &[Candidate]) -> bool {
         let margin = self.bound(-1.0)..=self.bound(1.0);
         let near_last = nearest.iter().filter(|c| margin.contains(&c.distance));

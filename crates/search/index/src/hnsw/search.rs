@@ -1,4 +1,4 @@
-//! One search in an index.
+//! Runs one search in an HNSW index, by a walk or a scan.
 
 use std::{
     cell::{Cell, RefCell},
@@ -35,15 +35,16 @@ const SCAN_ROWS_MAX: usize = 128;
 const ROWS_PER_EXPANSION: usize = 20;
 /// Minimum number of expansions on the way to the query.
 const EXPANSIONS_MIN: usize = 40;
-/// A filtered walk over links takes the time in which a scan compares this number of rows, times the
-/// nodes that it settles, divided by the share of nodes that pass. Measured with 384 dimensions.
+/// The cost factor of a filtered walk over links. In scanned rows, the walk costs this factor ×
+/// settled nodes ÷ the share of nodes that pass. Measured with 384 dimensions.
 const ROWS_PER_SETTLED: f64 = 50.0;
-/// A walk takes at least the time in which a scan compares the codes of this number of rows for
-/// each slot in its beam.
+/// The minimum cost of a walk per slot of its beam, in rows of a code scan.
 const ROWS_PER_PLACE: usize = 16;
-/// The same for a scan that compares vectors. Up to there, a scan of codes is used.
+/// An index with at most this many rows per beam slot is scanned by its full vectors instead of its
+/// codes.
 const VECTORS_PER_PLACE: usize = 4;
-/// A beam that has too little of the query's surroundings gets this many times `ef` as extra slots.
+/// A walk is repeated with this many extra slots per slot of its beam if the query is far from all
+/// rows, or if near-duplicates fill the beam.
 const EXTRA_PER_PLACE: usize = 3;
 /// For each hit beyond this number, a walk over blocks needs two slots of `ef`.
 const HITS_ESTIMATED_WELL: usize = 10;
@@ -58,20 +59,23 @@ pub(super) struct Search<'a> {
     pub(super) query: &'a QueryVector,
     pub(super) k: usize,
     pub(super) ef: usize,
-    /// If set, it decides the beam width, and `ef` is `k` unless the range has a lower bound.
+    /// The recall target. If set, it decides the beam width, and `ef` is `k` unless the range has a
+    /// lower bound.
     pub(super) target: Option<RecallTarget>,
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
-    /// Whether the caller compares the candidates with their vectors.
+    /// Whether to return only estimates, which the caller rescores with the vectors.
     pub(super) only_estimates: bool,
-    /// Whether the nodes of the first walk will do as candidates.
+    /// Whether to return the first walk's beam as the candidates, without further effort.
     pub(super) only_beam: bool,
-    /// Is told the data rows that are compared soon, if they may have to come from disk.
+    /// Called with each data row that will be compared soon. Set if vectors may have to come from
+    /// disk.
     pub(super) read_ahead: Option<&'a dyn Fn(u32)>,
     pub(super) cancel: &'a Cancel,
     /// Distances computed or estimated so far.
     pub(super) distances: Cell<u64>,
-    /// Nodes with near-duplicates that a filtered walk has expanded. Those may pass even if they do not.
+    /// Nodes with near-duplicates that a filtered walk has expanded. A near-duplicate may pass the
+    /// filter even if the node does not.
     pub(super) detours: RefCell<Vec<u32>>,
 }
 
@@ -129,7 +133,7 @@ impl Search<'_> {
         let by_blocks = self.tuning.blocks_serve && self.ef + HITS_ESTIMATED_WELL >= 2 * self.k;
         let walk = |extra| match (self.target, index.neighbours().zip(index.codes())) {
             (Some(target), _) => self.walk_to_target(target, extra, &wide, &by_codes),
-            // Where a wider walk is needed, estimates are the worse guide.
+            // A repeated, wider walk does not use blocks, because their estimates guide it worse.
             (None, Some((neighbours, codes))) if extra == 0 && by_blocks => {
                 self.walk_blocks(neighbours, &wide, codes.mean.get(), &by_codes)
             }
@@ -143,10 +147,9 @@ impl Search<'_> {
 
     /// The hits among the nodes that `walk` finds. `None` if a scan is the better choice.
     ///
-    /// Nodes that `distance` cannot tell from the hits may fill the beam, and keep a walk from
-    /// nearer ones. If there are many, it is repeated with extra slots for them. So is the walk for
-    /// a query that is far from all rows, and one whose beam a few groups of near-duplicates have
-    /// filled.
+    /// Nodes that `distance` can't distinguish from the hits may fill the beam and hide nearer
+    /// nodes. If there are many, the walk is repeated with extra slots. It is also repeated if the
+    /// query is far from all rows, or if a few groups of near-duplicates fill the beam.
     fn walk_wide_enough(
         &self,
         walk: impl Fn(usize) -> Result<Option<Vec<Candidate>>, Cancelled>,
@@ -181,7 +184,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Nodes as estimates, of whose errors nothing is known.
+    /// Converts nodes to estimates whose errors are unknown.
     fn listed(&self, found: &[Candidate]) -> Estimates {
         let estimate = |candidate: &Candidate| Estimate {
             row: self.row(candidate.node),
@@ -253,7 +256,8 @@ impl Search<'_> {
         Ok(self.if_enough(found, allowed))
     }
 
-    /// With fewer than `k` nodes, a walk did not reach all of the graph.
+    /// Discards a walk's result if it has too few nodes for `k` hits, which means that the walk did
+    /// not reach all of the graph.
     fn if_enough(&self, found: Option<Vec<Candidate>>, allowed: usize) -> Option<Vec<Candidate>> {
         found.filter(|found| found.len() >= self.k.min(allowed))
     }
@@ -262,7 +266,7 @@ impl Search<'_> {
     fn scan_codes(&self, distance: &CodeDistances<'_>, exact: &dyn Fn(usize) -> f32) -> Answer {
         let possible = sign_scan::possible_hits(self, distance)?;
         let mut nodes = possible.unwrap_or_else(|| self.allowed_rows());
-        // All rows are all nodes, which are read faster in their own order.
+        // If every row is scanned, no mapping to nodes is needed, and node order is faster to read.
         if nodes.len() < self.index.len() {
             let node_of = self.index.nodes();
             for row in &mut nodes {

@@ -1,4 +1,4 @@
-//! 1-bit codes of the rows, which spare a scan most of the 8-bit ones.
+//! 1-bit codes of the rows, which let a scan skip most of the 8-bit codes.
 //!
 //! The estimate and its error are those of RaBitQ (Gao and Long, arXiv:2405.12497).
 //!
@@ -33,12 +33,12 @@ use crate::{
 
 /// A scan derives the codes of at least this many rows, in a quarter of a millisecond.
 const DERIVED_MIN: usize = 256;
-/// Number of rows that give the centre.
+/// Number of rows that are sampled to compute the centre.
 const CENTRE_SAMPLE: usize = 256;
 /// The share of the squared length of scaled signs that is error, if elements are normally distributed.
 const ERROR_SHARE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 
-/// The codes of an index, in the order of its data rows.
+/// The 1-bit codes of an index, in the order of its data rows.
 pub(super) struct SignCodes {
     /// The mean of the 8-bit codes. Signs are those of a row's rotated difference from it.
     centre: Vec<f32>,
@@ -46,60 +46,62 @@ pub(super) struct SignCodes {
     axis: Vec<f32>,
     rotation: Vec<f32>,
     table: OnceLock<Table>,
-    /// Its rows until they are complete, and their number.
+    /// The table of codes while it is incomplete, and the number of rows derived so far.
     partial: Mutex<Option<(Reserved, usize)>>,
     lacks_memory: AtomicBool,
 }
 
 /// The codes of all rows.
 pub(super) struct Table {
-    /// Chunks of a row.
+    /// Number of chunks per row.
     stride: usize,
     /// For each row its signs, then its [`Factors`]. One array, so that it gets huge pages.
     rows: Reserved,
-    /// The same in blocks, from the first scan that wants most rows.
+    /// The codes rearranged into blocks of 32 rows. Built by the first scan that needs most rows.
     blocks: OnceLock<Option<Reserved>>,
 }
 
 /// What an estimate needs of a row besides its signs.
 struct Factors {
-    /// The signs times this stand for the difference from the centre.
+    /// The factor that scales the row's signs to approximate its difference from the centre.
     scale: f32,
-    /// The root mean square of the error in that.
+    /// The root mean square error of approximating the row by its scaled signs.
     error: f32,
-    /// The inner product of the difference with the axis.
+    /// The inner product of the axis with the row's difference from the centre.
     along_axis: f32,
-    /// That of the 8-bit codes.
+    /// The row's addend from the 8-bit codes: the part of a distance that does not depend on the
+    /// query.
     addend: f32,
 }
 
 impl Factors {
-    /// The first two are where a block has them for [`LookupQuery`].
+    /// Packs the factors into a chunk. The first two words are where [`LookupQuery`] expects them
+    /// in a block.
     fn to_chunk(&self) -> Chunk {
         [self.addend, self.scale, self.along_axis, self.error].map(f32::to_bits)
     }
 }
 
-/// A query for estimates. Its part along the axis is handled exactly: the embeddings of many models
-/// all point almost the same way.
+/// A query that is prepared for 1-bit estimates. Its component along the rows' mean direction is
+/// handled exactly, because many models' embeddings all point almost the same way.
 pub(super) struct Query {
-    /// The part at right angles to the axis.
+    /// The query's component orthogonal to the axis.
     across: LookupQuery,
     along_axis: f32,
-    /// The distance of the centre.
+    /// The distance from the query to the centre.
     base: f32,
     /// An estimate may be too large by this times [`Factors::error`].
     margin: f32,
 }
 
-/// An array, and its part of the memory budget.
+/// An array together with its reservation in the memory budget.
 struct Reserved {
     words: Aligned<u32>,
     _memory: Option<Box<dyn Send + Sync>>,
 }
 
 impl Reserved {
-    /// `None` if there is no memory to spare.
+    /// Allocates a zeroed array. `None` if the budget has no spare memory.
     fn zeros(words: usize, cancel: &Cancel) -> Option<Self> {
         let memory = match cancel.memory() {
             Some(source) => Some(source.reserve_spare((words * size_of::<u32>()) as u64)?),
@@ -146,18 +148,19 @@ impl SignCodes {
         self.lacks_memory.load(Relaxed)
     }
 
-    /// `None` until all rows are derived.
+    /// Returns the complete table, or `None` until the codes of all rows are derived.
     pub(super) fn table(&self) -> Option<&Table> {
         self.table.get()
     }
 
-    /// Chunks of a row.
+    /// Number of chunks per row.
     #[inline(always)]
     fn stride(&self) -> usize {
         1 + self.centre.len() / CHUNK_BITS
     }
 
-    /// Derives about this number of missing rows, unless another scan is at it. Returns all once they are there.
+    /// Derives the codes of about `rows` more rows, unless another scan is doing so. Returns the
+    /// table once it is complete.
     pub(super) fn derive(
         &self,
         index: &HnswIndex,
@@ -232,7 +235,8 @@ impl SignCodes {
         }
     }
 
-    /// `None` if the query has no part across the axis, or is not finite.
+    /// Prepares a query for 1-bit estimates. `None` if it is parallel to the axis, or is not
+    /// finite.
     pub(super) fn query(&self, distance: &CodeDistances<'_>, deviations: f32) -> Option<Query> {
         let (base, mut weights) = distance.query.as_linear();
         weights.resize(self.centre.len(), 0.0);
@@ -255,7 +259,7 @@ impl SignCodes {
 }
 
 impl Table {
-    /// Words of a block.
+    /// Size of a block, in 32-bit words.
     #[inline(always)]
     pub(super) fn block_words(&self) -> usize {
         self.stride * CHUNK_BITS
@@ -310,7 +314,8 @@ impl Table {
 }
 
 impl Query {
-    /// Writes the estimated distances to the rows of a block, and the least that they can be.
+    /// Writes the estimated distances to a block's rows into `estimates`, and their lower bounds
+    /// into `least`.
     #[inline(always)]
     pub(super) fn estimate(
         &self,

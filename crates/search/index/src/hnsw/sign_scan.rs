@@ -25,11 +25,12 @@ use crate::{
     search::Cancelled,
 };
 
-/// A row at the distance of the last hit is lost once in 30,000 times, and nearer ones far less often.
+/// The largest error allowance for 1-bit estimates, in standard deviations. It loses a row at the
+/// last hit's distance once in 30,000 times, and nearer rows far less often.
 const DEVIATIONS_MAX: f32 = 4.0;
 /// The allowance for the error of 8-bit codes, in their standard deviations.
 const CODE_DEVIATIONS: f32 = 8.0;
-/// With fewer dimensions, estimates rule out too little.
+/// Minimum dimension for 1-bit codes. Below it, their estimates rule out too few rows.
 const DIM_MIN: usize = 256;
 /// A scan derives one missing code for this many of its rows.
 const SCANNED_PER_DERIVED: usize = 12;
@@ -41,12 +42,12 @@ const STORED_PER_GATHERED: usize = 3;
 const KEPT_PER_HIT: usize = 12;
 /// Preparing a query takes as long as comparing this many rows.
 const PREPARATION_ROWS: usize = 100;
-/// The rows with the best estimates are compared first: this many more than twice the hits.
+/// A scan first compares the `2 * k + FIRST_EXTRA` rows with the best estimates.
 const FIRST_EXTRA: usize = 12;
 
 impl HnswIndex {
-    /// The time of a search for `k` hits among this many rows, if a walk would take the time `walk`.
-    /// Both are in comparisons of 8-bit codes.
+    /// Estimates the cost of a search for `k` hits among `passing` rows, given that a walk would
+    /// cost `walk`. Both costs are in comparisons of 8-bit codes.
     #[must_use]
     pub fn search_cost(&self, walk: usize, passing: usize, k: usize) -> usize {
         let scan = self.scan_cost(passing, k);
@@ -57,7 +58,8 @@ impl HnswIndex {
         }
     }
 
-    /// The time of a scan once its 1-bit codes are there. Searches choose by it, because only scans derive them.
+    /// Estimates the cost of a scan as if its 1-bit codes already existed. Plans must assume that,
+    /// because only scans derive the codes.
     pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
         if self.signs.get().is_some_and(SignCodes::lacks_memory) {
             passing
@@ -66,7 +68,7 @@ impl HnswIndex {
         }
     }
 
-    /// The same if there is memory for 1-bit codes.
+    /// Estimates the cost of a scan, assuming that there is memory for 1-bit codes.
     fn sign_scan_cost(&self, passing: usize, k: usize) -> usize {
         if !self.is_quantized() || !(DIM_MIN..=BITS_MAX).contains(&self.dim()) {
             return passing;
@@ -76,21 +78,23 @@ impl HnswIndex {
         passing.min(PREPARATION_ROWS + gathered / GATHERED_PER_CODE + kept)
     }
 
-    /// If more rows pass a filter, it is faster to estimate all.
+    /// The most passing rows that a scan gathers into blocks. With more, it is faster to estimate
+    /// all rows.
     fn gathered_max(&self) -> usize {
         if self.has_all_rows() {
             self.len() / STORED_PER_GATHERED
         } else {
-            // The bits of a filter are not those of the blocks.
+            // The filter's bits are segment rows, which do not line up with the stored blocks.
             self.len()
         }
     }
 }
 
-/// By how many standard deviations an estimate must be too far. A row at the distance of the last hit is
-/// then lost at most half as often as the target allows.
+/// Returns by how many standard deviations an estimate must exceed the last hit to rule out its
+/// row. A row at the last hit's distance is then lost at most half as often as the target allows.
 fn deviations(target: Option<RecallTarget>) -> f32 {
-    // Close to that quantile of the normal distribution, and above it from a recall of 0.9 on.
+    // Approximates the normal quantile for half the miss rate. From a recall of 0.9 on, it errs on
+    // the high side.
     let quantile = |missed: f32| (-2.0 * missed.min(0.1).ln()).sqrt() - 0.35;
     target.map_or(DEVIATIONS_MAX, |it| {
         quantile(1.0 - it.recall).min(DEVIATIONS_MAX)
@@ -145,7 +149,7 @@ struct Scan<'a> {
     blocks: Vec<(u32, [f32; ROWS])>,
 }
 
-/// The bits of the first rows of a block; at least one.
+/// Returns a mask of a block's first `count` rows. `count` is at least 1.
 #[inline(always)]
 fn first_rows(count: usize) -> u32 {
     u32::MAX >> ROWS.saturating_sub(count)
@@ -177,7 +181,8 @@ impl Scan<'_> {
         self.blocks.reserve(ahead.len());
         table.prefetch(ahead.next().unwrap_or_default());
         for part in rows.chunks(ROWS) {
-            // In two halves, because a processor waits for only so many cache lines at a time.
+            // Prefetch in two halves, because a processor has a limited number of outstanding cache
+            // misses.
             let next = ahead.next().unwrap_or_default();
             table.prefetch(&next[..next.len() / 2]);
             table.gather(part, &mut block);
@@ -213,7 +218,7 @@ impl Scan<'_> {
             self.blocks[position / ROWS].1[position % ROWS] = f32::NEG_INFINITY;
             first.push(nodes[row_at(position) as usize]);
         }
-        // Their codes may seem much nearer than they are.
+        // Skip outliers, whose codes may make them seem much nearer than they are.
         first.retain(|node| !search.blind_spots.outliers().contains(node));
         let hits = nearest_of(&first, search.k, self.distance, search.cancel)?;
         let bound = hits.get(search.k - 1).map_or(f32::INFINITY, |last| {

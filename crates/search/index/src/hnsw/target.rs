@@ -17,30 +17,32 @@ use crate::{
 
 /// A scan compares the codes of this number of rows in the time that a slot of the beam costs.
 pub(super) const ROWS_PER_SLOT: usize = 36;
-/// For more hits, a walk over blocks is no faster than one over links, and misses more of the last ones.
+/// Maximum number of hits for a walk over blocks. For more, it is no faster than a walk over links,
+/// and misses more of the last hits.
 const BLOCKS_LIMIT_MAX: usize = 40;
-/// In a wider beam, making room for a node takes longer than finding it.
+/// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
 const WIDTH_MAX: usize = 8_192;
-/// Minimum beam width in a range with a lower bound. That may be a page of an iterator, and no later page
-/// returns what it misses.
+/// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
+/// and no later page returns the rows that it misses.
 const RANGE_WIDTH_MIN: usize = 64;
 
 /// How far a search in a graph goes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum HnswEffort {
-    /// With this beam width.
+    /// Search with this fixed beam width.
     Beam(usize),
-    /// As far as this takes.
+    /// Widen the beam until this recall target is reached.
     Recall(RecallTarget),
 }
 
-/// The step that costs as much as a scan of this many rows.
+/// Returns the widening step at which a walk costs as much as scanning `scanned` rows.
 pub(super) fn last_step(scanned: usize) -> usize {
     step_of((scanned / ROWS_PER_SLOT).min(WIDTH_MAX))
 }
 
 impl HnswIndex {
-    /// About how many rows a scan of codes compares in the time of a walk, if `allowed` rows pass its filter.
+    /// Estimates the cost of a walk that reaches `target`, in rows of a code scan. `allowed` is the
+    /// number of rows that pass the filter.
     #[must_use]
     pub fn cost_of_target(&self, target: RecallTarget, allowed: usize) -> usize {
         let rule = self
@@ -62,7 +64,8 @@ impl HnswIndex {
         }
     }
 
-    /// Among how many of the nearest rows `hits` allowed ones are expected.
+    /// Returns how many of the nearest rows are expected to contain `hits` rows that pass the
+    /// filter, if `allowed` rows pass in total.
     fn depth(&self, hits: usize, allowed: usize) -> usize {
         hits.saturating_mul(self.len()) / allowed.max(1)
     }

@@ -1,4 +1,4 @@
-//! What searches for a sample of its own rows show about an index. They run once, after it is
+//! Tunes an index by searching for a sample of its own rows. This runs once, after the index is
 //! opened.
 
 use std::cell::{Cell, RefCell};
@@ -22,17 +22,17 @@ use crate::{
 
 /// Number of rows that serve as queries.
 const QUERIES: usize = 96;
-/// Number of hits of each.
+/// Number of hits of each sample query.
 const HITS: usize = 10;
-/// Beam width of the walks that are judged.
+/// Beam width of the sample walks whose recall is measured.
 const NARROW: usize = 16;
-/// Beam width of the walk that they are judged by.
+/// Beam width of the reference walk that serves as ground truth.
 const WIDE: usize = 96;
-/// Up to this share of missed hits, a graph with more links would find less than 0.02 more.
+/// The acceptable miss rate. Up to it, a graph with more links would gain less than 0.02 in recall.
 const MISSED_MAX: f64 = 0.05;
 /// A beam is far too narrow if it would have to be this many times as wide.
 const FAR_TOO_NARROW: usize = 4;
-/// Blocks are used unless their walks miss this share of the hits more than those over links.
+/// Blocks are not used if their walks' miss rate exceeds that of walks over links by this much.
 const BLOCKS_LOSS_MAX: f64 = 0.025;
 /// A query is far from the rows if the squared distance to its first hit is this many times that of a
 /// typical link.
@@ -48,7 +48,8 @@ pub(super) struct Tuning {
     /// Whether the estimates of the fast layout can guide a walk. They cannot in clusters that are far
     /// from the mean, or among rows of very different lengths.
     pub(super) blocks_serve: bool,
-    /// The distance of a first hit from which a query is far. For inner products, a query of unit length.
+    /// A query counts as far from the rows if its first hit is beyond this distance. For inner
+    /// products, it applies to a query of unit length.
     far: f32,
     /// The mean and the typical length of the rows, if their lengths differ and the metric is IP.
     direction: Option<(Vec<f32>, f32)>,
@@ -138,7 +139,7 @@ impl Tuning {
         ef.max(ef.saturating_add(extra).min(enough))
     }
 
-    /// The effort that gives this query what `effort` gives a query like the rows.
+    /// Adjusts `effort` so that `query` gets the recall that a query resembling the rows would get.
     pub(super) fn effort_for(&self, query: &QueryVector, mut effort: HnswEffort) -> HnswEffort {
         if let (HnswEffort::Recall(target), Some((mean, row_length))) =
             (&mut effort, &self.direction)
@@ -152,8 +153,8 @@ impl Tuning {
         effort
     }
 
-    /// Whether the query is far from all rows, by the distance of its first hit. Links lead to rows
-    /// that are near each other, which the hits of such a query are not.
+    /// Whether the query is far from all rows, judged by the distance of its first hit. Links
+    /// connect rows that are near each other, and the hits of a far query are not.
     pub(super) fn is_far(&self, query: &[f32], first: f32) -> bool {
         match self.metric {
             Metric::Ip if first < 0.0 && self.far >= 0.0 => false,

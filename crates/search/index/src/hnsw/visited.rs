@@ -13,10 +13,10 @@ thread_local! {
     static SPARE: Cell<(Vec<u32>, Vec<u32>)> = const { Cell::new((Vec::new(), Vec::new())) };
 }
 
-/// Nodes in a word. The lower bit of a node is set once a link to it has been seen, and the higher
-/// one once it is visited.
+/// Number of nodes per word, with two bits each. The lower bit is set once a link to the node has
+/// been seen, and the higher bit once the node is visited.
 const PER_WORD: usize = 16;
-/// Filling clears this number of words in the time that a single one takes.
+/// A bulk fill clears this many words in the time of one random store.
 const WORDS_PER_STORE: usize = 8;
 
 pub(super) struct Visited {
@@ -58,8 +58,8 @@ impl Visited {
         new
     }
 
-    /// Adds the targets of `links`, and appends those that were not in the set yet to `fresh`. If the
-    /// link to a node is `weak`, the node is only added if another link to it has been seen before.
+    /// Adds the targets of `links` to the set, and appends the new ones to `fresh`. A node whose
+    /// link is `weak` is added only if another link to it has been seen before.
     #[inline(always)]
     pub(super) fn follow(
         &mut self,

@@ -23,7 +23,7 @@ pub(super) trait NodeDistance {
     fn distance(&self, node: u32) -> f32;
     /// Prefetches the memory that [`Self::distance`] will read.
     fn prefetch(&self, node: u32);
-    /// The standard deviation that the rounding of rows gives a distance of this size.
+    /// The standard deviation of the quantization error in a distance of this size.
     fn deviation(&self, _distance: f32) -> f32 {
         0.0
     }
@@ -136,8 +136,9 @@ impl<'a, D: NodeDistance> Queue<'a, D> {
         self.waiting.is_empty()
     }
 
-    /// Follows the links of `chosen` as in [`Visited::follow`], and reports the nodes that were waiting
-    /// and most of the new ones. `next` will be chosen next, unless one of these is nearer.
+    /// Follows the links of `chosen` as in [`Visited::follow`], and reports the distances of the
+    /// waiting nodes and of most new nodes. `next` is the node that will be expanded next, unless a
+    /// reported node is nearer.
     #[inline(always)]
     pub(super) fn advance(
         &mut self,
@@ -245,7 +246,8 @@ pub(super) fn nearest_passing<D: NodeDistance>(
         if let Some(chosen) = chosen {
             expanded(chosen.node);
         }
-        // Past the nearest fifth of the hits, a detour is only worth a distance if two links lead to it.
+        // Beyond the nearest fifth of the hits, a node that fails the filter is compared only if
+        // two links lead to it.
         let near = found.distance_at((params.settled - 1) / 5);
         let far = chosen.is_some_and(|c| c.distance > near);
         let weak = |node| far && !passes(node);
@@ -321,7 +323,7 @@ pub(super) enum Side {
     Nearer,
     /// Allowed, and not nearer than the range.
     Beyond,
-    /// Not allowed.
+    /// The node does not pass the filter.
     Refused,
 }
 

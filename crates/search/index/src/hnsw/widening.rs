@@ -1,7 +1,7 @@
-//! Walks whose beam can be widened when they have ended, without repeating their work.
+//! Walks that can resume with a wider beam after they have ended, without repeating their work.
 //!
-//! They remember the nodes for which the beam had no room. They know no filter: the nearest rows that
-//! pass one are among more of the nearest rows.
+//! Such a walk remembers the nodes for which its beam had no room. It ignores filters, because a
+//! wide enough beam also contains the nearest passing rows.
 
 use super::{
     block_walk::{EstimateQuery, width_for},
@@ -23,7 +23,7 @@ use crate::{
 /// A walk in progress.
 pub(super) struct Widening<'a, D> {
     pool: Pool,
-    /// Nearest first, whenever the walk has ended.
+    /// The nodes found so far. Sorted nearest first whenever the walk has ended.
     found: Vec<Candidate>,
     way: Way<'a, D>,
 }
@@ -64,7 +64,7 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
         }
     }
 
-    /// Goes on with a wider beam, and returns it, nearest first.
+    /// Resumes the walk with beam width `width`, and returns the beam, nearest first.
     pub(super) fn widen(
         &mut self,
         width: usize,
@@ -133,7 +133,7 @@ struct OverBlocks<'a, D> {
     blocks: Blocks<'a>,
     query: EstimateQuery,
     distance: &'a D,
-    /// Until it is expanded.
+    /// The start node, until it has been expanded.
     start: Option<u32>,
     visited: Visited,
     /// The nodes of each block so far, and their estimates.

@@ -40,19 +40,19 @@ impl IvfParams {
     /// Maximum number of dimensions.
     pub const DIM_MAX: usize = BITS_MAX;
 
-    /// An upper estimate of the bytes that [`build_ivf`] allocates at the same time. The vectors are not
-    /// in it.
+    /// An upper estimate of the peak bytes that [`build_ivf`] allocates. It excludes the input
+    /// vectors.
     #[must_use]
     pub fn build_bytes(self, rows: u64, dim: usize) -> u64 {
         let bits = bits_for(dim).unwrap_or(BITS_MAX);
-        // Long lists are cut, which adds a few. The last block of each may have a single row.
+        // Splitting long lists adds a few lists. The last block of each list may have a single row.
         let lists = self.lists(rows as usize) as u64 * 3 / 2;
         let blocks = rows / ROWS as u64 + lists;
         let refined = usize::from(self.refine) * ROWS * (bits + REFINED_TAIL);
         let block = (4 * (bits + TAIL) + refined) as u64;
         let centroids = lists * (bits as u64 + CLUSTERING_BYTES);
         let clustering = rows * (bits as u64 + CLUSTERING_BYTES) + centroids;
-        // The parts of the file are copied into it.
+        // The sections exist twice while they are copied into the file.
         let writing = 2 * (blocks * block + centroids) + 12 * rows;
         clustering.max(writing) + FIXED_BYTES
     }
@@ -119,8 +119,9 @@ pub fn build_ivf(
     write_index(&rows, data_type, clusters, refine, progress, cancel)
 }
 
-/// Removes the long rows, which are fewer than half. By inner products they are hits of queries far from
-/// the rows in their direction, so they get lists of their own. `rows` is not empty.
+/// Removes and returns the rows that are unusually far from the mean, always fewer than half. By
+/// inner product they are hits even for queries far from the other rows in their direction, so they
+/// get their own lists. `rows` must not be empty.
 fn take_long_rows(points: &Points, rows: &mut Vec<u32>) -> Vec<u32> {
     let mut squares: Vec<f32> = rows.iter().map(|&row| points.size(row).square).collect();
     let median = *squares

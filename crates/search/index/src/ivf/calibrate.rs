@@ -20,14 +20,16 @@ use crate::{
     vectors::{QueryVector, VectorData},
 };
 
-/// Fewer lists say nothing about how the hits are spread.
+/// Minimum number of lists that a search for a recall target scans. Fewer say nothing about how the
+/// hits are spread.
 const LISTS_MIN: usize = 4;
 /// Number of samples for a very large index. That keeps a calibration below a tenth of the build.
 const SAMPLES_MAX: usize = 256;
 /// Besides its scan, a sample costs as much as a scan of this many rows.
 const SAMPLE_COST_ROWS: usize = 40_000;
 
-/// Adds its calibration to an IVF index that was just built over `data`.
+/// Calibrates an IVF index that was just built over `data`. Returns the file with the calibration
+/// added.
 ///
 /// # Errors
 /// [`BuildError::Cancelled`].
@@ -48,16 +50,17 @@ pub fn calibrate_ivf(
     })
 }
 
-/// The evidence of a search that has scanned this number of lists: the earlier the best rows came, the fewer are
-/// still to come. `best` has the ranks of their lists in place of rows.
+/// Computes the evidence after `scanned` lists: the earlier the best rows were found, the fewer
+/// remain. In `best`, each `row` is the rank of that row's list.
 pub(super) fn evidence(scanned: usize, best: &[Neighbor]) -> Evidence {
     let ranks: f32 = best.iter().map(|end| end.row as f32 + 1.0).sum();
     Evidence::new(scanned, (scanned * best.len()) as f32 / ranks, 1.0)
 }
 
 impl IvfIndex {
-    /// Whether searches for a recall follow cautious rules, until [`Self::calibrate`] has run. Never if the
-    /// index is read by ranges: that would fetch all of it.
+    /// Whether the index still needs [`Self::calibrate`]. Until then, searches with a recall target
+    /// use conservative rules. Always false for an index that is read by ranges, because
+    /// calibrating would fetch all of it.
     #[must_use]
     pub fn needs_calibration(&self) -> bool {
         self.calibration.get().is_none() && self.len() >= ROWS_MIN && self.ranged.is_none()
@@ -86,7 +89,7 @@ impl IvfIndex {
             .min(self.lists())
     }
 
-    /// The target at which a search for this query reaches `recall`.
+    /// Returns the raised target that a search for `query` must use to really reach `recall`.
     pub(super) fn target_for(&self, query: &QueryVector, recall: f32) -> f32 {
         // The scale is the inverse of a typical length. Unit vectors are ordered as by their angles.
         if self.metric() != Metric::Ip || (self.space.scale - 1.0).abs() < 1e-3 {
@@ -100,7 +103,8 @@ impl IvfIndex {
     }
 
     pub(super) fn rule(&self, recall: f32, k: usize, passing: usize) -> Rule {
-        // More hits do not need lists in proportion, and show by themselves when they need more.
+        // Cap the depth: the lists needed grow more slowly than the hits, and the evidence shows
+        // when more lists are needed.
         let depth = k.saturating_mul(self.len()) / passing.max(1);
         self.rules()
             .rule(recall, depth.min(LIMITS[LIMITS.len() - 1]))

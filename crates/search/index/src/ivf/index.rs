@@ -36,14 +36,14 @@ pub struct IvfIndex {
     pub(super) outliers: Section<u32>,
     pub(super) lists: Section<List>,
     pub(super) centroids: Section<u8>,
-    /// Whether it has 8-bit codes.
+    /// Whether the index also has 8-bit codes.
     pub(super) is_refined: bool,
     /// The 8-bit codes of each slot of each block. Empty if there are none.
     pub(super) refined: Section<u8>,
     pub(super) blocks: Section<u32>,
-    /// If it is read by ranges, this takes the place of `refined` and `blocks`.
+    /// Replaces `refined` and `blocks` if the index is read by ranges.
     pub(super) ranged: Option<RangedLists>,
-    /// From the file, or from [`Self::calibrate`].
+    /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
     pub(super) calibration: OnceLock<Calibration>,
 }
 
@@ -62,8 +62,8 @@ impl IvfIndex {
     /// Opens an index. Nothing large is copied: if the bytes are a memory map, searches read from the map.
     ///
     /// # Errors
-    /// [`DamagedIndex`] if a checksum, a length, a place or a row number is wrong. A search in an index
-    /// that was opened never reads out of bounds.
+    /// [`DamagedIndex`] if a checksum, a length, an offset or a row number is wrong. A search in an
+    /// index that was opened never reads out of bounds.
     pub fn open(bytes: Bytes) -> Result<Self, DamagedIndex> {
         Self::read(&Reader::open(bytes, Kind::Ivf)?, None)
     }
@@ -72,7 +72,7 @@ impl IvfIndex {
     /// and check each of them.
     ///
     /// # Errors
-    /// The head is not at hand, or is damaged.
+    /// The file's head is not cached yet, or is damaged.
     pub fn open_by_ranges(file: &Arc<dyn RangedFile>) -> Result<Self, ReadError> {
         let damaged = |damage| ReadError::Damaged {
             file: file.name().to_owned(),
@@ -162,13 +162,14 @@ impl IvfIndex {
         Ok(index)
     }
 
-    /// Whether it was opened by [`Self::open_by_ranges`].
+    /// Whether the index was opened by [`Self::open_by_ranges`].
     #[must_use]
     pub fn is_read_by_ranges(&self) -> bool {
         self.ranged.is_some()
     }
 
-    /// The blocks of all lists, without their 8-bit codes. None unless it is read by ranges.
+    /// Returns the file blocks of all lists, without their 8-bit codes. Empty unless the index is
+    /// read by ranges.
     #[must_use]
     pub fn blocks_of_lists(&self) -> MissingBlocks {
         let ranged = self.ranged.as_ref();
@@ -207,13 +208,13 @@ impl IvfIndex {
         self.lists.get().len()
     }
 
-    /// Whether the index can be searched with these vectors: as many, of the same type and dimension.
+    /// Whether `data` has the same row count, type and dimension as the indexed vectors.
     #[must_use]
     pub fn fits(&self, data: &VectorData<'_>) -> bool {
         self.fits_vectors(data.len(), data.dim(), data.data_type())
     }
 
-    /// Like [`Self::fits`], for vectors that are not at hand.
+    /// Like [`Self::fits`], for vectors that are not loaded.
     #[must_use]
     pub fn fits_vectors(&self, len: usize, dim: usize, data_type: VectorType) -> bool {
         len == self.len

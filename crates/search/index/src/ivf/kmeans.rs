@@ -21,28 +21,28 @@ use crate::{
 const ROUNDS: usize = 4;
 /// Number of centroids that every row is compared with in a round.
 const NEAR_LISTS: usize = 32;
-/// In every other round, the rows that fit worst are compared with all centroids. That may take this
-/// number of comparisons for each row of the index.
+/// In every other round, the rows that fit worst are compared with all centroids. This is the
+/// budget for that, in comparisons per row of the index.
 const FAR_COMPARISONS: usize = 96;
-/// Maximum number of rows from which the direction of a cut is computed.
+/// Maximum number of rows that are sampled to choose the direction in which a cluster is split.
 const CUT_SAMPLE: usize = 256;
-/// Rounds of 2-means for a cut.
+/// Rounds of 2-means for splitting a cluster.
 const CUT_ROUNDS: usize = 4;
 /// Rows handled between two checks of the cancel flag.
 const ROWS_PER_POLL: usize = 256;
 
-/// Points as 8-bit codes, each with a step of its own.
+/// Points as 8-bit codes, each point with its own scale.
 pub(super) struct Points {
     bits: usize,
-    /// In their stored form: plus 128.
+    /// The codes in their stored form, with 128 added.
     pub(super) codes: Vec<u8>,
     pub(super) sizes: Vec<Size>,
 }
 
-/// How a point relates to its codes.
+/// The scale and squared length of a quantized point.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Size {
-    /// The point is its codes times this.
+    /// The scale: the point is its codes times this factor.
     pub(super) step: f32,
     /// Squared length of the point.
     pub(super) square: f32,
@@ -89,7 +89,8 @@ impl Points {
         }
     }
 
-    /// The points of all rows, and the rows that have none, ascending.
+    /// Encodes all rows as points. Also returns, in ascending order, the rows that have no point
+    /// because they are too long or not finite.
     pub(super) fn of_rows(
         rows: &FloatRows<'_>,
         space: &Space,
@@ -146,7 +147,7 @@ impl Points {
         mean
     }
 
-    /// The squared distance from point `i` to any of `others`.
+    /// Returns a function that gives the squared distance from point `i` to a point of `others`.
     fn distances_to<'a>(&self, i: u32, others: &'a Self) -> impl Fn(u32) -> Neighbor + use<'a> {
         let query = code_query(self.codes(i));
         let own = self.size(i);
@@ -158,7 +159,7 @@ impl Points {
         }
     }
 
-    /// For each row, how far it is in a direction, in any unit.
+    /// Projects each of `rows` onto `direction`. The results have an arbitrary common scale.
     fn along(&self, direction: &[f32], rows: &[u32]) -> Vec<Neighbor> {
         let mut codes = vec![0; self.bits];
         floats::quantize(direction, &mut codes);
@@ -228,7 +229,8 @@ fn divide(
     Ok(lists)
 }
 
-/// The direction from one mean to the other, and the place halfway between them by [`Points::along`].
+/// Runs 2-means. Returns the direction from one mean to the other, and their midpoint as projected
+/// by [`Points::along`].
 fn two_means(points: &Points, rows: &[u32]) -> (Vec<f32>, f32) {
     let sample = rows.iter().step_by(rows.len().div_ceil(CUT_SAMPLE));
     let sample: Vec<u32> = sample.copied().collect();
@@ -269,12 +271,13 @@ fn best_cut(values: &[Neighbor]) -> usize {
     best.1
 }
 
-/// A row on its way to a list.
+/// A row's new list assignment in a round of k-means.
 struct Move {
     row: u32,
     /// The list, and the squared distance to its centroid.
     to: Neighbor,
-    /// That distance, relative to those of the other rows from the same list.
+    /// The row's distance to its new centroid, relative to that of the other rows from the same
+    /// list.
     misfit: f32,
 }
 

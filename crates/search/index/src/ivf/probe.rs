@@ -30,23 +30,25 @@ use crate::{
     vectors::QueryVector,
 };
 
-/// Half the width of an interval, in standard deviations. Of the hits that are as far as the last one,
-/// this loses 0.6 %, and of nearer ones hardly any.
+/// Half the width of a distance interval, in standard deviations. It loses 0.6 % of the hits at the
+/// last hit's distance, and hardly any nearer hits.
 const DEVIATIONS: f32 = 2.5;
-/// The same where no row should be lost: if all lists are asked for, and in a range with a start. That may
-/// be a page of an iterator, whose next page begins after the rows that this one has missed.
+/// Replaces [`DEVIATIONS`] where no row should be lost: when all lists are requested, and in a
+/// range with a lower bound. The latter may be a page of an iterator, whose later pages never
+/// return missed rows.
 const DEVIATIONS_SAFE: f32 = 6.0;
-/// The same for a recall target above [`RECALL_HIGH`].
+/// Replaces [`DEVIATIONS`] for a recall target above [`RECALL_HIGH`].
 const DEVIATIONS_HIGH: f32 = 3.5;
 const RECALL_HIGH: f32 = 0.99;
 /// Variance of an estimate, for a factor of 1 and a query at distance 1 from the centroid: `1 - 2/π`.
 const CODE_VARIANCE: f32 = 0.364;
-/// The error from rounding the query is the same for rows that have the same code, so it could lose a whole
-/// list. Its variance counts this many times.
+/// The weight of the variance from quantizing the query. That error is the same for all rows with
+/// the same code, so it could lose a whole list.
 const QUERY_WEIGHT: f32 = 4.0;
 /// Allowance for rounding, relative to the squares that an estimate is made of.
 const ROUNDING: f32 = 4e-6;
-/// Number of times that a search doubles its lists, because the farther ones still had a hit.
+/// Maximum number of times that a search doubles its list count because the farther lists still had
+/// a hit.
 const DOUBLINGS: usize = 2;
 /// Lists tie if their distances differ by less than this share of what all doublings would add.
 const TIE: f32 = 0.02;
@@ -55,10 +57,10 @@ const ROWS_PER_HIT: usize = 8;
 /// When 8-bit codes must be fetched, those of at least this many further candidates are fetched too.
 const REFINED_AHEAD: usize = 64;
 
-/// How sure a search wants to be.
+/// How thoroughly a search collects candidates.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effort {
-    /// As the search asks.
+    /// Use the `nprobe` or recall target of the request.
     Asked,
     /// Every row that can be in the range is a candidate.
     Exhaustive,
@@ -75,11 +77,11 @@ pub(super) struct Candidates {
 }
 
 impl Candidates {
-    /// The rows with the start of their intervals, ascending by that.
+    /// Returns the rows with the lower bounds of their distances, in ascending order.
     pub(super) fn starts(&self) -> Vec<Neighbor> {
         let at_start = |x: &Estimate| Neighbor {
             row: x.row,
-            // Where both have overflowed, nothing is known.
+            // If both the distance and the margin have overflowed, there is no lower bound.
             distance: start(x).max(f32::NEG_INFINITY),
         };
         let mut starts: Vec<Neighbor> = self.rows.iter().map(at_start).collect();
@@ -88,7 +90,7 @@ impl Candidates {
     }
 }
 
-/// A row that nothing rules out.
+/// Returns an estimate that can never rule out `row`.
 pub(super) fn unknown(row: u32) -> Estimate {
     Estimate {
         row,
@@ -97,7 +99,7 @@ pub(super) fn unknown(row: u32) -> Estimate {
     }
 }
 
-/// A query as a point of the space.
+/// A query, mapped into the index's centred, scaled and rotated space.
 struct Query {
     point: Vec<f32>,
     lookup: LookupQuery,
@@ -110,7 +112,8 @@ struct Query {
 }
 
 impl Query {
-    /// `None` if it has no point, or no direction where that counts.
+    /// Maps a query into the index's space. `None` if it is too long or not finite, or if it is
+    /// zero and the metric needs a direction.
     fn new(index: &IvfIndex, query: &QueryVector) -> Option<Self> {
         let space = &index.space;
         let metric = index.metric();
@@ -119,7 +122,8 @@ impl Query {
         let mut unit = 1.0 / (scale * scale);
         let mut shift = 0.0;
         if metric != Metric::L2 {
-            // Errors grow with the distance between query and centroid, so it gets the length of a row.
+            // Errors grow with the distance between query and centroid, so scale the query to a
+            // typical row's length.
             (unit, shift) = (square(&point).sqrt() / scale / 2.0, -1.0);
             normalise(&mut point);
             point.iter_mut().for_each(|x| *x /= space.scale);
@@ -154,14 +158,14 @@ impl Query {
 /// A row that was not ruled out when its list was scanned.
 struct Candidate {
     estimate: Estimate,
-    /// Its position among the slots of all blocks.
+    /// The row's position among the slots of all blocks.
     slot: usize,
     list: NearList,
-    /// Number of lists that were scanned before its own.
+    /// Number of lists that were scanned before this row's list.
     rank: u32,
 }
 
-/// How a list relates to the query.
+/// A list's distance from the query, and the error bounds of its estimates.
 #[derive(Clone, Copy)]
 struct NearList {
     /// Squared distance from the query to the centroid.
@@ -175,9 +179,9 @@ struct NearList {
 /// A row that was a candidate at some time of [`scan_all`].
 pub(super) struct Scanned {
     pub(super) row: u32,
-    /// Number of lists that were scanned before its own.
+    /// Number of lists that were scanned before this row's list.
     pub(super) rank: u32,
-    /// The interval of its distance.
+    /// The lower bound of the row's distance.
     pub(super) start: f32,
     pub(super) end: f32,
 }
@@ -188,7 +192,7 @@ struct Probe<'a> {
     search: &'a IvfSearch<'a>,
     query: Query,
     cancel: &'a Cancel,
-    /// Number of intervals that rule out the rows after them.
+    /// A row is ruled out once this many intervals end before its own interval starts.
     k: usize,
     deviations: f32,
     from: f32,
@@ -196,7 +200,7 @@ struct Probe<'a> {
     has_start: bool,
     /// No hit is farther than this.
     bound: f32,
-    /// The `k` nearest ends of intervals, each with the rank of its list in place of a row.
+    /// The `k` smallest upper bounds of distances. Each `row` is the rank of the candidate's list.
     ends: BinaryHeap<Neighbor>,
     candidates: Vec<Candidate>,
     /// Number of allowed rows in the lists so far.
@@ -227,7 +231,8 @@ pub(super) fn candidates(
     let all = index.nlist.min(index.lists());
     let has_start = from > f32::NEG_INFINITY;
     let rule = recall.map(|recall| index.rule(recall, search.k, search.passing));
-    // The hits in a range may be too few to judge by.
+    // A range search may have too few hits for the stopping rule, so it starts with a fixed number
+    // of lists.
     let (rule, default) = match rule {
         Some(rule) if *search.within == DistanceRange::ALL => {
             (Some(rule), width_at(rule.first_step()))
@@ -335,7 +340,8 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Scans the `nprobe` nearest lists, and more while those may not have the hits: by `rule`, if there is one.
+    /// Scans the `nprobe` nearest lists, and continues while hits may be missing. `rule`, if given,
+    /// decides when to stop.
     #[inline(always)]
     fn scan_lists(&mut self, nprobe: usize, rule: Option<Rule>) -> Result<(), ReadError> {
         let index = self.index;
@@ -345,8 +351,8 @@ impl<'a> Probe<'a> {
         let mut lists = nprobe.clamp(1, ranked.len().max(1));
         let mut rows = self.k.saturating_mul(ROWS_PER_HIT);
         if rule.is_none() && matches!(self.search.allow, AllowedRows::Bits(_)) {
-            // The fewer rows pass, the farther the hits are. It is rows that count here, not lists, because
-            // those that pass may all be far from the query.
+            // The fewer rows pass the filter, the farther the hits are. Count passing rows instead
+            // of lists, because they may all be far from the query.
             let passing = self.search.passing as f64;
             let share = lists as f64 / ranked.len() as f64;
             let widening = (self.index.len() as f64 / passing).cbrt();
@@ -382,7 +388,8 @@ impl<'a> Probe<'a> {
                 None => list_of(list).part(index.blocks.get(), self.query.point.len() + TAIL),
                 Some(ranged) => {
                     if !ranged.read_codes(list_of(list), &mut read)? {
-                        // A further round costs more than lists that turn out not to be needed.
+                        // Fetch generously: another round trip costs more than lists that turn out
+                        // not to be needed.
                         let by_rows = 1.25 * rows as f64 / self.search.passing as f64;
                         let by_rows = (by_rows * ranked.len() as f64) as usize;
                         let typical = rule.map_or(0, |it| it.typical_width().min(ranked.len()));
@@ -411,7 +418,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// The numbers of the lists, those first that most likely have hits.
+    /// Returns the list numbers, ordered by how likely each list is to have hits.
     #[inline(always)]
     fn ranked_lists(&self) -> Vec<Neighbor> {
         let index = self.index;
@@ -497,8 +504,8 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// The interval of a row, and its end if the row is certainly not before the range. `None` if the row
-    /// is not a hit.
+    /// Returns a row's estimate, or `None` if the row can't be a hit. Also returns the upper bound
+    /// of its distance if the row is certainly not nearer than the search's range.
     #[inline(always)]
     fn interval(
         &self,
@@ -581,7 +588,8 @@ impl<'a> Probe<'a> {
             let near = candidate.list;
             let (codes, tail) = record.split_at(bits);
             let [addend, factor] = [0, 1].map(|i| f32::from_le_bytes(tail.as_chunks().0[i]));
-            // Not by the codes of the query: near a centroid, its rounding would be like that of the rows.
+            // Use the unquantized query: near a centroid, its rounding error would resemble that of
+            // the rows.
             let dot = self.query.sum_with(codes, |q, code| q * code);
             let distance = near.square + self.query.shift + addend + factor * dot;
             // Rounding to a step has a variance of a twelfth. Twice that deviation costs next to nothing.
@@ -608,9 +616,9 @@ fn ends_in_ties(ranked: &[Neighbor], scanned: usize) -> bool {
     behind < TIE * (distance(scanned << DOUBLINGS) - distance(scanned))
 }
 
-/// Takes lists in turns by the inner product with their centroid, and by what their best row may have.
-/// The first order alone would miss long rows. By the second, every list with one long row would come before
-/// the list around the query.
+/// Interleaves two orders of the lists: by the inner product with their centroid, and by the
+/// highest product that their best row may have. The first alone would miss long rows. The second
+/// alone would put every list with one long row before the list around the query.
 fn advance_wide_lists(ranked: &mut [Neighbor], index: &IvfIndex) {
     // About how much of a list's radius its best row has in the direction of a query.
     let reach = (3.0 / (index.space.mean.len() as f32).sqrt()).min(1.0);

@@ -1,4 +1,4 @@
-//! Reads the lists of an IVF index one by one, from a file that is not at hand as a whole.
+//! Reads the lists of an IVF index one by one, from a file that is only partly cached.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{
     ranges::{FileBlock, MissingBlocks, RangedFile, ReadError},
 };
 
-/// Where the lists are. Their places were checked against the size of the file.
+/// The locations of the lists in the file. They have been checked against the file's size.
 pub(super) struct RangedLists {
     pub(super) file: Arc<dyn RangedFile>,
     /// Number of bits of a code.
@@ -24,7 +24,7 @@ pub(super) struct RangedLists {
 }
 
 impl RangedLists {
-    /// Reads the blocks of a list into `words`. False if they are not at hand.
+    /// Reads the blocks of a list into `words`. Returns `false` if they are not cached.
     pub(super) fn read_codes(&self, list: &List, words: &mut Vec<u32>) -> Result<bool, ReadError> {
         let block = self.codes(list);
         let stride = self.bits + TAIL;
@@ -47,7 +47,7 @@ impl RangedLists {
         })
     }
 
-    /// Reads the 8-bit codes of a slot of a list. False if they are not at hand.
+    /// Reads the 8-bit codes of one slot of a list. Returns `false` if they are not cached.
     pub(super) fn read_refined(&self, list: &List, slot: usize, record: &mut Vec<u8>) -> bool {
         record.resize(self.bits + REFINED_TAIL, 0);
         let at = (slot - list.first_block as usize * ROWS) * record.len();

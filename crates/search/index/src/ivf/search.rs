@@ -16,17 +16,19 @@ use crate::{
 
 /// The default `nprobe` is this many times the square root of the number of lists.
 const NPROBE_FACTOR: f64 = 2.5;
-/// Vectors that may have to be fetched are asked for in batches, the first of `k` and this many more.
+/// Vectors that may have to be fetched are requested in batches. The first has `k + FIRST_BATCH`
+/// rows.
 const FIRST_BATCH: usize = 32;
 
-/// What a search asks for.
+/// The parameters of a search in an IVF index.
 #[derive(Clone, Copy, Debug)]
 pub struct IvfSearch<'a> {
     /// Number of hits.
     pub k: usize,
     /// Number of lists that are scanned at least. `None` means [`IvfIndex::nprobe_default`].
     pub nprobe: Option<usize>,
-    /// Without `nprobe`: lists are scanned until this share of the nearest rows is likely to be found.
+    /// The recall target, used if `nprobe` is `None`. Lists are scanned until it is likely to be
+    /// met.
     pub recall: Option<f32>,
     /// The segment rows that may be returned.
     pub allow: AllowedRows<'a>,
@@ -49,7 +51,7 @@ impl IvfSearch<'_> {
         self.allow.allows(self.segment_row(data_row) as usize)
     }
 
-    /// A bit for each allowed one of 1 to 32 data rows.
+    /// Returns a mask in which bit `i` is set if `data_rows[i]` is allowed. Takes 1 to 32 rows.
     #[inline(always)]
     pub(super) fn allowed_among(&self, data_rows: &[u32]) -> u32 {
         match self.allow {
@@ -63,7 +65,7 @@ impl IvfSearch<'_> {
 }
 
 impl IvfIndex {
-    /// The number of lists that a search begins with if it names none.
+    /// The number of lists that a search begins with if it sets no `nprobe`.
     #[must_use]
     pub fn nprobe_default(&self) -> usize {
         (NPROBE_FACTOR * (self.lists() as f64).sqrt()).ceil() as usize
@@ -103,7 +105,7 @@ impl IvfIndex {
             };
             with_distance(data, query, self.metric(), rescore).map_err(ReadError::from)
         });
-        // Nothing else goes wrong in a file that was verified as a whole.
+        // In a file that was verified as a whole, cancellation is the only possible error.
         found.map_err(|_| Cancelled)
     }
 
@@ -111,7 +113,7 @@ impl IvfIndex {
     /// `distances` returns the exact distances of data rows.
     ///
     /// # Errors
-    /// Those of `distances` and of [`Self::estimate`].
+    /// Any error of `distances` or of [`Self::estimate`].
     ///
     /// # Panics
     /// If `search.rows` has fewer rows than the index.
@@ -146,8 +148,8 @@ impl IvfIndex {
         })
     }
 
-    /// `rescore` gets the candidates, ascending by the least distance that each can have, and returns
-    /// the hits among them.
+    /// Runs a search with a custom rescoring step. `rescore` gets the candidates, ascending by the
+    /// lower bounds of their distances, and returns the hits among them.
     fn search_with<E: From<ReadError>>(
         &self,
         query: &QueryVector,
@@ -184,12 +186,12 @@ impl IvfIndex {
         Ok((hits, stats))
     }
 
-    /// The rows that [`Self::search`] would consider, without reading a vector. If the range is open at
-    /// both ends, they are at least `k`, or all that are allowed.
+    /// Returns the candidates that [`Self::search`] would rescore, without reading a vector. With
+    /// an unbounded range, there are at least `k`, or all allowed rows.
     ///
     /// # Errors
-    /// [`ReadError::Cancelled`] soon after `cancel` is set. The others only if the index is read by
-    /// ranges.
+    /// [`ReadError::Cancelled`] soon after `cancel` is set. Other errors occur only if the index is
+    /// read by ranges.
     ///
     /// # Panics
     /// If `search.rows` has fewer rows than the index.

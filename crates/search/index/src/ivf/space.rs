@@ -10,15 +10,15 @@ use crate::{
 
 /// Maximum number of rows in the sample that gives the scale and the mean.
 const SAMPLE: usize = 1_024;
-/// Maximum scaled length of a vector that gets a place in the space.
+/// Maximum scaled length of a vector that can be mapped into the space.
 const LENGTH_MAX: f64 = 1e6;
 
-/// The map from vectors to points.
+/// Maps vectors to points by centring, scaling and rotating them.
 #[derive(Clone)]
 pub(super) struct Space {
-    /// What vectors are multiplied by.
+    /// The factor by which centred vectors are multiplied.
     pub(super) scale: f32,
-    /// Subtracted before that. One element per dimension.
+    /// The mean, which is subtracted before scaling. One element per dimension.
     pub(super) mean: Vec<f32>,
     /// The signs of the rotation.
     pub(super) signs: Vec<f32>,

@@ -1,4 +1,4 @@
-//! The IVF index beside exact search, and its file.
+//! Compares the IVF index with exact search, and tests its file format.
 
 use std::ops::Bound;
 
@@ -433,7 +433,7 @@ fn the_writer_still_writes_version_one() {
         data: &values,
     };
     let rows = FloatRows::new(data, Metric::Ip).unwrap();
-    // The lists are given, because better ones would not be a new format.
+    // Use fixed lists, so that better clustering does not look like a format change.
     let space = Space::fit(&rows, 64);
     let lists = vec![vec![0, 2, 5], vec![1, 3, 4]];
     let (points, outliers) = Points::of_rows(&rows, &space, &cancel).unwrap();

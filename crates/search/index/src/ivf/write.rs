@@ -67,11 +67,11 @@ pub(super) const REFINED_TAIL: usize = 8;
 pub(super) struct List {
     pub(super) first_block: u32,
     pub(super) rows: u32,
-    /// CRC32C of its blocks.
+    /// CRC32C of the list's blocks.
     pub(super) checksum: u32,
-    /// CRC32C of its 8-bit codes.
+    /// CRC32C of the list's 8-bit codes.
     pub(super) refined_checksum: u32,
-    /// The centroid is its codes times this.
+    /// The scale: the centroid is its codes times this factor.
     pub(super) step: f32,
     /// Squared length of the centroid as a point.
     pub(super) square: f32,
@@ -79,7 +79,7 @@ pub(super) struct List {
     pub(super) length: f32,
     /// Distance from the centroid to the farthest row.
     pub(super) radius: f32,
-    /// The largest absolute factor.
+    /// The largest absolute estimation factor among the list's rows.
     pub(super) factor_max: f32,
 }
 
@@ -87,13 +87,13 @@ pub(super) struct List {
 unsafe impl Pod for List {}
 
 impl List {
-    /// The numbers of its blocks.
+    /// The range of the list's block numbers.
     pub(super) fn blocks(&self) -> std::ops::Range<usize> {
         let first = self.first_block as usize;
         first..first + (self.rows as usize).div_ceil(ROWS)
     }
 
-    /// Its part of a section that has `stride` elements for each block.
+    /// Returns the list's slice of a section that has `stride` elements per block.
     pub(super) fn part<'a, T>(&self, section: &'a [T], stride: usize) -> &'a [T] {
         let blocks = self.blocks();
         &section[blocks.start * stride..blocks.end * stride]
@@ -107,11 +107,11 @@ pub(super) struct Clusters {
     pub(super) nlist: usize,
     pub(super) lists: Vec<Vec<u32>>,
     pub(super) centroids: Points,
-    /// The rows that have no point.
+    /// The rows that are in no list, because they are too long or not finite.
     pub(super) outliers: Vec<u32>,
 }
 
-/// The bytes of the file.
+/// Encodes the clustered rows, and returns the bytes of the index file.
 pub(super) fn write_index(
     rows: &FloatRows<'_>,
     data_type: VectorType,
@@ -204,9 +204,9 @@ impl Clusters {
 /// The largest values among the rows of a block.
 #[derive(Default)]
 struct Extent {
-    /// Squared distance from the centroid.
+    /// The largest squared distance from the centroid.
     square: f32,
-    /// Absolute factor.
+    /// The largest absolute estimation factor.
     factor: f32,
 }
 
@@ -225,7 +225,8 @@ fn encode(
     let mut offset = vec![0.0; bits];
     let mut records = refined.chunks_exact_mut(bits + REFINED_TAIL);
     for (i, &row) in part.iter().enumerate() {
-        // Rows of lists have a point. If not, their file was lost during the build, which callers check.
+        // Every row in a list has a point, unless its mapped file was lost during the build.
+        // Callers check for that.
         let own = space.place_row(rows, row, &mut offset).unwrap_or(0.0);
         floats::centre(&mut offset, centroid);
         lookup::store(block, i, &offset);

@@ -62,7 +62,8 @@ impl DotKernel {
 /// The codes of a query, prepared for the kernel of this processor.
 pub(crate) struct CodeQuery {
     kernel: DotKernel,
-    /// Padded like a stored row. The padding is 0, so it does not change the result.
+    /// The query's codes, zero-padded to the length of a stored row. The padding does not change
+    /// the result.
     narrow: Vec<i8>,
     /// The absolute values of `narrow`. Only for AVX2.
     #[cfg(target_arch = "x86_64")]
@@ -73,7 +74,7 @@ pub(crate) struct CodeQuery {
 }
 
 impl CodeQuery {
-    /// `narrow` has codes in -127..=127.
+    /// Prepares a query from its codes, which must be in -127..=127.
     #[inline(always)]
     pub(crate) fn new(mut narrow: Vec<i8>) -> Self {
         narrow.resize(narrow.len().next_multiple_of(PAD), 0);
@@ -125,10 +126,11 @@ impl CodeQuery {
             // 64.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Vnni => unsafe { x86::vnni(codes, &self.narrow) },
-            // SAFETY: as above; `wide` is as long as `narrow`.
+            // SAFETY: `detect` found the features. `wide` is as long as `codes`, a multiple of 64.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Avx512 => unsafe { x86::avx512(codes, &self.wide) },
-            // SAFETY: as above; `sizes` is as long as `narrow`.
+            // SAFETY: `detect` found the feature. All three slices have the same length, a multiple
+            // of 64.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Avx2 => return unsafe { x86::avx2(codes, &self.narrow, &self.sizes) },
             // SAFETY: `detect` found the feature.
@@ -162,7 +164,7 @@ mod x86 {
     pub(super) unsafe fn vnni(codes: &[u8], query: &[i8]) -> i32 {
         let mut sum = _mm512_setzero_si512();
         for at in (0..codes.len()).step_by(64) {
-            // SAFETY: `at + 64` is at most the length of both.
+            // SAFETY: `at + 64` is at most the length of both slices.
             unsafe {
                 let c = _mm512_loadu_si512(codes.as_ptr().add(at).cast());
                 let q = _mm512_loadu_si512(query.as_ptr().add(at).cast());
@@ -179,7 +181,7 @@ mod x86 {
         let mut a = _mm512_setzero_si512();
         let mut b = _mm512_setzero_si512();
         for at in (0..codes.len()).step_by(64) {
-            // SAFETY: `at + 64` is at most the length of both.
+            // SAFETY: `at + 64` is at most the length of both slices.
             unsafe {
                 let c = _mm512_cvtepu8_epi16(_mm256_loadu_si256(codes.as_ptr().add(at).cast()));
                 let q = _mm512_loadu_si512(query.as_ptr().add(at).cast());
@@ -193,9 +195,10 @@ mod x86 {
         _mm512_reduce_add_epi32(_mm512_add_epi32(a, b))
     }
 
-    /// The inner product itself, without the bias of the codes. The instruction that multiplies
-    /// bytes needs one unsigned operand: the sizes of the query's elements. Their signs go to the
-    /// codes. All values are at most 127, so the sum of two products fits 16 bits.
+    /// Returns the inner product with the codes' bias already removed. The byte multiplication
+    /// needs one unsigned operand, so it takes the query's absolute values, `sizes`, and their
+    /// signs move to the codes. All values are at most 127, so the sum of two products fits 16
+    /// bits.
     ///
     /// # Safety
     /// AVX2 is present. All slices have the same length, a multiple of 64.
@@ -204,7 +207,7 @@ mod x86 {
         let ones = _mm256_set1_epi16(1);
         let bias = _mm256_set1_epi8(i8::MIN);
         let products = |at: usize| {
-            // SAFETY: `at + 32` is at most the length of all.
+            // SAFETY: `at + 32` is at most the length of all three slices.
             let (c, q, size) = unsafe {
                 (
                     _mm256_loadu_si256(codes.as_ptr().add(at).cast()),

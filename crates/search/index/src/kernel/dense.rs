@@ -30,7 +30,7 @@ static SIMSIMD_RUNS: LazyLock<bool> = LazyLock::new(|| {
     true
 });
 
-/// The same sums without simsimd.
+/// Portable loops that replace simsimd where it can't run.
 mod plain {
     use super::floats;
 

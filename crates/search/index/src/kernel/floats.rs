@@ -2,9 +2,11 @@
 //!
 //! Unlike simsimd's sums, these give the same bits on every processor, so they may go into files.
 
-/// Independent sums. The compiler may not reorder a single one.
+/// Number of independent accumulators. The compiler may not reorder a single float sum to vectorise
+/// it.
 const LANES: usize = 16;
-/// In a sum with this number, 1.5 * 2^23, the last bit has the value 1.
+/// 1.5 * 2^23. Adding it rounds a small float to an integer, because the sum's last bit has the
+/// value 1.
 const ROUNDER: f32 = 12_582_912.0;
 
 /// Inner product of two vectors of the same length.

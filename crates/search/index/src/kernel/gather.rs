@@ -12,8 +12,9 @@ pub(crate) const CHUNK_BITS: usize = 128;
 /// The chunks of 32 rows in a block.
 type Part = [u32; CHUNK_BITS];
 
-/// Fills a block with these `rows` of a `table`. A row has as many chunks as the block has parts: its code,
-/// and then four numbers, of which the block gets 32 first ones, 32 second ones, and so on.
+/// Fills a block with these `rows` of `table`. A row has one chunk per part of the block: its code,
+/// and then a chunk of four numbers. The numbers are transposed, so the block has all 32 first
+/// numbers, then all 32 second numbers, and so on.
 ///
 /// # Panics
 /// If one of the rows does not exist, or the block is empty.

@@ -25,8 +25,8 @@ pub(crate) const TAIL: usize = 3 * ROWS;
 pub(crate) const BITS_STEP: usize = 64;
 /// Maximum number of bits of a code. With more, sums would not fit 16 bits.
 pub(crate) const BITS_MAX: usize = 4096;
-/// Maximum size of an element of a quantized query. Four groups of four elements add up to less
-/// than 256, so four lookups can be added in bytes.
+/// Maximum absolute value of an element of a quantized query. Four groups of four elements add up
+/// to less than 256, so four lookups can be added in bytes.
 const LEVEL_MAX: i8 = 15;
 
 /// Minimum number of bits of a code. Rows of fewer dimensions get several bits per dimension,
@@ -45,8 +45,8 @@ pub(super) const fn row_of(p: usize) -> usize {
     p / 2 + 8 * (p % 2)
 }
 
-/// Writes the code of a row into a block whose codes are zero there: the signs of `elements`, with a
-/// set bit for those above 0.
+/// Writes a row's 1-bit code into a block, with a set bit for each element above 0. The row's bits
+/// in the block must be zero.
 pub(crate) fn store(block: &mut [u32], row: usize, elements: &[f32]) {
     let half = row % 16;
     let byte = if half < 8 { half * 2 } else { half * 2 - 15 };
@@ -57,7 +57,7 @@ pub(crate) fn store(block: &mut [u32], row: usize, elements: &[f32]) {
     }
 }
 
-/// Instructions that the estimates use.
+/// The instruction set with which estimates are computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LookupKernel {
     #[cfg(target_arch = "x86_64")]
@@ -95,7 +95,7 @@ impl LookupKernel {
     }
 }
 
-/// What the estimates of one block start from.
+/// The base distance and the cutoff for the estimates of one block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Distance from the query to the row that the codes are relative to.
@@ -167,7 +167,7 @@ impl LookupQuery {
         bits as f32 * self.unit * self.unit / 48.0
     }
 
-    /// Words of a block.
+    /// Size of a block, in 32-bit words.
     #[inline(always)]
     pub(crate) fn stride(&self) -> usize {
         self.tables.len() / 4 + TAIL
@@ -179,21 +179,21 @@ impl LookupQuery {
     pub(crate) fn estimate(&self, block: &[u32], bounds: Bounds, out: &mut [f32; ROWS]) -> u32 {
         assert_eq!(block.len(), self.stride(), "codes of another length");
         match self.kernel {
-            // SAFETY: `detect` found the features. The block has 4 bytes of codes for each byte of
-            // the tables, whose length is a multiple of 256, and the tail after them.
+            // SAFETY: `detect` found the features. The block has one byte of codes for each byte of
+            // the tables, whose length is a multiple of 256, and then the tail.
             #[cfg(target_arch = "x86_64")]
             LookupKernel::Avx512 => unsafe { x86::avx512(self, block, bounds, out) },
-            // SAFETY: as above.
+            // SAFETY: `detect` found AVX2, and the block's length was asserted above.
             #[cfg(target_arch = "x86_64")]
             LookupKernel::Avx2 => unsafe { x86::avx2(self, block, bounds, out) },
-            // SAFETY: as above.
+            // SAFETY: `detect` found NEON, and the block's length was asserted above.
             #[cfg(target_arch = "aarch64")]
             LookupKernel::Neon => unsafe { neon::neon(self, block, bounds, out) },
             LookupKernel::Plain => self.plain(block, bounds, out),
         }
     }
 
-    /// The reference implementation. The others give the same bits.
+    /// The portable reference implementation. The SIMD kernels give bit-identical results.
     fn plain(&self, block: &[u32], bounds: Bounds, out: &mut [f32; ROWS]) -> u32 {
         let mut sums = [0_u16; ROWS];
         let (codes, tail) = block.split_at(self.tables.len() / 4);
@@ -227,8 +227,8 @@ impl LookupQuery {
     }
 }
 
-/// What an element adds to the 16 bytes of a table, for each of four bits and each level from
-/// `-LEVEL_MAX` up: its size, where the bit agrees with its sign.
+/// A query element's contribution to the 16 bytes of a lookup table, by bit position and by level
+/// from `-LEVEL_MAX` up. It is the element's absolute value wherever the bit agrees with its sign.
 static PARTS: [[u128; 32]; 4] = {
     let mut parts = [[0; 32]; 4];
     let mut i = 0;
@@ -262,8 +262,8 @@ mod x86 {
     use super::{Bounds, LookupQuery, ROWS};
 
     /// # Safety
-    /// AVX2 is present. `block` has 4 bytes of codes for each byte of the tables, whose length is a
-    /// multiple of 128, and 96 words after them.
+    /// AVX2 is present. `block` has one byte of codes for each byte of the tables, whose length is
+    /// a multiple of 128, and 96 words after the codes.
     #[target_feature(enable = "avx2")]
     pub(super) unsafe fn avx2(
         query: &LookupQuery,
@@ -353,8 +353,8 @@ mod x86 {
     }
 
     /// # Safety
-    /// AVX-512F and BW are present. `block` has 4 bytes of codes for each byte of the tables, whose
-    /// length is a multiple of 256, and 96 words after them.
+    /// AVX-512F and BW are present. `block` has one byte of codes for each byte of the tables,
+    /// whose length is a multiple of 256, and 96 words after the codes.
     #[target_feature(enable = "avx512f,avx512bw,avx2")]
     pub(super) unsafe fn avx512(
         query: &LookupQuery,
@@ -414,8 +414,8 @@ mod neon {
     use super::{Bounds, LookupQuery, ROWS};
 
     /// # Safety
-    /// NEON is present. `block` has 4 bytes of codes for each byte of the tables, whose length is a
-    /// multiple of 64, and 96 words after them.
+    /// NEON is present. `block` has one byte of codes for each byte of the tables, whose length is
+    /// a multiple of 64, and 96 words after the codes.
     #[target_feature(enable = "neon")]
     pub(super) unsafe fn neon(
         query: &LookupQuery,

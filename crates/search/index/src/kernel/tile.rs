@@ -13,8 +13,8 @@ pub(crate) const ROWS: usize = 6;
 #[repr(C, align(64))]
 pub(crate) struct Lanes(pub(crate) [f32; LANES]);
 
-/// For each row, its inner products with the query vectors, or with `L2` its squared distances from
-/// them. `panel` has one element of all query vectors after the other.
+/// Returns each row's inner products with the query vectors, or with `L2` its squared distances
+/// from them. `panel[d]` holds element `d` of every query vector.
 ///
 /// # Panics
 /// If a row has another length than the panel.
@@ -79,7 +79,7 @@ unsafe fn avx2<const L2: bool>(panel: &[Lanes], rows: [&[f32]; ROWS]) -> [Lanes;
             }
         }
     }
-    // SAFETY: as above.
+    // SAFETY: both types are six times 16 f32, and any bits are valid for them.
     unsafe { transmute::<[[__m256; 2]; ROWS], [Lanes; ROWS]>(sums) }
 }
 

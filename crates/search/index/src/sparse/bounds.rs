@@ -1,22 +1,22 @@
-//! What is stored about the values of a block, so that a search can tell the largest part of a score that
-//! the block can give.
+//! Block-max records: what is stored about a block of postings, so that a search can bound the
+//! block's contribution to a score.
 //!
-//! For inner products these are the largest and the smallest value. A part of a BM25 score grows with the
-//! term's frequency and shrinks with the row's length, so a block has its **frontier**: the pairs of
-//! frequency and length to which no other pair is better in both. One of them has the largest part, whatever `k1`, `b` and
-//! the average length are. A frontier of more than [`PAIRS`] pairs is reduced: two neighbours become
-//! one pair that is at least as good as both.
+//! For inner products, a record has the largest and the smallest value. A BM25 contribution grows
+//! with the term's frequency and shrinks with the row's length, so a record has the block's Pareto
+//! **frontier** of (frequency, length) pairs. One of those pairs gives the largest contribution,
+//! whatever `k1`, `b` and the average length are. A frontier of more than [`PAIRS`] pairs is
+//! reduced by replacing two neighbours with one pair that is at least as good as both.
 
 use super::scoring::Bm25;
 
-/// Words of a record.
+/// Size of a block-max record, in 32-bit words.
 pub(super) const WORDS: usize = 4;
-/// Pairs in a record of frequencies.
+/// Number of (frequency, length) pairs in a BM25 record.
 const PAIRS: usize = WORDS;
 /// Frequencies from here on share one pair while a frontier is collected.
 const FREQUENCIES: usize = 64;
 
-/// A record as it is stored.
+/// A block-max record in its stored form.
 pub(super) type Record = [u32; WORDS];
 
 /// The record of a block of values for inner products: largest, smallest, and two zeros.
@@ -52,8 +52,8 @@ impl Frontier {
         self.largest = frequency.max(self.largest);
     }
 
-    /// The record: pairs in ascending order, the last one repeated. Which pairs are joined is decided by
-    /// `typical`, the scoring that is expected.
+    /// Encodes the frontier as ascending pairs, padded by repeating the last. `typical`, the
+    /// expected scoring, decides which pairs are merged if there are too many.
     pub(super) fn record(&self, typical: &Bm25) -> Record {
         let mut pairs: Vec<(u32, u32)> = Vec::new();
         let mut shorter_than = u32::MAX;
@@ -89,8 +89,8 @@ impl Frontier {
         pairs.resize(PAIRS, last);
         std::array::from_fn(|i| {
             let (frequency, length) = pairs[i];
-            // The largest stored frequency stands for all above it, the largest stored length for a row
-            // of at least that length. So the bound stays one.
+            // Saturating keeps the bound valid: the largest stored frequency means any higher
+            // frequency, and the largest stored length means at least that length.
             frequency.min(0xffff) << 16 | length.min(0xffff)
         })
     }

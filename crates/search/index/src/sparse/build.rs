@@ -1,4 +1,4 @@
-//! Builds the lists of version 2.
+//! Builds a sparse index in version 2 of the file format.
 
 use bitpacking::{BitPacker, BitPacker4x};
 
@@ -15,7 +15,7 @@ use crate::{
     vectors::SparseRows,
 };
 
-/// The version of files with these lists.
+/// The file format version that has block posting lists.
 const VERSION: u32 = 2;
 /// A dimension that at least one row in this many has gets a dense list.
 const DENSE_SHARE: usize = 8;
@@ -83,7 +83,7 @@ fn column(problem: String) -> BuildError {
     BuildError::Column { problem }
 }
 
-/// How a value is stored.
+/// Encodes a posting's value for storage.
 fn code_of(values: SparseValues, value: f32) -> u32 {
     match values {
         SparseValues::Products => value.to_bits(),
@@ -93,7 +93,7 @@ fn code_of(values: SparseValues, value: f32) -> u32 {
 
 /// The result of a first pass over all rows.
 struct Survey {
-    /// Dimensions are grouped by their bits from this one on.
+    /// A dimension belongs to the group `dim >> shift`.
     shift: u32,
     /// Number of entries in each group.
     groups: Vec<usize>,
@@ -216,7 +216,7 @@ impl Survey {
     }
 }
 
-/// The sections of lists, as they grow.
+/// Appends posting lists to the sections of an index file.
 struct ListWriter<'a> {
     len: usize,
     values: SparseValues,

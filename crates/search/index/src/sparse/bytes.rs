@@ -9,7 +9,7 @@ pub(super) fn write_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads from the start of a slice. After the end everything is 0.
+/// Reads sequentially from a byte slice. Reads past the end return 0.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Source<'a> {
     rest: &'a [u8],

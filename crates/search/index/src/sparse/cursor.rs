@@ -1,4 +1,5 @@
-//! One list during a search: bounds for its blocks, and the parts of scores in them.
+//! A cursor over one posting list. It yields each row's *part*, the list's contribution to that
+//! row's score, and upper bounds per block.
 
 use super::{
     lists::{BLOCK, Form, List, RANGE},
@@ -10,15 +11,16 @@ pub(super) struct Cursor<'a, S> {
     scores: S,
     weight: f32,
     list: List<'a>,
-    /// No part of a score from this list is larger. Not negative, because most rows have none.
+    /// Upper bound on this list's contribution to any score. Never negative, because rows that are
+    /// not in the list get 0.
     pub(super) largest: f32,
-    /// No part is smaller. Not positive.
+    /// Lower bound on this list's contribution to any score. Never positive.
     pub(super) smallest: f32,
     /// The block that [`Self::seek`] found last. The tail of a packed list is the block after the full ones.
     block: usize,
-    /// The largest part of that block. NaN until it is needed.
+    /// Upper bound on the current block's contribution to a score. NaN until it is needed.
     block_largest: f32,
-    /// The block whose postings are below. None at first.
+    /// The block whose postings are currently decoded. `None` at first.
     read: Option<usize>,
     rows: Vec<u32>,
     codes: Vec<u32>,
@@ -33,7 +35,8 @@ pub(super) struct Cursor<'a, S> {
 const FEW_BLOCKS: usize = 17;
 
 impl<'a, S: Scores> Cursor<'a, S> {
-    /// `weight` is that of the query.
+    /// Creates a cursor at the start of `list`. `weight` is the query's weight for the list's
+    /// dimension.
     pub(super) fn new(scores: S, weight: f32, list: List<'a>) -> Self {
         let weight = scores.weight(weight);
         let mut cursor = Self {
@@ -68,7 +71,8 @@ impl<'a, S: Scores> Cursor<'a, S> {
         cursor
     }
 
-    /// Moves to the block that has `row` if any does. Returns false if the list has ended. Rows never go back.
+    /// Moves to the block that would contain `row`. Returns `false` if the list has ended. `row`
+    /// must not decrease between calls.
     #[inline]
     pub(super) fn seek(&mut self, row: u32) -> bool {
         let (block, blocks) = match &self.list.form {
@@ -109,7 +113,7 @@ impl<'a, S: Scores> Cursor<'a, S> {
         }
     }
 
-    /// No part of the current block is larger.
+    /// Returns an upper bound on the current block's contribution to a score.
     #[inline]
     pub(super) fn block_largest(&mut self) -> f32 {
         if self.block_largest.is_nan() {
@@ -128,8 +132,8 @@ impl<'a, S: Scores> Cursor<'a, S> {
         self.scores.bounds(self.weight, record).0.max(0.0)
     }
 
-    /// No part that a row from `row` to `last` can get is larger. If that takes many blocks, it is a guess that is
-    /// too large.
+    /// Returns an upper bound on the list's contribution for the rows `row..=last`. If they span
+    /// many blocks, returns the bound of the whole list.
     #[inline]
     pub(super) fn largest_until(&mut self, row: u32, last: u32) -> f32 {
         if !self.seek(row) {
@@ -209,8 +213,8 @@ impl<'a, S: Scores> Cursor<'a, S> {
             .parts(self.weight, &self.rows, &self.codes, &mut self.parts);
     }
 
-    /// A row at or after which the list has postings, if it has any from `row` on. No posting is
-    /// skipped.
+    /// Returns a lower bound on the next posting at or after `row`, to which the caller can safely
+    /// skip. `None` if the list has ended.
     pub(super) fn next(&mut self, row: u32) -> Option<u32> {
         if !self.seek(row) {
             return None;
@@ -265,8 +269,8 @@ impl<'a, S: Scores> Cursor<'a, S> {
         }
     }
 
-    /// The part of one row, 0 if the list does not have it. `None` if the block can't have a part that is `needed`. Rows
-    /// never go back.
+    /// Returns the list's contribution to `row`'s score, or 0 if the row is absent. `None` if
+    /// `needed` rejects the block's upper bound. `row` must not decrease between calls.
     #[inline]
     pub(super) fn part_of(&mut self, row: u32, needed: impl Fn(f32) -> bool) -> Option<f32> {
         if let Form::Dense(dense) = &self.list.form {
@@ -290,7 +294,7 @@ impl<'a, S: Scores> Cursor<'a, S> {
         Some(self.scores.part(self.weight, row, value))
     }
 
-    /// Whether the list has a row. Rows never go back.
+    /// Whether the list contains `row`. `row` must not decrease between calls.
     pub(super) fn has(&mut self, row: u32) -> bool {
         if let Form::Dense(dense) = &self.list.form {
             return dense.code_of(row).is_some();
@@ -302,7 +306,8 @@ impl<'a, S: Scores> Cursor<'a, S> {
         }
     }
 
-    /// The rows of the block that has `row`, or would have it. `None` after the last block.
+    /// Returns the rows of the block that would contain `row`, and the row at which the next block
+    /// begins. `None` after the last block.
     pub(super) fn rows_of_block(&mut self, row: u32) -> Option<(&[u32], Option<u32>)> {
         if !self.seek(row) {
             return None;

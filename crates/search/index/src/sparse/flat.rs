@@ -57,7 +57,7 @@ pub struct TermStatistics {
 }
 
 impl TermStatistics {
-    /// The statistics of no rows, for this many terms.
+    /// Creates all-zero statistics for `terms` terms.
     #[must_use]
     pub fn of_no_rows(terms: usize) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl TermStatistics {
         }
     }
 
-    /// Adds the numbers of other rows, for the same terms.
+    /// Adds the statistics of other rows, for the same terms.
     ///
     /// # Panics
     /// If the number of terms differs.

@@ -1,4 +1,4 @@
-//! The lists of version 2: which rows have a dimension, and their values, in blocks.
+//! The posting lists of format version 2: for each dimension, its rows and their values, in blocks.
 //!
 //! A list is in one of two forms. A **packed** list has blocks of 128 postings, bit-packed, and a tail of less than
 //! 128 in its head, so that short lists take a few bytes. A **dense** list, of a dimension that many rows
@@ -82,7 +82,7 @@ impl Lengths {
 pub(super) struct BlockLists {
     pub(super) len: usize,
     pub(super) values: SparseValues,
-    /// Sum of all lengths.
+    /// Sum of the lengths of all rows.
     pub(super) total_length: u64,
     pub(super) rows: Option<Section<u32>>,
     pub(super) lengths: Lengths,
@@ -100,12 +100,12 @@ pub(super) struct BlockLists {
     dense_values: Section<u8>,
 }
 
-/// One list.
+/// The posting list of one dimension.
 #[derive(Clone, Copy)]
 pub(super) struct List<'a> {
     /// Number of postings.
     pub(super) count: usize,
-    /// The record of the whole list. `None` if the list is only a tail.
+    /// The block-max record of the whole list. `None` if the list is shorter than one block.
     pub(super) record: Option<Record>,
     pub(super) form: Form<'a>,
 }
@@ -207,7 +207,7 @@ impl BlockLists {
         Ok(lists)
     }
 
-    /// Reads every list once. What searches read is then known to be in order.
+    /// Validates every posting list once, so that searches can rely on them.
     fn check(&self) -> Result<(), DamagedIndex> {
         let mut rows = vec![0; RANGE];
         for index in 0..self.dims.get().len() {
@@ -333,7 +333,7 @@ impl Packed<'_> {
         }
     }
 
-    /// The record of a full block.
+    /// The block-max record of a full block.
     #[inline]
     pub(super) fn record(&self, block: usize) -> &Record {
         self.records[WORDS * block..]
@@ -443,7 +443,7 @@ impl Dense<'_> {
         }
         let first = self.ranks[range] as usize;
         let codes = codes[..count].iter_mut().zip(first..);
-        // The same loop several times, so that the width is looked at once.
+        // One loop per value width, so that the width is checked only once.
         match self.width {
             0 => codes.for_each(|(code, _)| *code = 0),
             2 => codes.for_each(|(code, i)| *code = self.code(2, i)),
@@ -454,7 +454,7 @@ impl Dense<'_> {
         count
     }
 
-    /// The record of a range.
+    /// The block-max record of a range of rows.
     #[inline]
     pub(super) fn record(&self, range: usize) -> &Record {
         self.records[WORDS * range..]

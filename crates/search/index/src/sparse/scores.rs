@@ -1,4 +1,5 @@
-//! The parts of a score that the values of a list give, and bounds for them.
+//! Computes a posting's *part*, its contribution to a row's score, and bounds on those
+//! contributions.
 
 use super::{
     bounds::{self, Record},
@@ -6,25 +7,27 @@ use super::{
 };
 use crate::kernel::with_wide_vectors;
 
-/// Turns the values of lists into parts of scores, as [`super::scoring::RowScorer`] does.
+/// Turns posting values into score contributions, as [`super::scoring::RowScorer`] does.
 pub(super) trait Scores: Copy {
-    /// What the weight of a query's term is multiplied by, once per search.
+    /// Applies the scoring's constant factor to a query term's weight. Called once per term and
+    /// search.
     fn weight(&self, weight: f32) -> f32;
 
-    /// The value with this code.
+    /// Decodes a stored posting value.
     fn value(code: u32) -> f32;
 
-    /// The part of one row.
+    /// Returns one posting's contribution to the score of `row`.
     fn part(&self, weight: f32, row: u32, value: f32) -> f32;
 
-    /// The parts of many rows, from the codes of their values.
+    /// Computes the score contributions of many postings from their stored values.
     fn parts(&self, weight: f32, rows: &[u32], codes: &[u32], parts: &mut [f32]);
 
-    /// The largest and the smallest part that a block with this record can have. Both are exact, or beyond it.
+    /// Returns the upper and the lower bound on the score contributions of a block with this
+    /// record. The bounds may be loose.
     fn bounds(&self, weight: f32, record: &Record) -> (f32, f32);
 }
 
-/// Inner products.
+/// Scores postings by inner product.
 #[derive(Clone, Copy)]
 pub(super) struct Products;
 
@@ -58,14 +61,14 @@ impl Scores for Products {
     }
 }
 
-/// BM25. `L` is the type in which the lengths of the rows are stored.
+/// Scores postings by BM25. `L` is the type in which the lengths of the rows are stored.
 #[derive(Clone, Copy)]
 pub(super) struct Frequencies<'a, L> {
     pub(super) bm25: Bm25,
     pub(super) lengths: &'a [L],
 }
 
-/// A stored length.
+/// An integer type in which row lengths are stored.
 pub(super) trait Length: Copy {
     fn number(self) -> u32;
 }
@@ -129,7 +132,8 @@ impl<L: Length> Scores for Frequencies<'_, L> {
 
     #[inline(always)]
     fn parts(&self, weight: f32, rows: &[u32], codes: &[u32], parts: &mut [f32]) {
-        // The lengths first, because they come from all over memory, and the rest is plain arithmetic.
+        // Gather the lengths first, because they come from all over memory and the rest is plain
+        // arithmetic.
         for (part, row) in parts.iter_mut().zip(rows) {
             *part = f32::from_bits(self.length(*row));
         }
@@ -152,7 +156,7 @@ impl<L: Length> Scores for Frequencies<'_, L> {
             Bm25::part(weight, inverse, self.bm25.norm(length))
         });
         let largest = parts[0].max(parts[1]).max(parts[2].max(parts[3]));
-        // The size of a part is never above that of the weight.
+        // A contribution never exceeds the weight in absolute value.
         (largest.max(weight.min(0.0)), weight.min(0.0))
     }
 }

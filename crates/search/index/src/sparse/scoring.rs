@@ -86,7 +86,7 @@ pub(crate) struct RowScorer {
     /// Dimension and rank of each term, ascending by dimension. The rank is its position in the
     /// order of summation.
     terms: Vec<(u32, u32)>,
-    /// By rank.
+    /// The query's term weights, in the order of summation.
     weights: Vec<f32>,
     /// The values of the terms that a row has, by rank.
     values: Vec<f32>,

@@ -1,4 +1,5 @@
-//! Counts for BM25 from the lists, over rows that may have been deleted since.
+//! Computes BM25 statistics from posting lists, excluding rows that were deleted since the index
+//! was built.
 
 use super::{
     cursor::Cursor,
@@ -11,7 +12,7 @@ use crate::{
     search::{Cancel, Cancelled},
 };
 
-/// If fewer rows than the postings divided by this are dead, they are looked up in the list one by one.
+/// Dead rows are looked up one by one if a list has over this many postings per dead row.
 const LOOK_UP: usize = 16;
 /// Rows between two checks of the cancel flag.
 const PER_POLL: usize = 1 << 14;

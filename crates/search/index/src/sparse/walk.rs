@@ -1,10 +1,9 @@
 //! Finds the best rows in several lists, without reading most of them: block-max MaxScore.
 //!
-//! The lists are in the order in which the parts of a score are added. As soon as `k` hits are
-//! known, a row must exceed the score of the farthest. The last lists, whose largest parts together
-//! can't do that, are then only probed for rows that the others produced. The others, the
-//! **essential** lists, are read in order of rows, and of these too only the blocks whose largest
-//! part could matter.
+//! The lists are in the order in which their contributions are added. Once `k` hits are known, a
+//! row must exceed the lowest of their scores. Trailing lists whose upper bounds together can't
+//! reach that score are only probed for rows that other lists produce. The other lists, called
+//! **essential**, are read in row order, skipping blocks whose upper bound is too low.
 //!
 //! Leaving out a row needs a bound that holds after rounding. Sums of f32 in the same order are monotonic, so a
 //! sum of largest parts bounds a score exactly if nothing was added in another order. Where that is
@@ -18,21 +17,22 @@ use crate::{
 };
 use std::ops::Bound;
 
-/// Rows whose scores are added up at a time, at most.
+/// Maximum size of a window: the rows whose scores are accumulated at a time.
 const WINDOW: usize = 1 << 15;
-/// The same if the rows have many postings: these sums fit the L1 cache.
+/// The window size if the rows have many postings. Its sums fit the L1 cache.
 const DENSE_WINDOW: usize = 1 << 11;
-/// The first window is small, so that there is something to exceed soon.
+/// The first window is small, so that a score threshold for pruning is known early.
 const FIRST_WINDOW: usize = 1 << 9;
 /// Windows grow until they have this many postings.
 const POSTINGS: usize = 256;
 /// If at least one row in this many has a posting, it is faster to look at all sums than to remember which rows have
 /// one.
 const MANY: usize = 32;
-/// With more lists than this, bounds near some rows cost more than they save.
+/// Maximum number of lists for which bounds are recomputed per row range. With more lists, that
+/// costs more than it saves.
 const FEW_LISTS: usize = 8;
 
-/// What a search is for.
+/// The parameters of a search in the posting lists.
 #[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
     pub(super) k: usize,
@@ -58,33 +58,35 @@ impl Request<'_> {
     }
 }
 
-/// Whether a score of at most `bound` can be a hit. NaN can, on either side: as `floor` it means that everything
-/// is, and as a score it comes last but counts.
+/// Whether a score of at most `bound` may exceed `floor`. True if either is NaN: a NaN `floor`
+/// admits everything, and a NaN score ranks last but is still a hit.
 #[inline(always)]
 fn may_exceed(bound: f32, floor: f32) -> bool {
     bound > floor || bound.is_nan() || floor.is_nan()
 }
 
-/// A row with the sum of its parts from the first lists.
+/// A row with its partial score from the essential lists.
 #[derive(Clone, Copy)]
 struct Candidate {
     row: u32,
     score: f32,
 }
 
-/// How much rows can get from several lists.
+/// Upper bounds on what groups of posting lists can add to a row's score.
 #[derive(Default)]
 struct Limits {
-    /// By list: no row gets more from this list and all later ones, beginning with a score of 0.
+    /// For each list, the upper bound on a score that comes only from this list and later lists.
     alone: Vec<f32>,
-    /// The same for a row that already has a score.
+    /// For each list, the upper bound on what this list and later lists add to an existing partial
+    /// score.
     rest: Vec<f32>,
-    /// By list: no row gets more from all other lists.
+    /// For each list, the upper bound on the contribution of all other lists.
     others: Vec<f32>,
 }
 
 impl Limits {
-    /// `largest` has the largest part of each list.
+    /// Recomputes the bounds from `largest`, the maximum contribution of each list. `slack` covers
+    /// rounding.
     fn set(&mut self, largest: &[f32], slack: f32) {
         let lists = largest.len();
         self.alone.clear();
@@ -106,7 +108,8 @@ impl Limits {
         }));
     }
 
-    /// The number of lists that must be read, from the first on: no row that only later lists have can be a hit.
+    /// Returns the number of essential lists, counted from the first. A row that occurs only in
+    /// later lists can't exceed `floor`.
     fn essential(&self, floor: f32) -> usize {
         let is_enough = |&bound: &f32| !may_exceed(bound, floor);
         let lists = self.alone.len() - 1;
@@ -120,14 +123,14 @@ impl Limits {
 struct Walk<'a, S> {
     request: Request<'a>,
     cursors: Vec<Cursor<'a, S>>,
-    /// For all rows.
+    /// Score bounds that hold for all rows.
     all: Limits,
-    /// For the rows that are looked at.
+    /// Tighter score bounds for the range of rows that is being read.
     near: Limits,
-    /// Covers the rounding of a whole score.
+    /// An allowance for the rounding error of a whole score.
     slack: f32,
     top: TopK,
-    /// What a score must exceed. NaN, which no comparison is true for, until there is something to exceed.
+    /// The score that a row must exceed to be a hit. NaN until there is such a threshold.
     floor: f32,
     candidates: Vec<Candidate>,
 }
@@ -138,7 +141,7 @@ pub(super) fn search<S: Scores>(
     request: Request<'_>,
 ) -> Result<Vec<Neighbor>, Cancelled> {
     let mut walk = Walk::new(cursors, request);
-    // Many searches need none.
+    // Allocated lazily, because many searches need no window.
     let mut window = None;
     let mut size = FIRST_WINDOW / 2;
     let mut from = Some(0);
@@ -185,7 +188,8 @@ impl<'a, S: Scores> Walk<'a, S> {
         }
     }
 
-    /// Works out what rows from `from` to `last` can get, which is often much less than what others get.
+    /// Computes the score bounds for the rows `from..=last`, which are often much tighter than
+    /// those for all rows.
     #[inline]
     fn look_near(&mut self, from: u32, last: u32) {
         let mut largest = [0.0; FEW_LISTS];
@@ -228,15 +232,15 @@ impl<'a, S: Scores> Walk<'a, S> {
         None
     }
 
-    /// The number of rows that are worth a window.
+    /// Chooses how many rows the next window covers.
     fn window_size(&self, essential: usize) -> usize {
         let postings: usize = self.cursors[..essential].iter().map(Cursor::count).sum();
         let rows = POSTINGS * self.request.len / postings.max(1);
         rows.next_power_of_two().clamp(DENSE_WINDOW, WINDOW)
     }
 
-    /// Adds up the parts of the next `size` rows from those of the first `essential` lists that are needed there. Returns
-    /// the row to continue from.
+    /// Accumulates the scores of the next `size` rows from the first `essential` lists, skipping
+    /// lists that can't matter for those rows. Returns the row to continue from.
     fn read_window(
         &mut self,
         from: u32,
@@ -257,11 +261,12 @@ impl<'a, S: Scores> Walk<'a, S> {
         let essential = self.near.essential(floor);
         let cursors = &mut self.cursors[..essential];
         let postings: usize = cursors.iter().map(Cursor::count).sum();
-        // Rows without any part have a sum of 0, which must not look like a score then.
+        // Rows without any posting have a sum of 0, which a scan of all sums must not mistake for a
+        // score.
         let many = postings * MANY > self.request.len && floor >= 0.0 && self.slack.is_finite();
         for (cursor, &others) in cursors.iter_mut().zip(&self.near.others) {
-            // Without negative parts, a row that misses one only seems worse than it is. So a block whose rows
-            // can't get far enough may be left out.
+            // If a list has no negative contributions, omitting one only lowers a row's score. So a
+            // block whose rows can't reach the threshold may be skipped.
             let only_adds = cursor.smallest >= 0.0;
             let needed = |largest: f32| !only_adds || may_exceed(largest + others, floor);
             cursor.window(from, to, needed, |rows, parts| {
@@ -301,7 +306,7 @@ impl<'a, S: Scores> Walk<'a, S> {
         (to < u32::MAX).then_some(to)
     }
 
-    /// Adds the parts from list `first` and later ones to the candidates, and keeps the best.
+    /// Completes the candidates' scores with the lists from `first` on, and keeps the best hits.
     fn complete(&mut self, first: usize) {
         let floor = self.floor;
         for (list, cursor) in self.cursors.iter_mut().enumerate().skip(first) {
@@ -325,7 +330,7 @@ impl<'a, S: Scores> Walk<'a, S> {
             if distance != 0.0 && self.request.within.contains(distance) {
                 self.top.offer(Neighbor { row, distance });
                 if let Some(farthest) = self.top.farthest() {
-                    // Of a number and NaN, the number is the larger.
+                    // `max` ignores a NaN operand.
                     self.floor = self.floor.max(-farthest);
                 }
             }
@@ -333,10 +338,11 @@ impl<'a, S: Scores> Walk<'a, S> {
     }
 }
 
-/// The sums of the rows of a window.
+/// The score accumulators for a window of consecutive rows.
 struct Window {
     sums: Box<[f32; WINDOW]>,
-    /// Rows that have a part. A row is here twice if its sum was 0 in between.
+    /// Rows that have received a contribution. A row is listed twice if its sum returned to 0 in
+    /// between.
     touched: Vec<u32>,
 }
 
@@ -369,8 +375,8 @@ impl Window {
         }
     }
 
-    /// Calls `each` with all of the first `size` rows that are near a sum that is `needed`, in order, and clears the window.
-    /// No sum may be NaN.
+    /// Scans the first `size` sums in groups of 64, and calls `each` for the rows of every group
+    /// whose largest sum is `needed`. Clears the window. No sum may be NaN.
     #[inline]
     fn take_all(
         &mut self,

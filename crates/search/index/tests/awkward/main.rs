@@ -66,7 +66,7 @@ fn exact_hits(set: &Set, data: &VectorData<'_>, metric: Metric, k: usize) -> Vec
     set.queries.iter().map(hits).collect()
 }
 
-/// Rows at the same distance are equally good.
+/// Returns the recall of `search`. Rows at the same distance count as equally good.
 fn recall(
     set: &Set,
     exact: &[Vec<Neighbor>],

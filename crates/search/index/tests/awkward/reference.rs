@@ -8,7 +8,7 @@ use simsimd::SpatialSimilarity;
 /// Distances as `hnsw_rs` accepts them: never negative.
 struct NonNegative {
     metric: Metric,
-    /// No inner product is larger.
+    /// An upper bound on all inner products.
     limit: f64,
 }
 
@@ -58,7 +58,7 @@ impl Reference {
         }
     }
 
-    /// The rows that it finds.
+    /// Returns the `k` nearest rows that `hnsw_rs` finds.
     pub(crate) fn search(&self, query: &[f32], k: usize, ef: usize) -> Vec<u32> {
         let query = match self.metric {
             Metric::Cosine => with_length(query, 1.0),

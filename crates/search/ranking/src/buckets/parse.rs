@@ -39,7 +39,8 @@ impl SearchAggregation {
         Ok(this)
     }
 
-    /// The groups that a search with this many queries must look for, and their number.
+    /// Returns the grouping for the underlying search, and the number of groups that it must find
+    /// per query. Fails if `queries` queries would need too many hits.
     pub fn groups(&self, queries: usize) -> Result<(GroupBy, usize), String> {
         let sizes = self.levels.iter().map(|level| level.search_size);
         let groups = sizes.fold(1_usize, usize::saturating_mul);
@@ -110,7 +111,7 @@ impl SearchAggregation {
         })
     }
 
-    /// `first` is the index of the first key of its level.
+    /// Adds a grouping field to the current level, whose keys begin at index `first`.
     fn add_key(
         &mut self,
         name: &str,
@@ -215,7 +216,7 @@ impl SearchAggregation {
     }
 }
 
-/// The declared field with this name. `usage` says what it is for.
+/// Looks up a declared field by name. `usage` describes its purpose in error messages.
 fn field<'s>(
     schema: &'s CollectionSchema,
     name: &str,

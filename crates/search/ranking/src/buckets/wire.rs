@@ -1,4 +1,4 @@
-//! Buckets as the messages of an answer.
+//! Converts aggregation buckets to the protobuf messages of a search result.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,7 +14,7 @@ use super::{Bucket, Level, SearchAggregation};
 /// The output fields of each row that is a top hit.
 pub type HitFields = HashMap<RowRef, Vec<AggHitField>>;
 
-/// Adds the rows of the top hits of these buckets, and of those in them.
+/// Appends the rows of the buckets' top hits to `rows`, including those of nested buckets.
 pub fn add_rows(buckets: &[Bucket], rows: &mut Vec<RowRef>) {
     for bucket in buckets {
         rows.extend(bucket.top_hits.iter().map(|hit| hit.row));
@@ -22,13 +22,13 @@ pub fn add_rows(buckets: &[Bucket], rows: &mut Vec<RowRef>) {
     }
 }
 
-/// Writes buckets.
+/// Converts buckets to protobuf messages.
 pub struct Writer<S> {
-    /// What made them.
+    /// The aggregation that produced the buckets.
     pub aggregation: Arc<SearchAggregation>,
     /// Turns a distance into the score that clients see.
     pub score: S,
-    /// The output fields of their top hits.
+    /// The output fields of the buckets' top hits.
     pub fields: HitFields,
 }
 
@@ -41,7 +41,7 @@ impl<S: Fn(f32) -> f32> Writer<S> {
             .collect()
     }
 
-    /// `levels` begins with that of the bucket.
+    /// Converts one bucket and its nested buckets. `levels` begins with the bucket's own level.
     fn bucket(&self, bucket: Bucket, levels: &[Level]) -> AggBucket {
         let level = &levels[0];
         let below = &levels[1..];

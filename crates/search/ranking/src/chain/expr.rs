@@ -10,12 +10,13 @@ use crate::{decay::Decay, params};
 pub(super) enum Expr {
     /// Combines numbers.
     Combine {
-        /// Each with its weight, which is 1 unless `mode` is [`Combine::Sum`].
+        /// The input columns, each with its weight. A weight is 1 unless `mode` is
+        /// [`Combine::Sum`].
         inputs: Vec<(Column, f64)>,
         mode: Combine,
         nulls: Nulls,
     },
-    /// The factor of a decay.
+    /// The decay factor for a column's value.
     Decay(Column, Decay),
     /// Rounds to this many decimal places.
     Round(Column, u32),
@@ -35,10 +36,10 @@ pub(super) enum Combine {
 /// What happens if a number is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Nulls {
-    /// The result is missing too.
+    /// A missing input makes the result missing.
     Propagate,
     AsZero,
-    /// Only the others are combined.
+    /// Missing inputs are ignored.
     Skip,
 }
 

@@ -29,7 +29,7 @@ impl Chains {
     /// Reads the chains of a search.
     ///
     /// # Errors
-    /// Those of [`Chain::parse`]; a stage is given twice, or is not one of searches.
+    /// As [`Chain::parse`]. Also fails if a stage is given twice, or does not apply to searches.
     pub fn parse(
         chains: &[wire::FunctionChain],
         schema: &CollectionSchema,
@@ -70,7 +70,7 @@ impl Chain {
     /// Reads a chain of the stage L0 or L2.
     ///
     /// # Errors
-    /// A step is invalid, or uses something that is not built. The message has its number.
+    /// A step is invalid, or uses an unsupported feature. The message has the step's number.
     pub fn parse(chain: &wire::FunctionChain, schema: &CollectionSchema) -> Result<Self, Failure> {
         if chain.ops.is_empty() || chain.ops.len() > STEPS_MAX {
             return Err(Failure::invalid(format!(
@@ -93,13 +93,13 @@ impl Chain {
     }
 }
 
-/// The columns that are known so far.
+/// Parses a chain's steps, and tracks the columns defined so far.
 struct Parser<'s> {
     schema: &'s CollectionSchema,
     /// Whether the stage is L0, whose steps only compute values.
     is_l0: bool,
     fields: Vec<holdfast_types::FieldId>,
-    /// Each with its name, and whether it holds numbers.
+    /// Each column's name, and whether it holds numbers.
     columns: Vec<(String, bool)>,
 }
 
@@ -366,7 +366,7 @@ impl<'s> Parser<'s> {
         })
     }
 
-    /// The arguments of a function that takes this many.
+    /// Resolves a function's arguments, which must be exactly `N` numeric columns.
     fn numbers<const N: usize>(
         &self,
         expr: &wire::FunctionChainExpr,
@@ -377,7 +377,7 @@ impl<'s> Parser<'s> {
         columns.map_err(|_| Failure::invalid(format!("it takes {N} columns, not {found}")))
     }
 
-    /// The arguments of a function, all columns with numbers.
+    /// Resolves a function's arguments, which must all be numeric columns.
     fn arguments(&self, expr: &wire::FunctionChainExpr) -> Result<Vec<Column>, Failure> {
         if expr.args.len() > ARGUMENTS_MAX {
             return Err(Failure::invalid(format!(

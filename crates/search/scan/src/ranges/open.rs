@@ -13,7 +13,7 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FileRole, Metric}
 use super::{BucketFile, in_rounds};
 use crate::{build_of_file, index_files, open::map_file, open_segment};
 
-/// How the files of a segment are read.
+/// Splits a segment's files into those that are fetched whole and those that are read by ranges.
 #[derive(Default)]
 struct Division<'a> {
     whole_files: Vec<&'a FileEntry>,
@@ -60,8 +60,8 @@ impl<'a> Division<'a> {
         Ok(division)
     }
 
-    /// The files that are read by ranges, and the same once more in a list. `None` if the store does
-    /// not read by ranges.
+    /// Returns the files that are read by ranges, both by role and as a flat list. `None` if the
+    /// store does not support reading by ranges.
     fn ranged(&self, store: &Store) -> Option<(RangedFiles, Vec<Arc<BucketFile>>)> {
         let mut all = Vec::new();
         let mut open = |object: &ObjectInfo| {
@@ -162,7 +162,8 @@ pub async fn open_by_ranges(
     Ok(Arc::new(pool.run(open).await??))
 }
 
-/// Heads that do not verify are dropped from the cache, and are fetched once more.
+/// Reads the headers and footers of the files that are read by ranges. If they fail verification,
+/// they are dropped from the cache and fetched once more.
 async fn read_heads(
     pool: &CpuPool,
     files: RangedFiles,

@@ -19,17 +19,18 @@ use super::{PART_BYTES, in_rounds, read_each, together};
 
 /// At most this many query vectors are searched at a time.
 const QUERIES_MAX: usize = 16;
-/// Fewer are if that many would have more candidates than this, about 12 MiB.
+/// Maximum candidates of the query vectors that are searched at a time, about 12 MiB.
 const CANDIDATES_MAX: usize = 1 << 20;
 
-/// A segment, or some rows of one whose vectors are all compared.
+/// A unit of search work: a whole segment, or a row range of a segment that is scanned exactly.
 #[derive(Clone)]
 struct Part {
     segment: Arc<SealedSegment>,
     rows: Option<Range<usize>>,
 }
 
-/// `rows_searched` is the number of rows in all segments, including those that were ruled out.
+/// Searches segments, fetching blocks as needed. `rows_searched` is the number of rows in all
+/// segments, including segments that were pruned.
 pub(crate) async fn search(
     pool: &CpuPool,
     segments: Vec<Arc<SealedSegment>>,

@@ -35,7 +35,7 @@ use crate::{DamagedSegment, SegmentError};
 const INTEGRITY_KEY: &str = "holdfast.integrity";
 const VERSION: &str = "holdfast-segment/1;";
 const TAIL_MARK: &[u8] = b";tail-crc32c=";
-/// Digits of a checksum.
+/// Number of hex digits in a checksum.
 pub(super) const HEX: usize = 8;
 /// Footer length and magic.
 const TRAILER_BYTES: usize = 10;
@@ -89,14 +89,14 @@ pub(crate) fn write_to(
     Ok(out.write_all(&tail)?)
 }
 
-/// Passes the body of a file on, and computes its checksums. Holds the tail back, because that has
-/// its own checksum in it.
+/// A writer that forwards a file's body and computes its block checksums. It buffers the tail,
+/// which must contain its own checksum.
 struct Output<'a> {
     out: &'a mut dyn Write,
     /// Bytes of the body so far.
     body: usize,
     crcs: Vec<u32>,
-    /// Set when the body has ended.
+    /// The buffered tail of the file. `None` until the body has ended.
     tail: Option<Vec<u8>>,
 }
 
@@ -122,7 +122,7 @@ impl Write for Output<'_> {
     }
 }
 
-/// The position of the mark, if it occurs exactly once.
+/// Finds the marker of the integrity metadata in `tail`. `None` unless it occurs exactly once.
 fn find_mark(tail: &[u8]) -> Option<usize> {
     let mut found = tail
         .windows(TAIL_MARK.len())
@@ -207,13 +207,13 @@ pub(super) struct Footer {
     pub(super) body: usize,
     /// The checksum of each block of the body.
     pub(super) crcs: Vec<u32>,
-    /// Its offset in the file.
+    /// The footer's offset in the file.
     offset: usize,
-    /// Its place in the bytes that it was found in.
+    /// The footer's range within the buffer in which it was found.
     place: Range<usize>,
 }
 
-/// What a footer says.
+/// The parsed contents of an Arrow footer.
 pub(super) struct Contents {
     pub(super) schema: SchemaRef,
     version: arrow_ipc::MetadataVersion,
@@ -414,7 +414,7 @@ mod tests {
         read("f", &Bytes::from([&good[..], b"\0"].concat())).unwrap_err();
     }
 
-    /// A file with changed bytes, and with checksums that match them.
+    /// Recomputes the checksums of a modified file, so that they match its bytes.
     fn resealed(mut bytes: Vec<u8>) -> Bytes {
         let rfind =
             |bytes: &[u8], text: &[u8]| bytes.windows(text.len()).rposition(|w| w == text).unwrap();

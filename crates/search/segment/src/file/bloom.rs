@@ -4,7 +4,7 @@
 //! and with the salts of the Parquet format.
 
 const BLOCK_BYTES: usize = 32;
-/// With this number, the rate of false positives is about 1 %.
+/// Bits per key, for a false positive rate of about 1 %.
 const BITS_PER_KEY: usize = 10;
 const SALTS: [u32; 8] = [
     0x47b6_137b,

@@ -72,10 +72,10 @@ pub(crate) struct Keys {
 
 #[derive(Debug)]
 enum List {
-    /// i64 each.
+    /// Integer keys, stored as one i64 each.
     Int(Bytes),
     Str {
-        /// u32 each, one more than there are keys.
+        /// The u32 offsets of the string keys. There is one more offset than there are keys.
         offsets: Bytes,
         text: Bytes,
     },

@@ -51,7 +51,7 @@ pub(crate) struct RangedArrow {
 #[derive(Debug)]
 pub(crate) struct BatchLayout {
     pub(crate) rows: usize,
-    /// In the order of the schema.
+    /// The layout of each column, in schema order.
     pub(crate) columns: Vec<ArrayLayout>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct BatchLayout {
 pub(crate) struct ArrayLayout {
     data_type: Arrow,
     len: usize,
-    /// `None` if there are no nulls.
+    /// The file range of the validity bitmap; `None` if there are no nulls.
     validity: Option<Range<usize>>,
     values: Values,
 }
@@ -68,7 +68,7 @@ pub(crate) struct ArrayLayout {
 #[derive(Debug)]
 enum Values {
     Bits(Range<usize>),
-    /// With the bytes of each value.
+    /// Fixed-width values: their file range, and the bytes per value.
     Fixed(Range<usize>, usize),
     /// Texts or bytes, with offsets of 32 bits, or 64 if they are large.
     Variable {
@@ -76,9 +76,9 @@ enum Values {
         is_large: bool,
         bytes: Range<usize>,
     },
-    /// With the offsets.
+    /// Lists of varying length: the file range of their offsets, and the layout of their elements.
     List(Range<usize>, Box<ArrayLayout>),
-    /// With the number of elements of each list.
+    /// Lists of fixed length: the number of elements per list, and the layout of the elements.
     FixedList(usize, Box<ArrayLayout>),
 }
 
@@ -118,7 +118,7 @@ impl RangedArrow {
         size_of_val(&self.crcs[..]) + 2 * columns * size_of::<ArrayLayout>()
     }
 
-    /// These runs of rows of an array, one after the other.
+    /// Reads the row ranges `runs` of an array, concatenated into one array.
     pub(crate) fn read(
         &self,
         array: &ArrayLayout,
@@ -127,7 +127,8 @@ impl RangedArrow {
         self.read_data(array, runs).map(make_array)
     }
 
-    /// The offsets, counted from the first, and the nulls of an array of lists. `None` for other arrays.
+    /// Reads a list array's offsets, rebased to start at 0, and its validity. `None` for other
+    /// arrays.
     pub(crate) fn lists(&self, array: &ArrayLayout) -> Result<Option<ListRows>, SegmentError> {
         let Values::List(offsets, _) = &array.values else {
             return Ok(None);
@@ -144,7 +145,8 @@ impl RangedArrow {
         self.blocks(array.buffers().into_iter())
     }
 
-    /// The blocks that [`Self::read`] needs first. For values of a fixed size, those are all.
+    /// Returns the blocks that [`Self::read`] needs first for `rows`. Fixed-width values need no
+    /// others.
     pub(crate) fn blocks_of_rows(&self, array: &ArrayLayout, rows: Range<usize>) -> MissingBlocks {
         let part = |buffer: &Range<usize>, width: usize| {
             let at = |row: usize| buffer.start.saturating_add(row.saturating_mul(width));
@@ -268,8 +270,8 @@ impl RangedArrow {
         Ok(bits.finish())
     }
 
-    /// The offsets of the runs if they follow each other, and the elements that each run has in the
-    /// file.
+    /// Reads the offsets of `runs`, rebased as if the runs were contiguous. Also returns each run's
+    /// range of elements in the file.
     fn offsets(
         &self,
         buffer: &Range<usize>,
@@ -313,7 +315,7 @@ impl RangedArrow {
         Ok((Buffer::from_vec(offsets), elements))
     }
 
-    /// These parts of a buffer, one after the other.
+    /// Copies `parts` of a buffer in the file into one contiguous buffer.
     fn copy(
         &self,
         buffer: &Range<usize>,
@@ -398,7 +400,7 @@ impl ArrayLayout {
             }
             primitive => Values::Fixed(buffers.next()?, primitive.primitive_width()?),
         };
-        // With this, no product of a row number and a width overflows.
+        // Bounding the length ensures that no product of a row number and a width overflows.
         let len_max = match &values {
             Values::Bits(bits) => bits.len() * 8,
             Values::Fixed(values, width) => values.len().checked_div(*width)?,
@@ -451,7 +453,7 @@ impl ArrayLayout {
     }
 }
 
-/// These rows in the same order, as runs of consecutive ones.
+/// Compresses row numbers into ranges of consecutive rows, keeping their order.
 pub(crate) fn runs_of(rows: impl IntoIterator<Item = usize>) -> Vec<Range<usize>> {
     let mut runs: Vec<Range<usize>> = Vec::new();
     for row in rows {

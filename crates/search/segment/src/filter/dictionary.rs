@@ -25,7 +25,7 @@ pub(crate) use self::cache::Dictionaries;
 use self::{codes::CodeSet, lookup::Lookup};
 use super::operand::Scalar;
 
-/// The values of one field or JSON path in rows that never change.
+/// An in-memory index of the values of one field or JSON path, over immutable rows.
 pub(crate) struct Dictionary {
     /// The code of each row's value in `values`.
     codes: Vec<u32>,
@@ -71,7 +71,7 @@ enum Entry {
     },
 }
 
-/// The values that can be compared with each other. Entries are sorted by their kind first.
+/// A class of values that can be compared with each other. Entries are sorted by their kind first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Null,
@@ -117,7 +117,7 @@ impl Entry {
         })
     }
 
-    /// How this entry is sorted against a value of some kind.
+    /// Compares this entry with a value of the given kind, in the dictionary's sort order.
     fn order(self, texts: &str, kind: Kind, value: Option<Scalar<'_>>) -> Ordering {
         let within_kind = || self.scalar(texts)?.compare(value?);
         (self.kind().cmp(&kind)).then_with(|| within_kind().unwrap_or(Ordering::Equal))

@@ -45,11 +45,11 @@ pub fn passing_offsets(
 /// The result of a condition for the elements of some rows. Elements are numbered from 0, in the
 /// order of their rows.
 pub(crate) struct Elements {
-    /// One field of the struct.
+    /// The column of one of the struct's fields, which gives each row's elements.
     lists: ListArray,
     /// The elements of the selected rows.
     selected: Vec<u64>,
-    /// Undefined for elements that are not selected.
+    /// The condition's result for each element. Undefined for elements that are not selected.
     truth: Truth,
 }
 
@@ -149,7 +149,8 @@ fn flattened(
     Ok(RecordBatch::try_new_with_options(flat, arrays, &options)?)
 }
 
-/// The values that belong to the rows. A slice of a list column has those of other rows too.
+/// Returns the range of child values that belongs to the array's rows. A sliced list array also
+/// holds the values of other rows.
 fn values_of(lists: &ListArray) -> Range<usize> {
     let offsets = lists.value_offsets();
     offsets[0] as usize..offsets[lists.len()] as usize
@@ -161,7 +162,7 @@ fn range(lists: &ListArray, row: usize) -> Range<usize> {
     (offsets[row] - offsets[0]) as usize..(offsets[row + 1] - offsets[0]) as usize
 }
 
-/// The words of a bit set that have these bits, each with a mask of them.
+/// Returns the index and mask of each word that a range of bits covers.
 fn masks(bits: Range<usize>) -> impl Iterator<Item = (usize, u64)> {
     let below = |bit: usize| match bit {
         0..64 => (1_u64 << bit) - 1,

@@ -11,8 +11,8 @@ use holdfast_expr::PathStep;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
 
-/// A byte of a document takes up to this many once it is parsed: the two brackets of a list make room
-/// for four values.
+/// Maximum memory per byte of a parsed JSON document. The worst case is a list, whose two brackets
+/// allocate room for four values.
 const BYTE_BYTES: usize = 2 * size_of::<Json>();
 
 /// The value at a path of a document. `None` if it is absent or the text is not JSON.
@@ -68,7 +68,7 @@ impl JsonColumn {
         self.rows.fill(None);
     }
 
-    /// Adds to the number of each row the maximum memory that its values take.
+    /// Adds the maximum memory of each row's extracted values to that row's entry in `row_bytes`.
     pub(super) fn add_bytes_max(&self, column: &StringArray, row_bytes: &mut [usize]) {
         let slots = self.paths.slots * size_of::<Option<Json>>();
         for (row, bytes) in row_bytes.iter_mut().enumerate() {
@@ -91,7 +91,7 @@ impl JsonColumn {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot<'p> {
     index: usize,
-    /// The steps from the extracted value on.
+    /// The remaining path steps, within the extracted value.
     inside: &'p [PathStep],
 }
 

@@ -182,7 +182,7 @@ impl Evaluation<'_> {
         }))
     }
 
-    /// The result is never unknown.
+    /// Evaluates `is null`, whose result is never unknown.
     fn is_null(&self, access: &FieldAccess, selected: &[u64]) -> Result<Truth, SegmentError> {
         if access.data_type == DataType::Json && !access.path.is_empty() {
             let (column, slot) = self.json(access)?;
@@ -242,7 +242,7 @@ impl Evaluation<'_> {
     }
 }
 
-/// Values of different types are not equal, and NaN is not equal to anything. Both have no order.
+/// Whether `left op right` is true. NaN and values of different types are unequal and unordered.
 pub(super) fn holds(op: CompareOp, left: Scalar<'_>, right: Scalar<'_>) -> bool {
     match left.compare(right) {
         Some(order) => op.holds(order),
@@ -260,7 +260,8 @@ pub(super) fn is_member(value: Scalar<'_>, values: &InList) -> bool {
     }
 }
 
-/// For a value that is no text, `like` is false and a regular expression is unknown.
+/// Matches a value against a pattern. For a value that is not a string, `like` is false and a
+/// regular expression is unknown.
 pub(super) fn is_like(value: Scalar<'_>, pattern: &LikePattern) -> Option<bool> {
     match value {
         Scalar::Str(text) => Some(pattern.matches(text)),

@@ -8,10 +8,10 @@ use serde_json::Value as Json;
 
 use super::operand::{Scalar, rounded};
 
-/// Up to this many values, comparing each with every element is faster.
+/// Up to this many values, comparing each with every element is faster than hashing.
 pub(super) const COMPARED_MAX: usize = 8;
 
-/// A value in a form that is the same for all values that are equal to it.
+/// A normalized value for hashing, so that equal values such as 1 and 1.0 have the same key.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum Key<'a> {
     Null,
@@ -24,7 +24,7 @@ pub(super) enum Key<'a> {
 }
 
 impl<'a> Key<'a> {
-    /// `None` for what no value is equal to.
+    /// Returns a scalar's key, or `None` if no literal can equal the scalar.
     pub(super) fn of_scalar(scalar: Scalar<'a>) -> Option<Self> {
         Some(match scalar {
             Scalar::Bool(b) => Self::Bool(b),
@@ -35,7 +35,7 @@ impl<'a> Key<'a> {
         })
     }
 
-    /// `None` for what no value is equal to.
+    /// Returns a JSON value's key, or `None` if no literal can equal the value.
     pub(super) fn of_json(json: &'a Json) -> Option<Self> {
         match json {
             Json::Null => Some(Self::Null),
@@ -69,16 +69,16 @@ impl<'a> Key<'a> {
     }
 }
 
-/// The values of a condition.
+/// The values that a contains condition looks for, as a hash set.
 pub(super) struct Members<'a> {
-    /// Each with the last row that has it.
+    /// Each value, with the last row in which it was found.
     values: HashMap<Key<'a>, Option<usize>>,
-    /// How many of them a row must have.
+    /// How many of the values a row's array must contain.
     needed: usize,
 }
 
 impl<'a> Members<'a> {
-    /// For at least one value.
+    /// Builds the set. `values` must not be empty.
     pub(super) fn new(values: &'a [Value], element: Option<&DataType>, mode: ContainsMode) -> Self {
         let mut keys = HashMap::new();
         for value in values {
@@ -93,7 +93,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Whether enough of the values are among the elements of a row. Each row is asked for once.
+    /// Whether a row's elements include enough of the values. Call it at most once per row.
     pub(super) fn are_in(&mut self, row: usize, elements: impl Iterator<Item = Key<'a>>) -> bool {
         let needed = self.needed;
         let found = elements.filter(|element| {

@@ -29,7 +29,7 @@ pub(super) enum Scalar<'a> {
 }
 
 impl<'a> Scalar<'a> {
-    /// `None` for null and lists.
+    /// Converts a literal. Returns `None` for null and lists.
     pub(super) fn of_value(value: &'a Value) -> Option<Self> {
         match value {
             Value::Null | Value::List(_) => None,
@@ -40,7 +40,8 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    /// `None` for null. Integers that do not fit `i64` become floats.
+    /// Converts a JSON value. Returns `None` for null. Integers that do not fit `i64` become
+    /// floats.
     pub(super) fn of_json(value: &'a Json) -> Option<Self> {
         match value {
             Json::Bool(b) => Some(Self::Bool(*b)),
@@ -158,7 +159,7 @@ impl<'a> ScalarColumn<'a> {
 
 /// Reads an operand row by row.
 pub(super) enum Reader<'a> {
-    /// `None` is null.
+    /// A constant. `None` means null.
     Literal(Option<Scalar<'a>>),
     Column(ScalarColumn<'a>),
     Element {
@@ -183,7 +184,8 @@ pub(super) enum Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// The parser's limit on nesting also limits this recursion.
+    /// Returns the operand's value in `row`, or `None` if it has none. The parser's nesting limit
+    /// bounds the recursion.
     pub(super) fn get(&self, row: usize) -> Option<Scalar<'a>> {
         match self {
             Self::Literal(value) => *value,

@@ -12,7 +12,7 @@ use crate::SegmentError;
 /// Only this many parts of a filter are looked at, so that a decision takes microseconds.
 const PARTS_MAX: usize = 64;
 
-/// What the rows of a column of numbers or texts have.
+/// Min/max statistics of a numeric or string column.
 #[derive(Debug, Default)]
 pub(crate) struct ValueRange {
     /// The smallest and the largest value. `None` if all are null or NaN.
@@ -160,7 +160,7 @@ impl ValueRange {
         }
     }
 
-    /// Reads the parts of a column of numbers or texts.
+    /// Computes the range of a numeric or string column from its chunks.
     pub(crate) fn of(columns: &[ArrayRef]) -> Result<Self, SegmentError> {
         let mut range = Self::default();
         let mut ends: Option<(Scalar<'_>, Scalar<'_>)> = None;
@@ -185,7 +185,8 @@ impl ValueRange {
         Ok(range)
     }
 
-    /// `None` if the literal cannot be compared with the values.
+    /// Returns which results `column op literal` can have. `None` if the literal can't be compared
+    /// with the values.
     fn compare(&self, op: CompareOp, literal: Scalar<'_>) -> Option<Possible> {
         // NaN differs from everything, and is neither smaller nor larger.
         let mut possible = Possible {
@@ -227,8 +228,8 @@ impl ValueRange {
     }
 }
 
-/// The numbers of `places` in the order of their values, null and NaN first. Each place is the number of
-/// a part of a column, and a row in it. Equal values keep their order.
+/// Returns the indexes of `places`, stably sorted by value with null and NaN first. Each place is
+/// an index into `parts` and a row within that part.
 pub(crate) fn ascending(
     parts: &[ArrayRef],
     places: &[(usize, usize)],

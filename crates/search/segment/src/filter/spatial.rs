@@ -12,7 +12,7 @@ use crate::{SegmentError, fields::downcast};
 const UNRESERVED_BYTES: u64 = 512 << 10;
 
 impl Evaluation<'_> {
-    /// Unknown for a row without a geometry.
+    /// Evaluates a spatial condition. The result is unknown for a row without a geometry.
     pub(super) fn spatial(
         &self,
         access: &FieldAccess,
@@ -29,10 +29,11 @@ impl Evaluation<'_> {
             if let Some(source) = self.cancel.memory()
                 && let Some(bytes) = matcher.memory_above(reserved, &geometry)
             {
-                // Nothing is held during the wait, not even what was prepared of the condition.
+                // Hold no memory while waiting for the reservation, not even the prepared
+                // condition.
                 matcher = Matcher::new(condition);
                 drop(memory.take());
-                // With room to spare, so that rows of growing size do not repeat that each time.
+                // Reserve extra, so that rows of growing size do not each need a new reservation.
                 reserved = bytes + bytes / 8;
                 memory = Some(source.reserve(reserved, &self.cancel).map_err(|over| {
                     SegmentError::OverBudget(format!(

@@ -13,17 +13,17 @@ use roaring::RoaringBitmap;
 use super::{Evaluation, Truth};
 use crate::{SegmentError, cancellable, fields::downcast};
 
-/// Conditions of one filter that are answered by an index before their rows are looked at. Each
-/// holds a bit per row of the segment meanwhile. Further ones are answered row by row.
+/// Maximum number of a filter's text matches that are answered by an index in advance. Each holds a
+/// bit per row of the segment. Further matches are evaluated row by row.
 const INDEXED_MAX: usize = 256;
 
-/// Bytes of the texts to look for whose terms are kept while a segment is read. Terms take many times as much. Those
-/// of further conditions are found again for each slice of rows.
+/// Maximum total bytes of the query texts whose terms are cached while a segment is read. Terms
+/// take many times as much memory. Further texts are analyzed again for each slice of rows.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 /// The overhead of a condition, besides its text.
 const CONDITION_BYTES: usize = 32;
 
-/// What a condition looks for, and where.
+/// Identifies a text match by its field, query text and mode.
 type Key<'p> = (FieldId, &'p str, MatchMode);
 
 /// The text matches of a predicate, prepared once for all rows of a segment.
@@ -34,7 +34,7 @@ pub(crate) struct TextMatches<'p>(HashMap<Key<'p>, Matcher>);
 enum Matcher {
     /// The matching rows, as the text index of the segment has them.
     Indexed(RoaringBitmap),
-    /// Splits each text into terms. Has the query, if it is kept.
+    /// Analyzes each row's text. Holds the analyzed query if it is cached.
     Analyzed(Analyzer, Option<Box<TextQuery>>),
 }
 
@@ -85,7 +85,8 @@ impl<'p> TextMatches<'p> {
     }
 }
 
-/// The analyzer of a field with `enable_match`. It gives up when the flag is set.
+/// Returns the analyzer of a field with `enable_match`. The analyzer stops early when `cancel` is
+/// set.
 pub(crate) fn analyzer(
     schema: &CollectionSchema,
     field: FieldId,
@@ -99,7 +100,7 @@ pub(crate) fn analyzer(
     Ok(cancellable(analyzer.for_name(None), cancel))
 }
 
-/// What a condition looks for, as terms.
+/// Analyzes the text of a match condition into a query of terms.
 ///
 /// # Errors
 /// [`SegmentError::Invalid`]: it is a phrase that is too long.
@@ -139,7 +140,7 @@ fn collect<'p>(predicate: &'p Predicate, found: &mut Vec<&'p Predicate>) {
 }
 
 impl Evaluation<'_> {
-    /// Unknown for a row without a text.
+    /// Evaluates a text match. The result is unknown for a row whose text is null.
     pub(super) fn text_match(
         &self,
         access: &FieldAccess,

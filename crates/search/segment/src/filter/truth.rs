@@ -65,7 +65,7 @@ impl Truth {
         Self::where_valid(column, yes)
     }
 
-    /// The same for a condition on numbers, which is evaluated for several rows at once.
+    /// Like [`Self::of_column`], but vectorised for a numeric column.
     pub(super) fn of_numbers<T: ArrowPrimitiveType>(
         column: &PrimitiveArray<T>,
         condition: impl Fn(T::Native) -> bool,
@@ -160,7 +160,7 @@ impl Truth {
         }
     }
 
-    /// Appends the rows of `other`. The number of rows before that must be a multiple of 64.
+    /// Appends the rows of `other`. The current number of rows must be a multiple of 64.
     pub(crate) fn append(&mut self, other: &Self) {
         debug_assert!(
             self.rows.is_multiple_of(64),

@@ -33,7 +33,7 @@ pub(super) const ROWS_MAX: usize = 65_536;
 /// Maximum size of a merged chunk in bytes. Larger chunks are searched no faster, and each merge
 /// copies the rows.
 pub(super) const BYTES_MAX: usize = 2 << 20;
-/// Stands for a row that is not deleted.
+/// The delete timestamp of a row that is not deleted.
 const ALIVE: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -44,13 +44,13 @@ pub(crate) struct Chunk {
     timestamps: UInt64Array,
     keys: ArrayRef,
     vectors: Vec<(FieldId, VectorColumn)>,
-    /// One for each of `vectors`.
+    /// The lazily built 8-bit codes of each column in `vectors`.
     codes: Box<[LazyCodes]>,
     /// Timestamp of each row's earliest delete. Changed only under the segment's write lock.
     deleted: Box<[AtomicU64]>,
     bytes: usize,
     dictionaries: Dictionaries,
-    /// What was counted for searches by text.
+    /// Cached term statistics for text searches.
     pub(super) terms: TermCache,
 }
 

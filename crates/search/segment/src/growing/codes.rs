@@ -10,12 +10,13 @@ use holdfast_index::FlatCodes;
 
 use crate::{SearchSpec, vectors::VectorColumn};
 
-/// Building the codes takes about as long as this many exact scans.
+/// The number of exact scans after which codes are built. Building them takes about as long as
+/// those scans.
 const SCANS_BEFORE: usize = 8;
-/// Fewer vectors are compared directly.
+/// Minimum number of vectors for which codes are built.
 pub(super) const ROWS_MIN: usize = 256;
 
-/// This many rows are compared by their codes in the time of one by its vector.
+/// How many times faster a row is compared by its codes than by its vector.
 pub(super) const SPEEDUP: usize = 3;
 
 #[derive(Debug, Default)]
@@ -33,7 +34,7 @@ impl LazyCodes {
     ) -> Option<&FlatCodes> {
         let queries = spec.queries.len();
         let before = self.scans.fetch_add(queries, Relaxed);
-        // Exactly one search builds them. Others do not wait for it.
+        // Exactly one search builds the codes. Other searches do not wait for it.
         if (before..before + queries).contains(&SCANS_BEFORE) {
             self.codes
                 .get_or_init(|| FlatCodes::build(&column.data().ok()?, spec.metric));

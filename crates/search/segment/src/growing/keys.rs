@@ -11,7 +11,7 @@ const NONE: u32 = u32::MAX;
 /// slots.
 const SLOT_OVERHEAD: usize = 9;
 
-/// Has the newest row of each key, and for each row the next older one with the same key.
+/// Maps each key to its newest row, and each row to the next older row with the same key.
 #[derive(Debug)]
 pub(super) struct KeyMap {
     newest: Newest,
@@ -19,7 +19,8 @@ pub(super) struct KeyMap {
     text_bytes: usize,
 }
 
-/// Clients choose the keys, so the hash is a keyed one. That of the standard library is slower.
+/// The newest row of each key. Clients choose the keys, so the map uses a keyed hash, but a faster
+/// one than the standard library's.
 #[derive(Debug)]
 enum Newest {
     Int(HashMap<i64, u32>),

@@ -192,7 +192,7 @@ impl GrowingSegment {
     /// for a filter on JSON.
     #[must_use]
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
-        // A large write holds the lock for a long time.
+        // Do not wait for the lock, which a large write holds for a long time.
         let state = self.state.try_read()?;
         let compared = state.chunks.iter().map(|chunk| match chunk.codes_bytes() {
             0 => chunk.len(),

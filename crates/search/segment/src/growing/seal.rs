@@ -14,7 +14,7 @@ use crate::{
 
 /// Fewer dead rows than this are not worth a segment of their own.
 pub const DEAD_ROWS_MIN: usize = 1_024;
-/// Nor are they if fewer than one in this many rows are dead.
+/// Dead rows get a segment of their own only if at least one in this many rows is dead.
 const DEAD_SHARE_DIVISOR: usize = 5;
 
 /// Which rows of a growing segment are written.
@@ -24,8 +24,8 @@ pub enum SealedRows {
     Readable {
         /// No read is older than this, so rows that were deleted by then are left out.
         oldest_read: Timestamp,
-        /// Where the flush ends; not before `oldest_read`. Later deletes are left to the log: the
-        /// files would otherwise have the delete of an upsert without its new row.
+        /// The timestamp at which the flush ends; not before `oldest_read`. Later deletes stay in
+        /// the log. Otherwise the files would have an upsert's delete without its new row.
         up_to: Timestamp,
     },
     /// For a backup: the rows that are visible at this timestamp, as if they had never been deleted.
@@ -42,7 +42,8 @@ pub struct SegmentSize {
     pub bytes: u64,
 }
 
-/// A row that is written: its key and timestamp, its source, and its number there.
+/// A row to write: its key, its timestamp, the index of its source, and its row number in that
+/// source.
 type Kept = (Pk, Timestamp, u32, u32);
 
 /// The rows of growing segments, divided into sealed segments that are written one at a time.
@@ -126,7 +127,7 @@ impl SealPlan {
         Ok(plan)
     }
 
-    /// Adds the chunks of a growing segment, and to `kept` those of its rows that are written.
+    /// Adds a growing segment's chunks as a source, and appends the rows to be written to `kept`.
     fn add_source(
         &mut self,
         chunks: &[Arc<Chunk>],
@@ -141,7 +142,7 @@ impl SealPlan {
                 let inserted = chunk.timestamp(i);
                 let is_kept = match (rows, chunk.deleted(i)) {
                     (SealedRows::VisibleAt(at), deleted) => visible(inserted, deleted, at),
-                    // It was replaced within its own batch, and never visible.
+                    // The row was replaced within its own batch, and was never visible.
                     (_, Some(deleted)) if deleted <= inserted => false,
                     (SealedRows::Readable { oldest_read, .. }, Some(deleted))
                         if deleted <= oldest_read =>
@@ -171,7 +172,7 @@ impl SealPlan {
         Ok(())
     }
 
-    /// The partitions of one segment, counted from 0, with their numbers of live rows.
+    /// Returns the number of live rows per partition in the planned segment with index `segment`.
     #[must_use]
     pub fn partitions(&self, segment: usize) -> BTreeMap<PartitionId, u64> {
         let rows = self.segments[segment].iter();
@@ -191,7 +192,7 @@ impl SealPlan {
         self.complete_from
     }
 
-    /// Writes the files of one segment, counted from 0.
+    /// Writes the files of the planned segment with index `segment`.
     ///
     /// # Errors
     /// [`SegmentError::Unsupported`] if a column is too large for the file format;

@@ -147,7 +147,7 @@ fn rows_expire_by_their_field_in_memory_in_files_and_in_merges() {
     let deciles = files.stats.clone().unwrap().times;
     assert_eq!(deciles[0].tenths_up_to(100_000), Some(8));
     let sealed = open(&schema, 1, files);
-    // The time goes back and forth, so that the answer that is kept is sometimes the wrong one.
+    // The time goes back and forth, so that the cached answer sometimes does not apply.
     for ms in [0_u32, 49, 50, 51, 50, 48, 1, 500] {
         let ttl_before = Some(TtlCutoff::by_field(until.id, ms.into()));
         let lives = |key: &i64| time(*key).is_none_or(|time| time > i64::from(ms) * 1_000);

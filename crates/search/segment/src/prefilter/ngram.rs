@@ -5,13 +5,14 @@ use holdfast_index::Cancel;
 use holdfast_text::inverted::TextIndex;
 use roaring::RoaringBitmap;
 
-/// Bits of an n-gram's hash that are its term. So the dictionary has a limit, whatever the alphabet.
+/// Number of hash bits that form an n-gram's term. This bounds the term dictionary for any
+/// alphabet.
 const HASH_BITS: u32 = 18;
 /// Maximum characters of the shortest n-grams. Longer ones would rule out hardly any more rows.
 const SHORTEST_MAX: usize = 8;
 /// Maximum number of different lengths. Each adds an entry for every character of a text.
 const LENGTHS_MAX: usize = 3;
-/// Maximum n-grams that are looked up for a text, and texts for a pattern.
+/// Maximum number of n-grams looked up per substring, and of substrings per pattern.
 const LOOKUPS_MAX: usize = 16;
 
 /// The lengths of the n-grams in an index, in characters.

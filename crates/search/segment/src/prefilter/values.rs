@@ -15,7 +15,7 @@ const TEXT_CHARS: usize = 32;
 /// Bytes of a term before the value: the hash, and the type.
 const HEAD_BYTES: usize = 9;
 
-/// The hash of a path below that of the index.
+/// The hash of a JSON path, relative to the index's root path.
 #[derive(Clone, Copy, Default)]
 struct Place(u32);
 
@@ -35,12 +35,12 @@ impl Place {
         self.then(b'i', &(index as u64).to_le_bytes())
     }
 
-    /// Where all elements of an array are, whatever their index.
+    /// The path hash that all elements of the array at this path share, whatever their position.
     fn any_element(self) -> Self {
         self.then(b'*', &[])
     }
 
-    /// What all terms of this place begin with.
+    /// The prefix of all terms for this path.
     fn prefix(self) -> String {
         format!("{:08x}", self.0)
     }
@@ -92,7 +92,8 @@ pub(super) fn for_each_term(value: &Json, each: &mut dyn FnMut(&str)) {
     visit(Place::default(), value, each);
 }
 
-/// The limit of the JSON parser on nesting also limits this recursion.
+/// Calls `each` with the terms of `value` and its nested values. The JSON parser's nesting limit
+/// bounds the recursion.
 fn visit(place: Place, value: &Json, each: &mut dyn FnMut(&str)) {
     if let Some(term) = place.of_json(value) {
         each(&term);
@@ -162,7 +163,8 @@ impl Lookup<'_> {
         }))
     }
 
-    /// Different values may have the same term, so bounds are included.
+    /// Returns the candidates for a comparison with `value`. Bounds are inclusive, because
+    /// different values may have the same term.
     fn compared(&self, place: Place, op: CompareOp, value: &Value) -> Option<RoaringBitmap> {
         let term = place.of_value(value)?;
         let head = &term[..HEAD_BYTES];

@@ -1,28 +1,32 @@
-//! Divides the hits of a search among the graphs of its segments.
+//! Gives each segment of a search a share of the hits to find, so that its graph can use a narrower
+//! beam.
 //!
-//! A segment with a tenth of the rows usually has about a tenth of the hits, and reaches the recall target
-//! for those with a narrower beam. If it turns out to have many more, it is searched again for all.
+//! A segment with a tenth of the rows usually has about a tenth of the hits, and reaches the recall
+//! target for those with a narrower beam. If it turns out to have many more, it is searched again
+//! for the full `top_k`.
 
 use std::ops::Bound;
 
 use crate::SearchSpec;
 
-/// A segment's part allows for this number of standard deviations above its expected value.
+/// A segment's share of the hits allows for this many standard deviations above its expected value.
 const DEVIATIONS: f64 = 2.0;
 
-/// A segment's part of a search.
+/// The share of a search's hits that one segment is expected to supply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Beam {
-    /// The number of hits for which it must reach the target.
+    /// The number of hits for which the segment must reach the recall target.
     pub(super) limit: usize,
     /// The beam is too narrow if the segment has this many of the hits. May be more than `top_k`.
     pub(super) hits_max: usize,
 }
 
 impl Beam {
-    /// The part of a segment with `rows` of all live `rows_searched`. `None` if it is searched for all hits.
+    /// Returns the share for a segment that has `rows` of the `rows_searched` live rows. `None` if
+    /// the segment must be searched for the full `top_k`.
     ///
-    /// It is with a filter, because the passing rows of the other segments are not known.
+    /// A filtered search always gets `None`, because the passing rows of the other segments are not
+    /// known.
     pub(super) fn of(spec: &SearchSpec, rows: usize, rows_searched: usize) -> Option<Self> {
         let is_plain = spec.params.ef.is_none()
             && spec.params.recall.is_some()
@@ -34,14 +38,15 @@ impl Beam {
         }
         let share = rows as f64 / rows_searched as f64;
         Some(Self {
-            // A hit is in the same segment as this share of the others.
+            // Given one hit in this segment, `share` of the other hits are expected here too.
             limit: 1 + (share * spec.top_k.saturating_sub(1) as f64).round() as usize,
             hits_max: part(spec.top_k, share) + 1,
         })
     }
 }
 
-/// How many of `whole` things a segment with this share of the rows has, allowing for chance.
+/// Returns how many of `whole` items to expect in a segment with this `share` of the rows, plus a
+/// margin for chance.
 pub(super) fn part(whole: usize, share: f64) -> usize {
     let mean = whole as f64 * share;
     (mean + DEVIATIONS * (mean * (1.0 - share)).sqrt()).ceil() as usize

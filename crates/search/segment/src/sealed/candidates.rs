@@ -1,9 +1,9 @@
-//! One exact comparison for all segments of a search.
+//! Rescores the candidates of all segments of a search together.
 //!
-//! Each segment names its candidates with estimated distances. Those of all segments are ranked
-//! together and compared with their stored vectors in rounds: name the vectors, have them fetched
-//! together, compute. The distance of the last hit so far, in whichever segment, rules out the rest.
-//! So ten segments need about as many vectors as one.
+//! Each segment returns candidates with estimated distances. They are ranked together and rescored
+//! in rounds: choose the vectors, fetch them together, and compute exact distances. The distance of
+//! the last hit so far, from any segment, rules out the rest. So ten segments need about as many
+//! vector reads as one.
 
 use holdfast_index::{Cancel, Estimate, Estimates, Neighbor, QueryVector};
 
@@ -15,26 +15,28 @@ use crate::{
 
 /// Minimum number of vectors in the first round. They show how far estimates are off.
 const FIRST_ROUND_MIN: usize = 8;
-/// When vectors must be fetched, so are those of the next round, and this many more.
+/// When vectors must be fetched, the next round's vectors and this many more are prefetched too.
 const FETCHED_AHEAD: usize = 48;
 
-/// Is told which bytes of a segment's files are read next, so that they can be fetched together.
+/// A callback that gets the bytes of a segment's files that will be read next, so that they can be
+/// fetched together.
 pub type Prefetch<'a> = &'a dyn Fn(&mut dyn Iterator<Item = &[u8]>);
 
 /// What a segment has found for a search, before the exact comparison.
 #[derive(Debug)]
 pub struct Candidates {
-    /// For each query vector.
+    /// The candidates of each query vector.
     pub(super) lists: Vec<Estimates>,
-    /// With this many of the hits of a query, the segment is searched again with the whole beam.
+    /// If the segment supplies this many of a query's hits, it is searched again with the full
+    /// beam.
     pub(super) hits_max: usize,
     /// The work so far.
     pub work: SearchWork,
 }
 
 impl Candidates {
-    /// A segment passes on at most this number of candidates of a query vector. If it has more, it
-    /// compares them at once, so that they take no memory.
+    /// The most candidates that a segment returns per query vector. A segment with more rescores
+    /// them at once, to save memory.
     #[must_use]
     pub fn count_max(top_k: usize) -> usize {
         top_k.saturating_mul(4).saturating_add(256)
@@ -48,7 +50,7 @@ impl Candidates {
 }
 
 impl SealedSegment {
-    /// What the numbers in the candidates of a search mean.
+    /// Returns the mapping from a search's candidate numbers to rows.
     pub(super) fn numbering(&self, spec: &SearchSpec) -> Numbering<'_> {
         match self.core.vectors(spec.field) {
             Ok(column) if !spec.metric.is_max_sim() => Numbering::of(column),
@@ -124,10 +126,10 @@ pub(super) struct Comparison<'a> {
     pub(super) cancel: &'a Cancel,
 }
 
-/// What became of the candidates of one segment.
+/// The result of rescoring one segment's candidates.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// Those among the best of all segments, nearest first.
+    /// The segment's rows that are among the best hits of all segments, nearest first.
     pub(super) hits: Vec<Neighbor>,
     /// Number of vectors that were compared.
     pub(super) compared: u64,
@@ -140,13 +142,13 @@ pub(super) struct Outcome {
 struct Open {
     segment: usize,
     estimate: Estimate,
-    /// Whether its margin is an assumption.
+    /// Whether the candidate's error margin is assumed rather than known.
     is_assumed: bool,
 }
 
 impl Open {
-    /// Whether it cannot be as near as `bound`, with assumed margins multiplied by `stretch`. Never
-    /// if a number is NaN.
+    /// Whether the candidate is certainly farther than `bound`. Assumed margins are multiplied by
+    /// `stretch`. False if any value is NaN.
     fn is_ruled_out(&self, bound: f32, stretch: f32) -> bool {
         let factor = if self.is_assumed { stretch } else { 1.0 };
         self.estimate.distance - factor * self.estimate.margin > bound
@@ -167,7 +169,7 @@ impl Comparison<'_> {
                 estimate,
                 is_assumed: list.reach.is_some(),
             };
-            // Stands for the nearest row that the index has left out.
+            // Add a placeholder for the nearest row that the index has left out.
             if let (Some(distance), Some(&first)) = (list.reach, list.estimated.first()) {
                 left_out.push(candidate(Estimate { distance, ..first }));
             }
@@ -195,7 +197,8 @@ impl Comparison<'_> {
             if round.is_empty() {
                 break bound;
             }
-            // Rows of one block follow each other. Mapped ones stay in the order of their estimates.
+            // When reading by ranges, sort by row so that the rows of a block are adjacent. Rows of
+            // mapped files stay in the order of their estimates.
             round.sort_by_key(|c| (c.segment, is_ranged.then_some(c.estimate.row)));
             let distances = self.distances(&round).map_err(|error| {
                 error.with_blocks(|missing| {

@@ -1,8 +1,8 @@
 //! The elements of arrays of structs that pass a filter, and the rows that indexes find for it.
 //!
-//! An index over a field of a struct is that of an array: it has the rows in which some element has a
-//! value. That answers one condition on one field. For more, it narrows down the rows whose elements
-//! are read, because the conditions must hold for the same element.
+//! An index over a struct's field is an array index: it lists the rows in which some element has a
+//! value. That answers a single condition on one field. For several conditions it only narrows down
+//! the rows to read, because they must all hold for the same element.
 
 use holdfast_expr::{CompareOp, Predicate, Quantifier};
 use holdfast_index::{BitSet, Cancel};
@@ -11,10 +11,10 @@ use roaring::RoaringBitmap;
 use super::SealedSegment;
 use crate::{SegmentError, filter::elements::Elements};
 
-/// Rows that may have an element for which a condition is true. No other row has one.
+/// A superset of the rows that have an element for which a condition is true.
 struct Candidates {
     rows: RoaringBitmap,
-    /// Whether each of them has one.
+    /// Whether every candidate row really has a passing element.
     are_exact: bool,
 }
 
@@ -64,8 +64,8 @@ impl SealedSegment {
         found.are_exact.then_some(found.rows)
     }
 
-    /// Rows among which are all that pass a condition on elements. `None` for other conditions, and
-    /// if no index rules out a row.
+    /// Returns a superset of the rows that pass a condition on elements. `None` for other
+    /// conditions, and if no index rules out a row.
     pub(super) fn element_candidates(
         &self,
         condition: &Predicate,
@@ -132,8 +132,8 @@ impl SealedSegment {
     }
 }
 
-/// Whether an index would answer this with the rows of some values. It answers negations by taking
-/// rows away, which is wrong for a row with several elements.
+/// Whether an index answers `condition` by listing the rows of some values. It answers negations by
+/// subtracting rows, which is wrong for a row with several elements.
 fn is_lookup(condition: &Predicate) -> bool {
     !matches!(
         condition,

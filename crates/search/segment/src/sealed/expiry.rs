@@ -1,7 +1,7 @@
-//! The rows whose own time to live is not over.
+//! Finds the rows whose per-row time to live has not expired.
 //!
-//! Each read has another time, but the answer stays the same until the next row expires. So the last one
-//! is kept.
+//! Each read has a different time, but the result stays the same until the next row expires, so the
+//! last result is cached.
 
 use std::{ops::Range, sync::Arc};
 
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::{Core, SealedSegment, visibility::RowSet};
 use crate::{SegmentError, fields::downcast};
 
-/// The last answer: its field, the times for which it holds, and its rows.
+/// The cached set of unexpired rows, with its expiry field and the time range in which it is valid.
 #[derive(Debug, Default)]
 pub(super) struct Unexpired(Mutex<Option<(FieldId, Range<i64>, RowSet)>>);
 

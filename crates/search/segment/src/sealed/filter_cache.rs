@@ -12,11 +12,12 @@ use holdfast_index::BitSet;
 use holdfast_types::CollectionSchema;
 use parking_lot::Mutex;
 
-/// Filters per segment. Each takes one bit per row.
+/// Maximum number of cached filters per segment. Each takes one bit per row.
 const FILTERS_MAX: usize = 16;
 /// Longer filters are not cached: they take memory, and are mostly lists of keys that occur once.
 const TEXT_BYTES_MAX: usize = 512;
-/// Segments with fewer rows evaluate a filter about as fast as they would find it here.
+/// Minimum rows for caching. A smaller segment evaluates a filter about as fast as it would find
+/// the cached result.
 pub(super) const ROWS_MIN: usize = 1_024;
 
 #[derive(Debug)]
@@ -26,7 +27,7 @@ struct Entry {
     rows: Arc<BitSet>,
 }
 
-/// The most recently used filter comes first.
+/// An LRU cache of the rows that pass each filter, most recently used first.
 #[derive(Debug, Default)]
 pub(super) struct FilterCache(Mutex<VecDeque<Entry>>);
 
@@ -68,7 +69,7 @@ impl FilterCache {
     }
 }
 
-/// Fails when more than this many bytes are written.
+/// A writer that fails once more than this many bytes are written.
 struct Remaining(usize);
 
 impl Write for Remaining {

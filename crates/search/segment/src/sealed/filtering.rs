@@ -18,20 +18,21 @@ use crate::{
     vectors::VectorColumn,
 };
 
-/// Vector elements that are compared in the time in which an index lists a row.
+/// The cost of reading one row from a scalar index, in compared vector elements.
 const LISTED_ROW_COST: u64 = 4;
 
 /// What is known about a filter before it is evaluated.
 pub(super) struct FilterEstimate {
-    /// The time of its evaluation, in the unit of [`SealedSegment::search_cost`].
+    /// The cost of evaluating the filter, in the unit of [`SealedSegment::search_cost`].
     pub(super) cost: u64,
     /// At most this many keys pass.
     pub(super) rows_max: usize,
 }
 
 impl SealedSegment {
-    /// The time of [`Self::prepare_filter`], in the unit of [`Self::search_cost`]. 0 if there is no need
-    /// for it, and `None` if the time is not known, or the answer would not be kept.
+    /// Estimates the cost of [`Self::prepare_filter`], in the unit of [`Self::search_cost`].
+    /// Returns 0 if no preparation is needed, and `None` if the cost is unknown or the result would
+    /// not be cached.
     #[must_use]
     pub fn filter_cost(&self, filter: &Predicate) -> Option<u64> {
         let schema = self.schema();
@@ -45,8 +46,8 @@ impl SealedSegment {
         self.estimate(filter).map(|estimate| estimate.cost)
     }
 
-    /// What is known about a filter without evaluating it. `None` if its time can't be foreseen, or if it
-    /// is so long that even this would take time.
+    /// Estimates a filter's cost and passing rows without evaluating it. `None` if the cost is
+    /// unpredictable, or the filter is too long to estimate quickly.
     pub(super) fn estimate(&self, filter: &Predicate) -> Option<FilterEstimate> {
         let schema = self.schema();
         let rows = self.len();
@@ -84,8 +85,8 @@ impl SealedSegment {
         Some(estimate)
     }
 
-    /// Evaluates a filter that has a [`Self::filter_cost`] and keeps the answer, so that the cost of a
-    /// search with it is known. If it can't be evaluated, that search says why.
+    /// Evaluates and caches a filter that has a [`Self::filter_cost`], so that the cost of a search
+    /// with it is known. Errors are ignored here; the search reports them.
     pub fn prepare_filter(&self, filter: &Predicate) {
         let cache = &self.core.filters;
         let version = self.schema().version;
@@ -98,7 +99,8 @@ impl SealedSegment {
         }
     }
 
-    /// At most how many rows pass a filter. `None` if it may take long to find them.
+    /// An upper bound on the number of rows that pass a filter. `None` if finding them may take
+    /// long.
     pub(super) fn passing_max(&self, filter: &Predicate) -> Option<usize> {
         if self.len() < filter_cache::ROWS_MIN {
             return filter::cost_for(filter, self.len()).map(|_| self.len());
@@ -139,7 +141,8 @@ impl SealedSegment {
                 && FilterCache::admits(filter, &schema, self.len()) =>
             {
                 let passing = match self.passing(RowSet::All, filter, trace, cancel) {
-                    // The row that can't be evaluated may have been deleted for that very reason.
+                    // Retry with only the visible rows: the row that caused the error may have been
+                    // deleted for that very reason.
                     Err(SegmentError::Invalid(_)) if visible.some().is_some() => {
                         return self
                             .passing(visible, filter, trace, cancel)
@@ -162,8 +165,8 @@ impl SealedSegment {
         Ok(RowSet::Some(passing))
     }
 
-    /// What a search of this column may find: the allowed rows, or in arrays those of their elements
-    /// that pass the filter.
+    /// Returns the vectors that a search of `column` may find: the allowed rows, or for arrays, the
+    /// elements of those rows that pass the filter.
     pub(super) fn allowed_vectors(
         &self,
         spec: &SearchSpec,
@@ -287,8 +290,8 @@ impl SealedSegment {
         Ok((bits, filter::all_of(&rest)))
     }
 
-    /// Rows among which are all for which the condition is true. `None` if no index narrows them
-    /// down, or the work is cancelled.
+    /// Returns a superset of the rows for which the condition is true. `None` if no index narrows
+    /// them down, or the work is cancelled.
     pub(super) fn candidates_of(
         &self,
         condition: &Predicate,
@@ -390,7 +393,7 @@ impl Core {
     }
 }
 
-/// `bits`, but with `words` in place of those from row `base` on.
+/// Overwrites `bits` with `words`, starting at row `base`.
 fn with_words(bits: BitSet, base: usize, words: &[u64]) -> BitSet {
     let len = bits.len();
     let mut all = bits.into_words();

@@ -146,7 +146,7 @@ impl OpenIndex {
         })
     }
 
-    /// The field and the index, if it is an IVF one.
+    /// Returns the field and the IVF index, if this is an IVF index.
     pub(super) fn ivf(&self) -> Option<(FieldId, &IvfIndex)> {
         match &self.kind {
             Kind::Vectors(VectorIndex::Ivf(lists)) => Some((self.field, lists)),
@@ -177,7 +177,7 @@ impl OpenIndex {
         }
     }
 
-    /// The text index, if it is one over this field.
+    /// Returns the text index, if this is a text index over `field`.
     fn text_index(&self, field: FieldId) -> Option<&TextIndex> {
         match &self.kind {
             Kind::Text(index) if self.field == field => Some(index),
@@ -193,7 +193,7 @@ impl OpenIndex {
         }
     }
 
-    /// The R-tree, if it is one over this field.
+    /// Returns the R-tree, if this is an R-tree over `field`.
     pub(super) fn rtree(&self, field: FieldId) -> Option<&RTreeIndex> {
         match &self.kind {
             Kind::RTree(index) if self.field == field => Some(index),
@@ -201,7 +201,7 @@ impl OpenIndex {
         }
     }
 
-    /// The graph, if it is one.
+    /// Returns the graph, if this is an HNSW index.
     pub(super) fn graph(&self) -> Option<&HnswIndex> {
         match &self.kind {
             Kind::Vectors(VectorIndex::Hnsw(graph)) => Some(graph),
@@ -209,8 +209,8 @@ impl OpenIndex {
         }
     }
 
-    /// The scalar index over the values that `access` reads, if it is one. For a JSON path index
-    /// also the type of the indexed values.
+    /// Returns the scalar index, if this index covers the values that `access` reads. For a JSON
+    /// path index, also returns the type of the indexed values.
     fn scalar_index(&self, access: &FieldAccess) -> Option<(&ScalarIndex, Option<JsonCast>)> {
         if self.field != access.field {
             return None;
@@ -358,8 +358,8 @@ impl SealedSegment {
         }
     }
 
-    /// The rows for which the first of these conjuncts is true, and how many conjuncts that
-    /// answers.
+    /// Evaluates the first conjunct by index. Returns the passing rows, and the number of leading
+    /// conjuncts that the lookup has answered.
     pub(super) fn eval_first_by_index(
         &self,
         conjuncts: &[Predicate],

@@ -1,6 +1,6 @@
 //! Conditions whose rows are lists in a scalar index: a value, some values, or a range.
 //!
-//! Their number is known before any is read, and they go straight into a bit set.
+//! The number of such rows is known before any is read, and they go straight into a bit set.
 
 use std::ops::Bound;
 
@@ -14,9 +14,9 @@ use crate::JsonCast;
 type Bounds<'a> = (Bound<&'a Value>, Bound<&'a Value>);
 
 impl SealedSegment {
-    /// What `read` makes of the rows for which the first of these conjuncts is true, and how many
-    /// conjuncts that answers: two bounds of one range are looked up together, because far more rows
-    /// may pass each of them than both.
+    /// Looks up the first conjunct in a scalar index, and passes its row lists to `read`. Also
+    /// returns the number of conjuncts answered: the two bounds of a range are looked up together,
+    /// because far more rows may pass each bound than both.
     pub(super) fn look_up<T>(
         &self,
         conjuncts: &[Predicate],
@@ -50,7 +50,7 @@ impl SealedSegment {
     }
 }
 
-/// The column and the range of its values, if that is what the condition asks for.
+/// Returns the column and the bounds, if `condition` restricts a column to a range.
 fn bounds_of(condition: &Predicate) -> Option<(&FieldAccess, Bounds<'_>)> {
     let Predicate::Compare {
         left: Operand::Column(access),

@@ -1,4 +1,5 @@
-//! Searches by lists of vectors: an index over all vectors names rows, which get exact scores.
+//! Searches by lists of vectors. An index over all vectors proposes rows, which are then scored
+//! exactly.
 //!
 //! Each query vector finds its neighbours. Where a row has none among them, its nearest vector is
 //! taken to be as far as the farthest neighbour of any query vector. That orders the rows without
@@ -29,28 +30,29 @@ use crate::{
 
 /// Neighbours of a query vector, if the client sets no `ef`.
 const NEIGHBOURS_DEFAULT: usize = 128;
-/// It has at least this many for each hit, if the client does not say.
+/// The default for the minimum number of neighbours that a query vector retrieves per requested
+/// hit.
 const ANN_RATIO_DEFAULT: f32 = 3.0;
-/// The least that is left of them in a segment with a small share of the rows.
+/// Minimum number of neighbours per query vector, even in a segment with a small share of the rows.
 const NEIGHBOURS_MIN: usize = 16;
 /// Rows that are scored first, for each neighbour of a query vector.
 const CANDIDATES_PER_NEIGHBOUR: usize = 2;
-/// The hits must be among the first of the rows that were scored: one in this many.
+/// Scoring may stop once the hits are among the first `1 / SETTLED_DIVISOR` of the scored rows.
 const SETTLED_DIVISOR: usize = 3;
 /// At most one in this many hits may be in the second half of the ranked rows.
 const LATE_DIVISOR: usize = 4;
-/// Otherwise each query vector finds this many times as many neighbours.
+/// The factor by which the neighbours per query vector grow when a search must be widened.
 const WIDENING: usize = 4;
 /// Finding a neighbour takes about as long as this many distances of a scan.
 const NEIGHBOUR_COST: f64 = 600.0;
-/// An exact answer is worth this many times the time.
+/// An exact scan is preferred unless it costs over this many times as much as using the index.
 const EXACT_WORTH: f64 = 2.0;
 
 /// Which rows a search looks at.
 pub(super) enum Scope {
-    /// All, which are this share of those in all segments of the search.
+    /// All rows of the segment, which are this fraction of the rows in all searched segments.
     Share(f64),
-    /// Those whose first vector is among these, without an index.
+    /// The rows whose first vector is in this range. They are scanned without an index.
     Part(Range<usize>),
 }
 
@@ -153,9 +155,10 @@ impl SealedSegment {
 #[derive(Default)]
 struct Matches {
     count: f32,
-    /// The sum of the distances to the nearest such neighbour of each.
+    /// The sum, over the matching query vectors, of the distance to their nearest neighbour in the
+    /// row.
     distances: f32,
-    /// The position of the last of them in the query.
+    /// The index of the last query vector that had a neighbour in the row.
     last: Option<usize>,
 }
 
@@ -165,9 +168,9 @@ struct ListSearch<'a> {
     column: ListColumn<'a>,
     /// The allowed rows that have a vector.
     rows: Vec<u32>,
-    /// The number of their vectors.
+    /// The number of vectors in the allowed rows.
     passing: usize,
-    /// Their vectors, if there is an index.
+    /// The vectors of the allowed rows. Computed only if there is an index.
     elements: RowSet,
     index: Option<&'a VectorIndex>,
     /// The segment's share of the effort.
@@ -215,7 +218,8 @@ impl ListSearch<'_> {
         self.column.nearest(query, &self.rows, k, self.cancel)
     }
 
-    /// Whether finding so many neighbours, and scoring so many rows, is much faster than a scan.
+    /// Whether retrieving `neighbours` per query vector and scoring `candidates` rows is much
+    /// faster than a scan.
     fn index_pays(&self, query: &ListQuery, neighbours: usize, candidates: usize) -> bool {
         let passing = self.passing as f64;
         let cost = query.cost() as f64;
@@ -297,8 +301,9 @@ impl ListSearch<'_> {
         Ok(nearest_of(estimated.chain(found.exact).collect(), count))
     }
 
-    /// Scores the first of the ranked rows, and more until all hits are early among those that were
-    /// scored. `None` if the order says so little that rows without a neighbour may be hits too.
+    /// Scores the `first` ranked rows, and continues until all hits are near the front of the
+    /// scored rows. Returns `None` if the ranking is so poor that rows without a neighbour may be
+    /// hits too.
     fn settled(
         &self,
         query: &ListQuery,
@@ -308,7 +313,7 @@ impl ListSearch<'_> {
         let mut hits = Vec::new();
         let mut done = 0;
         let mut wanted = first.min(ranked.len());
-        // A segment that turns out to have more of the hits than these is searched again.
+        // A segment that turns out to have more than `counted` hits is searched again.
         let counted = beam::part(self.spec.top_k, self.share) + 1;
         let mut late = 0;
         while done < wanted {

@@ -58,8 +58,8 @@ impl SealedSegment {
         )
     }
 
-    /// Like [`Self::open`], for files that have the hashes with which they were written. Columns and
-    /// vectors are not read for their checksums.
+    /// Like [`Self::open`], for files whose hashes the caller has verified. Skips the block
+    /// checksums of columns and vectors.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -74,9 +74,10 @@ impl SealedSegment {
     }
 
     /// Like [`Self::open`], for a segment of which some files are read by ranges. `files` and
-    /// `indexes` are the others. `stats` must be those of its files, which are not read to check that.
+    /// `indexes` are the files that are loaded whole. `stats` must match the segment's files; that
+    /// is not checked.
     ///
-    /// Such a segment answers reads. It can't be merged, and no index can be built from it.
+    /// A segment that is read by ranges can't be merged, and no index can be built from it.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -298,7 +299,7 @@ fn open_keys(
     Ok(keys)
 }
 
-/// Checks that the keys are those of the rows. Each is given with the name of its file.
+/// Checks that the Keys file matches the primary key column. The file names are for error messages.
 fn check_keys(
     schema: &CollectionSchema,
     (keys, keys_name): (&Keys, &str),

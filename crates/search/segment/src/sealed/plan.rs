@@ -12,13 +12,14 @@ pub(super) const FLAT_ROWS: usize = 4_096;
 const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
 /// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
 const FLAT_PASSING: usize = 128;
-/// If fewer than this share of the rows pass, inverted lists mostly hold rows that do not.
+/// If less than this share of the rows passes the filter, an exact scan replaces the inverted
+/// lists, which would mostly yield failing rows.
 const FLAT_SHARE: f64 = 0.04;
 /// About how many rows a walk compares for each slot in its beam.
 const ROWS_PER_EF: usize = 16;
-/// This many rows are compared by their codes in the time of one by its vector.
+/// How many times faster a row is compared by its 8-bit codes than by its vector.
 const CODES_PER_VECTOR: usize = 3;
-/// The same for the 1-bit codes of an IVF index.
+/// How many times faster a row is compared by its 1-bit IVF code than by its vector.
 const BIT_CODES_PER_VECTOR: usize = 16;
 
 /// How a search is run.
@@ -78,7 +79,7 @@ impl SealedSegment {
             }
             Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,
         };
-        // In these cases each row is looked at, to find those that count.
+        // In these cases every row must be visited to find out whether it is allowed.
         let checks_rows =
             spec.ttl_before.is_some() || spec.at < core.stats.max_ts || vectors < rows;
         let selecting = if checks_rows { rows * 8 } else { rows / 16 };
@@ -124,7 +125,7 @@ impl SealedSegment {
                 passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
             }
         };
-        // For half of the rows, an index would visit most of them anyway.
+        // If `top_k` is half of the passing rows or more, an index would visit most rows anyway.
         if few || spec.params.exact || spec.top_k >= passing / 2 {
             Plan::Flat
         } else {
@@ -133,7 +134,7 @@ impl SealedSegment {
     }
 }
 
-/// How far a search goes in a graph, for this number of hits.
+/// Returns the beam width or recall target of a graph search for `limit` hits.
 pub(super) fn graph_effort(spec: &SearchSpec, limit: usize) -> HnswEffort {
     match (spec.params.ef, spec.params.recall) {
         (None, Some(recall)) => HnswEffort::Recall(RecallTarget { recall, limit }),
@@ -141,8 +142,9 @@ pub(super) fn graph_effort(spec: &SearchSpec, limit: usize) -> HnswEffort {
     }
 }
 
-/// The number of lists that a search asks for, by name or by a beam that is wider than the default.
-/// More than half of them count as all: the answer is then practically exact, so its pages fit together.
+/// Returns the number of IVF lists that a search asks for, through `nprobe` or an `ef` above the
+/// default. More than half of the lists is rounded up to all: the result is then practically exact,
+/// so its pages are consistent.
 pub(super) fn nprobe(index: &IvfIndex, spec: &SearchSpec) -> Option<usize> {
     let wider = spec.params.ef.filter(|&ef| ef > SearchParams::EF_DEFAULT);
     let widen = |ef| index.nprobe_default().saturating_mul(ef) / SearchParams::EF_DEFAULT;

@@ -14,7 +14,8 @@ use crate::{
 
 /// The number of rows from which the share of passing rows is estimated.
 const SAMPLE_ROWS: usize = 32;
-/// If fewer rows of the sample pass, all rows are tested.
+/// Minimum number of sampled rows that must pass for post-filtering. Otherwise the filter is
+/// evaluated for all rows first.
 const SAMPLE_PASSING_MIN: usize = SAMPLE_ROWS / 8;
 /// A scan tests this many rows in the time in which a search finds and tests one.
 const SCANNED_PER_FOUND: usize = 32;
@@ -68,7 +69,8 @@ impl SealedSegment {
             .take(SAMPLE_ROWS)
             .map(|row| row as u32)
             .collect();
-        // The sample may have deleted rows, so it is the scan that reports an error.
+        // Ignore errors, because the sample may include deleted rows. The scan reports any real
+        // error.
         let passing = truth::count(&divided.test(&sample).ok()?);
         if passing < SAMPLE_PASSING_MIN {
             return None;
@@ -110,8 +112,9 @@ impl SealedSegment {
 }
 
 impl PostFilter<'_> {
-    /// The hits of one query vector. `nearest` finds a number of the `allowed` rows, which have passed
-    /// the fast conditions. `None` if so few of them pass that a scan is cheaper.
+    /// Returns the post-filtered hits of one query vector. `nearest(n)` finds the `n` nearest of
+    /// the `allowed` rows that passed the fast conditions. `None` if so few pass the slow
+    /// conditions that a scan is cheaper.
     pub(super) fn hits(
         &self,
         allowed: usize,
@@ -137,7 +140,7 @@ impl PostFilter<'_> {
     fn test(&self, rows: &[u32]) -> Result<Vec<u64>, SegmentError> {
         let schema = self.segment.schema();
         let mut words = Vec::new();
-        // The values are copied, so only one word's rows are read at a time.
+        // The values are copied, so read only 64 rows at a time.
         for rows in rows.chunks(u64::BITS as usize) {
             let fields = self.slow.fields().into_iter();
             let columns = fields.map(|field| Ok((field, self.segment.core.gather(field, rows)?)));

@@ -14,7 +14,8 @@ use crate::{
     filter::ranges::{self, ValueRange},
 };
 
-/// A column that is read by ranges gets no range if it has more bytes than this.
+/// Maximum size of a column that is fetched from the bucket just to compute its minimum and
+/// maximum.
 const COLUMN_BYTES_MAX: usize = 32 << 20;
 
 /// The ranges that were computed, each with its field and the version of the schema. Rows that are
@@ -68,8 +69,8 @@ impl Core {
         found.map(|(.., range)| Arc::clone(range))
     }
 
-    /// `None` if the field cannot be read. Evaluating the filter then reports why, or asks for its
-    /// blocks.
+    /// Computes a field's value range. `None` if the field can't be read; evaluating the filter
+    /// then reports why, or requests the missing blocks.
     fn compute_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
         if self.scalars.bytes_to_read(field) > COLUMN_BYTES_MAX {
             return None;

@@ -10,7 +10,7 @@ use crate::{
     explain::FilterTrace, filter::TextMatches, table,
 };
 
-/// Vector elements that are compared in the time in which a query finds a row's key and timestamp.
+/// The cost of looking up a row's key and timestamp, in compared vector elements.
 const FOUND_ROW_COST: u64 = 2_048;
 
 impl SealedSegment {
@@ -164,7 +164,7 @@ impl SealedSegment {
         }
     }
 
-    /// Names the dense vectors that [`Self::fetch`] will read.
+    /// Calls `prefetch` with the dense vectors that [`Self::fetch`] will read.
     pub fn prefetch_vectors(&self, rows: &[RowIdx], fields: &[FieldId], prefetch: Prefetch<'_>) {
         let columns = self.core.vectors.iter();
         for (_, column) in columns.filter(|(id, _)| fields.contains(id)) {

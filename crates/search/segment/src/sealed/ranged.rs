@@ -1,8 +1,8 @@
 //! Segments that are read by ranges: what is read to open them, and how reads are divided.
 //!
-//! Only keys, deletes, and indexes other than IVF ones must be at hand. Any read of such a
-//! segment may fail with [`SegmentError::Missing`], and succeeds after a few rounds of fetching. Its
-//! answer is that of the whole segment.
+//! Only keys, deletes and non-IVF indexes must be loaded whole. Any read of such a segment may fail
+//! with [`SegmentError::Missing`], and succeeds after a few rounds of fetching. Results are the
+//! same as for a fully loaded segment.
 
 use std::{ops::Range, sync::Arc};
 
@@ -22,7 +22,7 @@ use crate::{
 pub struct RangedFiles {
     /// The Columns file.
     pub columns: Arc<dyn RangedFile>,
-    /// Vector files. Not those of fields with a graph or an index of inverted lists.
+    /// The Vector files, except for fields that have a graph or inverted lists.
     pub vectors: Vec<(FieldId, Arc<dyn RangedFile>)>,
     /// IVF indexes.
     pub indexes: Vec<RangedIndex>,
@@ -31,11 +31,11 @@ pub struct RangedFiles {
 /// An IVF index that is read by ranges.
 #[derive(Clone, Debug)]
 pub struct RangedIndex {
-    /// The index definition it belongs to.
+    /// The id of the index definition in the catalog.
     pub index: IndexId,
     /// The indexed field.
     pub field: FieldId,
-    /// The metric that it was built for.
+    /// The metric that the index was built for.
     pub metric: Metric,
     /// The file.
     pub file: Arc<dyn RangedFile>,
@@ -87,8 +87,8 @@ impl SealedSegment {
         matches!(self.core.scalars, Scalars::Ranged(_))
     }
 
-    /// If a search compares all rows, and their vectors are read by ranges: the rows in parts of about
-    /// this many bytes, for [`Self::search_part`]. Otherwise none.
+    /// Splits an exact search over vectors that are read by ranges into row ranges of about `bytes`
+    /// each, for [`Self::search_part`]. Empty for any other search.
     #[must_use]
     pub fn parts_of_search(&self, spec: &SearchSpec, bytes: usize) -> Vec<Range<usize>> {
         let metric = spec.metric.of_vectors();
@@ -100,7 +100,7 @@ impl SealedSegment {
         }
     }
 
-    /// Blocks that [`Self::fetch`] reads first for these rows, which exist.
+    /// Returns the blocks that [`Self::fetch`] reads first for `rows`, which must exist.
     #[must_use]
     pub fn blocks_of_rows(&self, rows: &[RowIdx], fields: &[FieldId]) -> MissingBlocks {
         let core = &*self.core;
@@ -121,8 +121,8 @@ impl SealedSegment {
         blocks
     }
 
-    /// All blocks of the values of `columns`, and of the lists of the IVF indexes over
-    /// `indexes`. None of files that are mapped.
+    /// Returns all blocks of the fields `columns`, and of the IVF lists over the fields `indexes`.
+    /// Mapped files contribute no blocks.
     #[must_use]
     pub fn blocks_of_fields(&self, columns: &[FieldId], indexes: &[FieldId]) -> MissingBlocks {
         let mut blocks = MissingBlocks::default();
@@ -157,7 +157,7 @@ impl SealedSegment {
 }
 
 impl Candidates {
-    /// Those of one query vector, without the work so far.
+    /// Returns the candidates of one query vector, with the work counters reset.
     #[must_use]
     pub fn of_query(&self, query: usize) -> Self {
         let mut work = self.work;

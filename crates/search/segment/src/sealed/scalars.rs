@@ -18,14 +18,15 @@ use crate::{
     table::{self, RowChunk},
 };
 
-/// A filter that lacks its columns asks for those of the next chunks too, up to this many bytes.
+/// When a filter must fetch its columns, it also prefetches them for the next chunks, up to this
+/// many bytes.
 const READ_AHEAD_BYTES: usize = 32 << 20;
 
 /// The Columns file. Its record batches are called chunks. There is at least one.
 #[derive(Debug)]
 pub(super) enum Scalars {
     Whole(Vec<ScalarChunk>),
-    /// All chunks but the last have the same number of rows.
+    /// A file that is read by ranges. All chunks but the last have the same number of rows.
     Ranged(RangedArrow),
 }
 
@@ -76,7 +77,8 @@ impl Scalars {
         base..base + rows
     }
 
-    /// A chunk with at least the values that a filter reads, which is evaluated for this many of its rows.
+    /// Returns a chunk with at least the values that `filter` reads. `selected_rows` is the number
+    /// of rows for which the filter will be evaluated.
     pub(super) fn batch(
         &self,
         chunk: usize,
@@ -181,7 +183,8 @@ impl Scalars {
         without.count() == self.chunks()
     }
 
-    /// The values of a field or the timestamps of these rows, which exist, in the given order.
+    /// Returns the values of a field, or of the timestamp column, in the order of `rows`. The rows
+    /// must exist.
     pub(super) fn gather(
         &self,
         schema: &CollectionSchema,
@@ -197,7 +200,7 @@ impl Scalars {
         }
     }
 
-    /// The timestamps of these rows, which exist.
+    /// Returns the timestamps of `rows`, which must exist.
     pub(super) fn timestamps(&self, rows: &[u32]) -> Result<Vec<Timestamp>, SegmentError> {
         let Self::Ranged(file) = self else {
             return Ok(rows.iter().map(|r| self.timestamp(*r as usize)).collect());
@@ -222,7 +225,7 @@ impl Scalars {
         Timestamp(chunk.timestamps.value(row - chunk.base))
     }
 
-    /// All blocks of a field and its shredded keys. None unless the file is read by ranges.
+    /// All blocks of a field and its shredded keys. Empty unless the file is read by ranges.
     pub(super) fn blocks_of(&self, field: FieldId) -> MissingBlocks {
         let Self::Ranged(file) = self else {
             return MissingBlocks::default();
@@ -233,7 +236,8 @@ impl Scalars {
         MissingBlocks(arrays.flat_map(|array| file.blocks_of(array).0).collect())
     }
 
-    /// The blocks that are read first for a field of a row. None unless the file is read by ranges.
+    /// The blocks that are read first for a field of a row. Empty unless the file is read by
+    /// ranges.
     pub(super) fn blocks_of_row(&self, field: FieldId, row: u32) -> MissingBlocks {
         let Self::Ranged(file) = self else {
             return MissingBlocks::default();
@@ -266,14 +270,15 @@ fn address(file: &RangedArrow, row: usize) -> (usize, usize) {
     (row / rows, row % rows)
 }
 
-/// If blocks are missing, it asks for all of the array, and not for the offsets first.
+/// Reads a whole array. If blocks are missing, requests all of the array's blocks at once, instead
+/// of its offsets first.
 fn read_whole(file: &RangedArrow, array: &ArrayLayout) -> Result<ArrayRef, SegmentError> {
     let read = file.read(array, std::slice::from_ref(&(0..array.len())));
     read.map_err(|error| error.with_blocks(|missing| *missing = file.blocks_of(array)))
 }
 
 fn gather(file: &RangedArrow, column: usize, rows: &[u32]) -> Result<ArrayRef, SegmentError> {
-    // For each chunk that has some of the rows, its number among those, and the rows.
+    // For each chunk that has requested rows: its index among such chunks, and those rows.
     let mut wanted: BTreeMap<usize, (usize, Vec<usize>)> = BTreeMap::new();
     let mut addresses = Vec::with_capacity(rows.len());
     for row in rows {
@@ -307,7 +312,8 @@ fn default_column(
     Ok(fields::default_column(field, rows))
 }
 
-/// Checks what the footer and the metadata of a Columns file say, as `open` checks a mapped one.
+/// Validates the footer and batch metadata of a Columns file that is read by ranges, as `open` does
+/// for a mapped file. Returns the number of rows.
 pub(super) fn check_ranged(schema: &CollectionSchema, file: &RangedArrow) -> Result<usize, String> {
     let rows = super::open::check_batches(file.batches.iter().map(|batch| batch.rows))?;
     let arrays = |id: FieldId| {

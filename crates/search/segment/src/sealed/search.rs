@@ -61,7 +61,7 @@ impl SealedSegment {
         self.search_prefetching(spec, &|_| {}, cancel)
     }
 
-    /// Like [`Self::search_explained`], and names vectors before it compares them.
+    /// Like [`Self::search_explained`], and calls `prefetch` with vectors before comparing them.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -286,7 +286,8 @@ impl SealedSegment {
     }
 }
 
-/// `None` while `prefetch` does not look at what it is told, because everything is in memory.
+/// Returns `prefetch`, or `None` if it currently ignores its argument because everything is in
+/// memory.
 fn if_needed(prefetch: Prefetch<'_>) -> Option<Prefetch<'_>> {
     let mut is_needed = false;
     prefetch(&mut std::iter::from_fn(|| {
@@ -304,7 +305,7 @@ struct VectorSearch<'a> {
     /// Number of allowed rows that have a vector.
     passing: usize,
     plan: Plan<'a>,
-    /// For vectors that an index compares by itself.
+    /// Prefetches the vectors that an index compares during its own search.
     prefetch: Option<Prefetch<'a>>,
     cancel: &'a Cancel,
     /// The most expensive method so far, and the number of distances.
@@ -331,7 +332,7 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// Names the vectors of an exact search, if a filter has left few.
+    /// Prefetches the vectors of an exact search, if only a few pass the filter.
     fn prefetch_passing(&self, prefetch: Prefetch<'_>) {
         if let (Plan::Flat, Some(rows)) = (&self.plan, self.allowed.some())
             && self.passing <= PREFETCHED_MAX
@@ -407,7 +408,7 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// This search, for an IVF index.
+    /// Converts this search to the parameters of an IVF search.
     fn in_lists<'b>(
         &'b self,
         index: &IvfIndex,
@@ -440,7 +441,7 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// Names the vectors at these positions.
+    /// Prefetches the vectors at these positions.
     fn read_ahead(&self, positions: &[u32]) {
         if let Some(prefetch) = self.prefetch {
             self.column.prefetch(positions.iter().copied(), prefetch);
@@ -520,7 +521,7 @@ impl<'a> VectorSearch<'a> {
                 let found = search(within)?;
                 Ok((found.len() >= k.min(self.passing)).then_some(found))
             }
-            // It scans further lists by itself until it has enough rows.
+            // An IVF index scans further lists by itself until it has enough rows.
             VectorIndex::Ivf(lists) => {
                 let search = self.in_lists(lists, k, &self.spec.within);
                 let is_ranged = self.column.is_ranged() || lists.is_read_by_ranges();

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl SealedSegment {
-    /// The rows whose geometry has a point, with their bounds.
+    /// Returns the rows with a non-empty geometry, and their bounding boxes.
     pub(crate) fn geometry_bounds(
         &self,
         field: FieldId,
@@ -35,8 +35,8 @@ impl SealedSegment {
         Ok(entries)
     }
 
-    /// Rows that include all for which the condition is true. `None` if no R-tree limits them, or the
-    /// work is cancelled.
+    /// Returns a superset of the rows for which the condition is true. `None` if no R-tree narrows
+    /// them down, or the work is cancelled.
     pub(super) fn spatial_candidates(
         &self,
         condition: &Predicate,

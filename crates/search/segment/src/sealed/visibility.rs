@@ -26,7 +26,8 @@ pub(super) struct Deletes {
     /// For keys with many versions, by their first row: the timestamp of the last delete, and the
     /// row where it stopped. Without this, a key that is written n times would cost n² steps.
     progress: HashMap<usize, (Timestamp, usize)>,
-    /// Deletes that count only if the row is older, which is not known yet.
+    /// Deferred deletes. Each applies only if its row is older, and the row's timestamp has not
+    /// been read yet.
     undecided: BTreeSet<(u32, Timestamp)>,
 }
 
@@ -45,7 +46,7 @@ impl RowSet {
         }
     }
 
-    /// The set, unless it has all rows.
+    /// Returns the bit set, or `None` if the set has all rows.
     pub(super) fn some(&self) -> Option<&Arc<BitSet>> {
         match self {
             Self::All => None,
@@ -120,8 +121,8 @@ impl Deletes {
         deleted
     }
 
-    /// Like [`Self::delete_key`], if only the range of the segment's timestamps is at hand. That
-    /// decides nearly always, because a delete mostly comes after the flush.
+    /// Like [`Self::delete_key`], using only the segment's timestamp range. That nearly always
+    /// suffices, because most deletes come after the flush. A delete within the range is deferred.
     pub(super) fn delete_by_range(
         &mut self,
         rows: Range<usize>,

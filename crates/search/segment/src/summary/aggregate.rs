@@ -30,7 +30,7 @@ pub enum AggregateFunction {
 /// One aggregate of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aggregate {
-    /// What is computed.
+    /// The aggregate function.
     pub function: AggregateFunction,
     /// The field that is read. `None` for `count(*)`.
     pub field: Option<FieldId>,
@@ -39,9 +39,9 @@ pub struct Aggregate {
 /// How rows are grouped, and what is computed for each group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AggregateSpec {
-    /// Rows with the same values in these fields form a group. Without any, all rows do.
+    /// The fields to group by. If empty, all rows form one group.
     pub group_by: Vec<FieldId>,
-    /// What is computed.
+    /// The aggregates to compute for each group.
     pub aggregates: Vec<Aggregate>,
 }
 
@@ -54,7 +54,7 @@ pub struct Accumulator {
     pub int_sum: i128,
     /// Sum of the floats.
     pub float_sum: f64,
-    /// What rounding has taken from `float_sum`.
+    /// The accumulated rounding error of `float_sum`.
     pub compensation: f64,
     /// The minimum or the maximum.
     pub extreme: Cell,
@@ -133,12 +133,12 @@ impl Accumulator {
 pub struct PartialGroup {
     /// One value per field of [`AggregateSpec::group_by`].
     pub key: Box<[GroupValue]>,
-    /// One per aggregate.
+    /// One accumulator per aggregate.
     pub accumulators: Box<[Accumulator]>,
 }
 
 impl PartialGroup {
-    /// The memory that it takes, in a table that may be half empty.
+    /// The group's memory in bytes, allowing for a hash table that is half empty.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let key: u64 = self.key.iter().map(GroupValue::bytes).sum();
@@ -146,7 +146,7 @@ impl PartialGroup {
         2 * size_of::<Self>() as u64 + key + accumulators
     }
 
-    /// The memory that its row of the answer takes: a value for each field and each aggregate.
+    /// The memory of the group's row in the answer: a value for each field and each aggregate.
     #[must_use]
     pub fn answer_bytes(&self) -> u64 {
         let results = self.accumulators.iter().map(|one| one.extreme.bytes());
@@ -165,7 +165,7 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// No groups, yet.
+    /// Creates an empty set of groups.
     #[must_use]
     pub fn new(spec: Arc<AggregateSpec>) -> Self {
         Self {
@@ -179,8 +179,8 @@ impl Groups {
     /// Adds groups that were aggregated elsewhere. A key may occur several times.
     ///
     /// # Errors
-    /// [`SegmentError::Invalid`] beyond [`MAX_GROUPS`]; [`SegmentError::Internal`] if they have other
-    /// fields or aggregates.
+    /// [`SegmentError::Invalid`] beyond [`MAX_GROUPS`]; [`SegmentError::Internal`] if `groups` have
+    /// different fields or aggregates.
     pub fn add_groups(&mut self, groups: Vec<PartialGroup>) -> Result<(), SegmentError> {
         let spec = Arc::clone(&self.spec);
         for PartialGroup { key, accumulators } in groups {
@@ -229,7 +229,8 @@ impl Groups {
         Ok(place)
     }
 
-    /// Changes one accumulator of a group. It may then hold a text of another length.
+    /// Changes one accumulator of a group, and updates the memory count, because the accumulator
+    /// may hold a string.
     fn update(&mut self, place: usize, aggregate: usize, change: impl FnOnce(&mut Accumulator)) {
         let accumulator = &mut self.accumulators[place][aggregate];
         self.bytes -= accumulator.bytes();

@@ -8,7 +8,7 @@ use holdfast_types::FieldId;
 use super::{Summary, distinct};
 use crate::{Cell, RowRef, SegmentError};
 
-/// Rows beyond the limit are dropped when there are as many again, but at least this many.
+/// Surplus rows are dropped once there are as many as the limit, and at least this many.
 const SURPLUS_MIN: usize = 64;
 
 /// How values are ordered.
@@ -54,7 +54,7 @@ impl Direction {
 pub struct SortKey {
     /// A scalar field.
     pub field: FieldId,
-    /// The order of its values.
+    /// The sort direction, and where nulls go.
     pub direction: Direction,
 }
 
@@ -68,7 +68,7 @@ pub struct SortedRow {
 }
 
 impl SortedRow {
-    /// The memory that it takes, in a list that may be half empty.
+    /// The row's memory in bytes, allowing for a list that is half empty.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         2 * size_of::<Self>() as u64 + self.values.iter().map(Cell::bytes).sum::<u64>()
@@ -82,7 +82,8 @@ pub struct TopRows {
     keys: Arc<[SortKey]>,
     limit: usize,
     rows: Vec<SortedRow>,
-    /// Whether `rows` begins with `limit` rows in their order. No row after the last of them is needed.
+    /// Whether `rows` begins with `limit` sorted rows. Any row that sorts after the last of those
+    /// can be dropped.
     is_full: bool,
     bytes: u64,
 }
@@ -103,7 +104,7 @@ impl TopRows {
     /// Adds rows that were sorted elsewhere.
     ///
     /// # Errors
-    /// [`SegmentError::Internal`] if they were sorted by another number of keys.
+    /// [`SegmentError::Internal`] if the rows have a different number of sort keys.
     pub fn add_rows(&mut self, rows: Vec<SortedRow>) -> Result<(), SegmentError> {
         for row in rows {
             if row.values.len() != self.keys.len() {

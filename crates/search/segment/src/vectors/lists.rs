@@ -15,10 +15,11 @@ use crate::{
     scratch::{self, Scratch},
 };
 
-/// The rows of an array of vectors. It is in memory even if the vectors are in a file.
+/// Maps each row of a vector array field to its elements. Kept in memory even if the vectors are in
+/// a file.
 #[derive(Clone, Debug)]
 pub(crate) struct Lists {
-    /// Begins with 0. A null row is empty.
+    /// The element offsets of the rows, starting at 0. A null row has no elements.
     offsets: OffsetBuffer<i32>,
     nulls: Option<NullBuffer>,
 }
@@ -52,7 +53,7 @@ impl Lists {
         &self.offsets
     }
 
-    /// Which rows are not null. `None` if none is.
+    /// The validity bitmap, or `None` if no row is null.
     pub(crate) fn nulls(&self) -> Option<&NullBuffer> {
         self.nulls.as_ref()
     }
@@ -105,7 +106,8 @@ impl Lists {
         size_of_val(self.offsets()) + self.nulls().map_or(0, |nulls| nulls.len() / 8)
     }
 
-    /// The column of a field whose rows are these, and have these elements.
+    /// Builds the field's Arrow list column from these offsets and nulls, with `elements` as its
+    /// values.
     pub(crate) fn column(
         &self,
         field: &FieldSchema,
@@ -135,8 +137,8 @@ pub(super) fn from_rows(
     })
 }
 
-/// The rows at these places, each the number of a column and a row in it, as one column. A row
-/// without a place is null. With `scratch`, the vectors are not in memory.
+/// Gathers rows into one list column. Each of `places` is an index into `from` and a row in that
+/// column, or `None` for a null row. With `scratch`, the vectors go to a temporary file.
 pub(crate) fn gather(
     scratch: Option<Scratch<'_>>,
     field: &FieldSchema,

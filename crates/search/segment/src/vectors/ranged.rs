@@ -1,7 +1,7 @@
 //! The vectors of a file that is read by ranges.
 //!
-//! Each use reads the vectors that it needs into a small column, and does with that what it would
-//! do with the whole one.
+//! Each operation reads the vectors that it needs into a small temporary column, and then runs the
+//! same code as for a fully loaded column.
 
 use std::{ops::Range, sync::Arc};
 
@@ -30,9 +30,9 @@ const WINDOW_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct RangedVectors {
     file: RangedArrow,
-    /// The position of the vectors among the columns of its only record batch.
+    /// The index of the vector column in the file's only record batch.
     column: usize,
-    /// For an array of vectors, that of its elements.
+    /// The field's schema. For an array of vectors, the schema of its elements.
     field: FieldSchema,
 }
 
@@ -46,7 +46,7 @@ impl RangedVectors {
         column.elements().unwrap_or(column)
     }
 
-    /// These runs of vectors, one after the other.
+    /// Reads the position ranges `runs`, concatenated into one array.
     pub(super) fn read_runs(&self, runs: &[Range<usize>]) -> Result<ArrayRef, SegmentError> {
         self.file.read(self.layout(), runs)
     }
@@ -70,7 +70,7 @@ impl RangedVectors {
         column.map_err(|e| damaged(self.file.name(), 0, e.to_string()).into())
     }
 
-    /// Calls `work` for one part of the positions after the other, with their vectors.
+    /// Splits `positions` into windows, and calls `work` with each window and its vectors.
     fn in_windows<T>(
         &self,
         positions: &[u32],
@@ -146,7 +146,7 @@ impl VectorColumn {
             }
         };
         let layout = &batch.columns[column];
-        // Without vectors at first, to have the type checked.
+        // Start with an empty column, so that its type is checked.
         let none = new_empty_array(layout.data_type());
         let empty = super::check_rows(rows.as_ref(), batch.rows, len)
             .and_then(|()| Self::from_rows(field, &none))
@@ -225,13 +225,13 @@ impl VectorColumn {
         Ok(distances?.concat())
     }
 
-    /// The blocks of all vectors. None unless the column is read by ranges.
+    /// The blocks of all vectors. Empty unless the column is read by ranges.
     pub(crate) fn blocks(&self) -> MissingBlocks {
         let ranged = self.ranged.as_ref();
         ranged.map_or_else(MissingBlocks::default, |r| r.file.blocks_of(r.layout()))
     }
 
-    /// The blocks with the dense vector of a row. None unless the column is read by ranges.
+    /// The blocks with the dense vector of a row. Empty unless the column is read by ranges.
     pub(crate) fn blocks_of_row(&self, row: u32) -> MissingBlocks {
         match (&self.ranged, self.position(row).map(|at| at as usize)) {
             (Some(ranged), Some(at)) => ranged.file.blocks_of_rows(ranged.layout(), at..at + 1),
@@ -239,8 +239,8 @@ impl VectorColumn {
         }
     }
 
-    /// The blocks with the vector or the vectors of a row of the segment. None unless the column is
-    /// read by ranges.
+    /// The blocks with a segment row's vector, or array of vectors. Empty unless the column is read
+    /// by ranges.
     pub(crate) fn blocks_of_value(&self, row: u32) -> MissingBlocks {
         match (&self.ranged, self.lists()) {
             (Some(ranged), Some(lists)) => {
@@ -251,7 +251,7 @@ impl VectorColumn {
         }
     }
 
-    /// Divides the rows into parts whose vectors take about this many bytes. None unless the column
+    /// Divides the rows into ranges whose vectors take about `bytes` each. Empty unless the column
     /// is read by ranges.
     pub(crate) fn parts(&self, bytes: usize) -> Vec<Range<usize>> {
         let Some(ranged) = &self.ranged else {

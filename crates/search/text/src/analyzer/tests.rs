@@ -103,7 +103,7 @@ fn impatient(definition: &str) -> (Analyzer, Arc<AtomicUsize>) {
 
 #[test]
 fn an_expression_is_interrupted_within_a_term() {
-    // For each character, it looks at all that follow.
+    // For each character, this regular expression scans all following characters.
     let (analyzer, asked) = impatient(
         r#"{"tokenizer": "standard", "filter": [{"type": "regex", "expr": "^(?:(?=.*b)a)*b"}]}"#,
     );

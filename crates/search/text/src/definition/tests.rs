@@ -1,13 +1,13 @@
 //! The tokens of each analyzer, tokenizer and filter, and what is refused.
 //!
-//! Indexes and sparse vectors are stored with the terms of their time. If one of these tests fails after
-//! a dependency was updated, then queries of the new version miss rows of the old one.
+//! Stored indexes and sparse vectors keep the terms that were produced when they were written. If
+//! one of these tests fails after a dependency update, new queries will miss old rows.
 
 use crate::Analyzer;
 
 #[track_caller]
 fn check(params: &str, text: &str, expect: &[&str]) {
-    // Without a version, a stored definition has the first.
+    // A stored definition without a version uses version 1.
     for analyzer in [Analyzer::stored(params), Analyzer::new(params)] {
         let tokens = analyzer.unwrap().tokens(text);
         let terms: Vec<String> = tokens.into_iter().map(|t| t.text).collect();

@@ -90,8 +90,8 @@ fn has_ascii_form(c: char) -> bool {
     }
 }
 
-/// Whether a single character belongs to a class. Texts consist almost only of the characters that
-/// the callers decide themselves.
+/// Whether `c` matches the character class `class`. This is the slow path: callers decide the
+/// common characters themselves.
 fn is_in(class: &Regex, c: char) -> bool {
     class.is_match(c.encode_utf8(&mut [0; 4]))
 }
@@ -116,7 +116,7 @@ pub(crate) fn is_punctuation_or_space(c: char) -> bool {
     }
 }
 
-/// The zeros of all scripts. The other nine digits follow each.
+/// The zero digit of every script. Each is followed in Unicode by the other nine digits.
 const ZEROS: &str = "\
     \u{660}\u{6f0}\u{7c0}\u{966}\u{9e6}\u{a66}\u{ae6}\u{b66}\u{be6}\u{c66}\
     \u{ce6}\u{d66}\u{de6}\u{e50}\u{ed0}\u{f20}\u{1040}\u{1090}\u{17e0}\u{1810}\
@@ -141,8 +141,8 @@ fn digits_to_ascii(term: &mut String) {
     *term = term.chars().map(ascii).collect();
 }
 
-/// One form for the letters that have several, without vowel marks and without the elongation
-/// character (tatweel).
+/// Unifies the variants of Arabic letters, and removes vowel marks and the elongation character
+/// (tatweel).
 pub(super) fn normalize_arabic(term: &mut String) {
     if !term.chars().any(|c| ('\u{0622}'..='\u{065f}').contains(&c)) {
         return;

@@ -21,8 +21,8 @@ const ALL_BYTES_MAX: usize = 8 << 20;
 /// Maximum steps of a compiled expression. One that calls its own groups, as `(a|b\g<1>\g<1>\g<1>)` does,
 /// would have billions.
 const STEPS_MAX: usize = 1_000;
-/// Maximum items of an expression whose counted repetitions are written out. A pass over a term, which cannot be
-/// interrupted, takes time with their number.
+/// Maximum items of a regular expression, with counted repetitions expanded. A pass over a term
+/// can't be interrupted, and its time grows with this number.
 const ITEMS_MAX: usize = 2_000;
 /// Maximum backtracking steps for one term. A term that needs more is kept.
 const ATTEMPTS_MAX: usize = 1_000;
@@ -88,7 +88,7 @@ fn large_parts(expression: &Expr) -> usize {
     }
 }
 
-/// The items of an expression whose counted repetitions are written out.
+/// Counts the items of a regular expression, with counted repetitions expanded.
 fn items(expression: &Expr) -> usize {
     let inside = expression.children_iter().map(items);
     let inside = inside.fold(0, usize::saturating_add).max(1);
@@ -97,7 +97,7 @@ fn items(expression: &Expr) -> usize {
             let times = if hi == usize::MAX { lo } else { hi.max(lo) };
             inside.saturating_mul(times.max(1))
         }
-        // Its group can be anywhere, and nearly as large as the whole.
+        // The called group can be anywhere, and nearly as large as the whole expression.
         Expr::SubroutineCall(_) => ITEMS_MAX / 4,
         _ => inside,
     }
@@ -114,15 +114,15 @@ impl Expression {
     }
 }
 
-/// A term that aborts the search in it when the caller has cancelled. An expression with lookaround
-/// can pass over a term once for each character. The library cannot be told to stop, but it asks
-/// for the bytes before each pass.
+/// Wraps a term so that a regex search over it aborts when the caller cancels. An expression with
+/// lookaround can make one pass per character. The library has no way to cancel, but it asks for
+/// the bytes before each pass.
 struct Watched<'a> {
     term: &'a str,
     stop: &'a Stop,
 }
 
-/// Why a search was unwound.
+/// The unwind payload that aborts a cancelled regex search.
 struct Stopped;
 
 impl Input for Watched<'_> {

@@ -1,4 +1,4 @@
-//! Words to their stems, with the Snowball algorithms: the same stems as those of Milvus.
+//! Reduces words to their stems with the Snowball algorithms, as Milvus does.
 
 use std::{
     cell::RefCell,
@@ -13,8 +13,8 @@ use crate::{
     params::{InvalidAnalyzer, Params},
 };
 
-/// Longer words stay as they are. No language has any, and the algorithms take time quadratic in
-/// the length: seconds for a word of 64 KiB.
+/// Maximum length of a word that is stemmed. No language has longer words, and stemming takes
+/// quadratic time: seconds for 64 KiB.
 const STEMMED_BYTES_MAX: usize = 1_024;
 
 /// Reduces words to their stems. They must be lowercase.
@@ -28,10 +28,11 @@ pub(crate) fn stem(algorithm: Algorithm) -> Filter {
     })
 }
 
-/// Stems that each thread caches. Most words of a text are among the frequent ones of its language,
-/// and finding a stem takes ten times as long as finding it here.
+/// Number of stems that each thread caches. Most words of a text are frequent words, and a cache
+/// lookup is ten times as fast as stemming.
 const REMEMBERED: usize = 4096;
-/// Longer words are rare, and would take the memory of many.
+/// Maximum length of a word whose stem is cached. Longer words are rare, and would take much
+/// memory.
 const REMEMBERED_BYTES_MAX: usize = 32;
 
 thread_local! {
@@ -42,7 +43,7 @@ thread_local! {
 }
 
 struct Recent {
-    /// A word has one slot, and evicts the previous occupant.
+    /// A direct-mapped cache: each word has one slot, and evicts its previous occupant.
     stems: Vec<Option<(Algorithm, String, String)>>,
     hasher: RandomState,
 }

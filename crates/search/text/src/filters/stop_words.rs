@@ -12,19 +12,19 @@ use crate::{
     version::Rules,
 };
 
-/// The list of Lucene and Milvus, shorter than those of others.
+/// The English stop words of Lucene and Milvus. The list is shorter than most others.
 const ENGLISH: [&str; 33] = [
     "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it",
     "no", "not", "of", "on", "or", "such", "that", "the", "their", "then", "there", "these",
     "they", "this", "to", "was", "will", "with",
 ];
 
-/// Drops the words of a parameter.
+/// Builds a filter that drops the words listed in a parameter.
 pub(crate) fn read(words: &Param<'_>) -> Result<Filter, InvalidAnalyzer> {
     Ok(stop_words(&listed(words)?, words.rules))
 }
 
-/// The filter `stop`.
+/// Builds the `stop` filter from its parameters.
 pub(super) fn read_filter(params: &Params<'_>) -> Result<Filter, InvalidAnalyzer> {
     let [list, file] = params.list_and_file("stop_words")?;
     let mut words = list.as_ref().map_or(Ok(Vec::new()), listed)?;
@@ -52,7 +52,8 @@ pub(crate) fn stop_words(words: &[&str], rules: Rules) -> Filter {
         };
         dropped.extend(list.iter().map(|&word| word.to_owned()));
         if word == "_arabic_" {
-            // Many texts, and all after `arabic_normalization`, have these spellings.
+            // Add the normalized spellings, which many texts use and `arabic_normalization` always
+            // produces.
             let normalized = list.iter().map(|&word| {
                 let mut normal = word.to_owned();
                 normalize_arabic(&mut normal);

@@ -11,39 +11,39 @@ use crate::{
     token::{Form, Kind, Part},
 };
 
-/// Maximum words that stand for one. Each becomes a token wherever the word occurs.
+/// Maximum number of synonyms of a word. Each becomes a token wherever the word occurs.
 const SYNONYMS_MAX: usize = 32;
-/// Maximum size of such a word in bytes.
+/// Maximum length of a synonym, in bytes.
 const SYNONYM_BYTES_MAX: usize = 100;
 /// Maximum terms that later filters derive from the synonyms of a word.
 const TERMS_MAX: usize = 256;
 
-/// The rules of a filter.
+/// The parsed rules of a synonym filter.
 #[derive(Default)]
 pub(crate) struct Synonyms {
     entries: Vec<Entry>,
-    /// Positions in `entries`.
+    /// The index of each word in `entries`.
     by_text: HashMap<String, usize>,
     /// The entries that the chain divides into several words, by the [`key`] of their tokens.
     /// Prefixes of keys are present too, without an entry.
     sequences: HashMap<String, Option<Sequence>>,
 }
 
-/// A word of a rule.
+/// A word or phrase that occurs in a synonym rule.
 pub(crate) struct Entry {
     pub(crate) text: String,
-    /// Whether later filters leave it alone: they are made for single words, and it has spaces.
+    /// Whether later filters skip this entry, because it has spaces and they expect single words.
     pub(crate) is_final: bool,
-    /// The entries that replace it. Without any, it stays.
+    /// The entries that replace this entry. If empty, it is left unchanged.
     synonyms: Vec<usize>,
 }
 
-/// What happens to several words that are an entry.
+/// How a multi-word entry is replaced when it occurs in a text.
 #[derive(Default)]
 pub(crate) struct Sequence {
-    /// The entries that become a term for all of the words.
+    /// The entries that are emitted as terms spanning the whole sequence.
     pub(crate) terms: Vec<usize>,
-    /// Whether the words stay terms as well.
+    /// Whether the sequence's original words are emitted too.
     pub(crate) stays: bool,
 }
 
@@ -70,7 +70,8 @@ pub(super) fn read(params: &Params<'_>, chain: &Chain) -> Result<Filter, Invalid
     Ok(Filter::Synonyms(Box::new(synonyms)))
 }
 
-/// Checks that later filters do not divide synonyms into too many terms. Else returns which filter has them, and why.
+/// Checks that later filters do not split synonyms into too many terms. The error has the synonym
+/// filter's index and a message.
 pub(crate) fn check_terms(filters: &[Filter]) -> Result<(), (usize, String)> {
     for (at, filter) in filters.iter().enumerate() {
         let Filter::Synonyms(synonyms) = filter else {
@@ -151,7 +152,7 @@ impl Synonyms {
         let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else {
             return Ok(());
         };
-        // Symbols get their positions later, so how many a sequence with them takes is not known
+        // Symbols get their positions later, so the length of a sequence with symbols is not known
         // here.
         let has_symbols = tokens.iter().any(|token| token.kind == Kind::Symbol);
         let ends_are_words = first.kind == Kind::Word && last.kind == Kind::Word;
@@ -166,7 +167,8 @@ impl Synonyms {
         }
         let sequence = self.sequences.entry(all).or_default();
         let sequence = sequence.get_or_insert_default();
-        // One that only replaces others is a term where a text has it, so that they find it.
+        // An entry that only replaces others is also emitted where a text contains it, so that
+        // queries for those others find it.
         let terms = if entry.synonyms.is_empty() {
             std::slice::from_ref(&at)
         } else {
@@ -190,7 +192,8 @@ impl Synonyms {
         !self.sequences.is_empty()
     }
 
-    /// The longest sequence with which `tokens` begin: a token for all its words, and how many tokens it has.
+    /// Finds the longest multi-word entry at the start of `tokens`. Returns a token that spans it,
+    /// its number of tokens, and its replacement.
     pub(crate) fn sequence_at(&self, tokens: &[Token]) -> Option<(Token, usize, &Sequence)> {
         let first = tokens.first().filter(|first| is_compared(first))?;
         let mut all = String::new();
@@ -231,7 +234,8 @@ fn extend<'a>(
     Ok(())
 }
 
-/// Whether a token of a text has to be in a sequence too.
+/// Whether a token counts when a text is matched against multi-word entries. Spaces and derived
+/// forms do not.
 fn is_compared(token: &Token) -> bool {
     token.kind != Kind::Space && token.form == Form::Written
 }

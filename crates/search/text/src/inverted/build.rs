@@ -7,7 +7,8 @@ use super::format::{
 };
 use crate::Analyzer;
 
-/// Collects the texts of a segment. Takes about as much memory as the file, and some for each term.
+/// Builds a text index from a segment's texts. It takes about as much memory as the file, plus an
+/// overhead per term.
 #[derive(Default)]
 pub struct TextIndexBuilder {
     terms: HashMap<Box<str>, usize>,
@@ -17,14 +18,14 @@ pub struct TextIndexBuilder {
     next_row: u64,
 }
 
-/// What is known of a term.
+/// A term's lists of rows and positions, while they are built.
 #[derive(Default)]
 struct Lists {
     count: u64,
     next_row: u64,
     rows: Vec<u8>,
     positions: Vec<u8>,
-    /// Where the chunks end, for terms with more than one.
+    /// The end of each chunk of rows. Stored only for terms with several chunks.
     chunks: Vec<Mark>,
 }
 
@@ -35,7 +36,7 @@ impl TextIndexBuilder {
         Self::default()
     }
 
-    /// Adds the text of a row. Rows without one are left out.
+    /// Adds the text of a row. Do not call it for rows without a text.
     ///
     /// # Panics
     /// If `row` is not above that of the call before.
@@ -76,7 +77,7 @@ impl TextIndexBuilder {
         }
     }
 
-    /// The file, for a segment of `rows` rows.
+    /// Returns the bytes of the index file, for a segment of `rows` rows.
     ///
     /// # Panics
     /// If the segment has fewer rows than were added, or more than 4 billion rows or terms.
@@ -117,7 +118,7 @@ impl TextIndexBuilder {
     }
 }
 
-/// Bytes that two terms start with.
+/// The length of two terms' common prefix, in bytes.
 fn shared(a: &str, b: &str) -> usize {
     a.bytes().zip(b.bytes()).take_while(|(a, b)| a == b).count()
 }

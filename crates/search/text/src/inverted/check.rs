@@ -1,4 +1,4 @@
-//! What is verified when a text index is opened: everything that a search follows.
+//! Validates a text index when it is opened, including every offset that a search will follow.
 
 use super::{
     TextIndex,
@@ -48,8 +48,8 @@ pub(super) fn all(index: &TextIndex) -> Result<(), DamagedTextIndex> {
     Ok(())
 }
 
-/// Whether the lists have `count` rows, all of the segment, with positions for each, and whether the
-/// chunks end where they are said to.
+/// Whether a term's lists have `count` rows below `segment_rows`, positions for each row, and
+/// correct chunk boundaries.
 fn is_valid(lists: &Rows<'_>, count: u64, segment_rows: u32) -> bool {
     let mut rows = lists.iter();
     let mut positions = lists.positions;

@@ -8,18 +8,18 @@ use std::ops::Range;
 pub(super) const MAGIC: &[u8; 8] = b"HOLDFTXT";
 pub(super) const VERSION: u32 = 1;
 pub(super) const HEADER: usize = 64;
-/// The checksum covers everything after it.
+/// The file offset from which the checksum covers all bytes.
 const CHECKED_FROM: usize = 16;
-/// Terms of a block of the dictionary.
+/// Number of terms per block of the dictionary.
 pub(super) const BLOCK_TERMS: usize = 16;
-/// Rows of a term between two places where reading can start.
+/// Number of rows per chunk of a term's list. A reader can skip to the start of any chunk.
 pub(super) const CHUNK_ROWS: usize = 128;
 
 /// Why a text index is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("text index damaged at byte {offset}: {problem}")]
 pub struct DamagedTextIndex {
-    /// Where in the file, in bytes.
+    /// Offset of the damage in the file, in bytes.
     pub offset: u64,
     /// What is wrong there.
     pub problem: String,
@@ -32,7 +32,8 @@ pub(super) fn damaged(offset: usize, problem: impl Into<String>) -> DamagedTextI
     }
 }
 
-/// Three numbers that say where something starts or ends.
+/// A skip entry: the three numbers that locate the start of a dictionary block, or the end of a
+/// chunk of rows.
 pub(super) type Mark = [u64; 3];
 pub(super) const MARK: usize = size_of::<Mark>();
 
@@ -55,7 +56,7 @@ pub(super) fn put_number(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number as u8);
 }
 
-/// Takes a number from the front.
+/// Reads a varint from the front of `bytes`.
 #[inline]
 pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = bytes.split_first()?;
@@ -76,7 +77,7 @@ pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     Some(number)
 }
 
-/// Takes a number that says how many bytes follow, and these bytes.
+/// Reads a length-prefixed byte string from the front of `bytes`.
 pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(take_number(bytes)?).ok()?;
     let (taken, rest) = bytes.split_at_checked(len)?;
@@ -84,7 +85,8 @@ pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// A list of ascending numbers: for each, how many numbers were skipped before it.
+/// Decodes an ascending list of numbers, each of which is stored as the count of numbers skipped
+/// before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ascending<'a> {
     pub(super) bytes: &'a [u8],
@@ -104,7 +106,8 @@ impl Iterator for Ascending<'_> {
     }
 }
 
-/// Appends `number` to an ascending list, after `next - 1`. Returns the next `next`.
+/// Appends `number` to a gap-encoded list whose previous number was `next - 1`. Returns the `next`
+/// for the following call.
 pub(super) fn put_ascending(bytes: &mut Vec<u8>, next: u64, number: u32) -> u64 {
     put_number(bytes, u64::from(number) - next);
     u64::from(number) + 1
@@ -123,7 +126,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Writes the header for parts that follow it in the order of the fields.
+    /// Encodes the file header. `lens` has the lengths of the sections in file order, and `len` is
+    /// the file's length.
     pub(super) fn header(rows: u32, term_count: u32, lens: [usize; 3], len: usize) -> Vec<u8> {
         let mut header = Vec::with_capacity(HEADER);
         header.extend(MAGIC);

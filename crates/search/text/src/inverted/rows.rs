@@ -4,11 +4,11 @@ use roaring::RoaringBitmap;
 
 use super::format::{Ascending, CHUNK_ROWS, MARK, mark, take_bytes};
 
-/// The lists of a term.
+/// A term's encoded lists of rows and positions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rows<'a> {
-    /// For terms with more rows than a chunk: the row after the last one of each chunk, and where its
-    /// rows and positions end.
+    /// The skip entries of a term with several chunks. For each chunk: the row after its last, and
+    /// the end offsets of its rows and positions.
     pub(super) chunks: &'a [u8],
     pub(super) rows: &'a [u8],
     pub(super) positions: &'a [u8],
@@ -62,12 +62,13 @@ pub(super) struct Cursor<'a> {
     /// The rows after the current one.
     rows: Ascending<'a>,
     positions: &'a [u8],
-    /// For how many rows `positions` still has the positions before those of the current row.
+    /// Number of earlier rows whose entries in `positions` must be skipped to reach the current
+    /// row's.
     behind: usize,
 }
 
 impl Cursor<'_> {
-    /// Goes to the first row from `row` on.
+    /// Advances to the first row at or after `row`, and returns it. `None` at the end of the list.
     pub(super) fn seek(&mut self, row: u32) -> Option<u32> {
         let current = self.current?;
         if current < row {
@@ -114,7 +115,7 @@ impl Cursor<'_> {
         for _ in 0..std::mem::take(&mut self.behind) {
             take_bytes(&mut self.positions);
         }
-        // The current ones stay in front, in case they are asked for again.
+        // Do not consume the current row's positions, because they may be requested again.
         let mut rest = self.positions;
         positions.clear();
         positions.extend(Ascending {

@@ -8,16 +8,16 @@ use super::{
     rows::Rows,
 };
 
-/// What the dictionary says of a term.
+/// A term's entry in the dictionary.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     /// Bytes that the term has in common with the one before it in the block.
     pub(super) shared: u64,
     /// The rest of the term.
     pub(super) rest: &'a [u8],
-    /// Rows that have the term.
+    /// Number of rows that have the term.
     pub(super) rows: u64,
-    /// Bytes of its rows, and of its positions.
+    /// The byte lengths of the term's row list and position list.
     pub(super) lens: [u64; 2],
 }
 
@@ -31,7 +31,7 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// Makes `term` this one. It was the one before.
+    /// Turns `term` from the previous entry's term into this entry's term.
     pub(super) fn apply(&self, term: &mut Vec<u8>) -> Option<()> {
         let shared = usize::try_from(self.shared).ok()?;
         if shared > term.len() {
@@ -75,8 +75,8 @@ impl TextIndex {
         rows
     }
 
-    /// The rows that have a term for which `is_wanted` is true. It gets the terms in order, beginning
-    /// at `from`, until it returns `None`.
+    /// Returns the rows that have a term for which `is_wanted` returns `Some(true)`. Terms are
+    /// visited in order from `from`, until `is_wanted` returns `None`.
     pub fn rows_where(
         &self,
         from: &str,

@@ -1,9 +1,9 @@
 //! Whether two terms are spelled almost alike.
 
-/// Terms, and by how many edits others may differ from them.
+/// A fuzzy query: its terms, and the maximum edit distance.
 #[derive(Clone, Debug)]
 pub(crate) struct Fuzzy {
-    /// Each with its number of characters, ascending.
+    /// The query's terms with their lengths in characters, shortest first.
     terms: Vec<(usize, String)>,
     distance: usize,
 }
@@ -16,7 +16,7 @@ impl Fuzzy {
         Self { terms, distance }
     }
 
-    /// Whether a term is near one of these.
+    /// Whether `term` is within the edit distance of any query term.
     pub(crate) fn is_near(&self, term: &str) -> bool {
         let length = term.chars().count();
         let too_short = |(other, _): &(usize, String)| other + self.distance < length;

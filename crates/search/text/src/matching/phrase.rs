@@ -1,4 +1,4 @@
-//! What a phrase consists of.
+//! Parses a phrase query into a graph of pieces.
 //!
 //! Most phrases are a sequence of words, each with one term or with alternatives. The parts of
 //! compounds and synonyms of several words make a graph of it: `nyc pizza` can be read as two
@@ -14,29 +14,30 @@ use crate::{
 
 #[derive(Clone, Debug)]
 pub(crate) struct Phrase {
-    /// A piece comes after those that it can follow.
+    /// The phrase's pieces, in topological order.
     pub(super) pieces: Vec<Piece>,
     /// The phrase as a sequence of words: with the shortest pieces, and with the longest if that
     /// differs.
     pub(super) readings: Vec<Vec<Place>>,
     pub(super) numbering: Numbering,
-    /// Whether one word of a text may serve for several of the phrase, as in the first version.
+    /// Whether one word of a text may match several words of the phrase, as in analyzer version 1.
     pub(super) shares_words: bool,
 }
 
-/// A word of a phrase, a part of one, or several.
+/// A unit of a phrase: a word, a part of a word, or several words.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Piece {
-    /// Any of them will do.
+    /// The alternative terms, any of which matches the piece.
     pub(super) terms: Vec<usize>,
-    /// The terms of the punctuation that has to come before it, and after it.
+    /// The punctuation terms that must precede the piece. `after` has those that must follow it.
     pub(super) before: Vec<usize>,
     pub(super) after: Vec<usize>,
-    /// The pieces that can come right before it. Without any, it begins the phrase.
+    /// The pieces that can directly precede this piece. Empty if it begins the phrase.
     pub(super) follows: Vec<Link>,
-    /// The last piece that can come right after it. Without one, it ends the phrase.
+    /// The last piece that can directly follow this piece. `None` if it ends the phrase.
     pub(super) last_follower: Option<usize>,
-    /// The terms of which a text with the phrase has at least one here, however it is read.
+    /// A matching text has at least one of these terms at this point of the phrase, in every
+    /// reading.
     alternatives: Vec<usize>,
 }
 
@@ -44,18 +45,19 @@ pub(super) struct Piece {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Link {
     pub(super) piece: usize,
-    /// The words that a text has between them at least, because filters dropped them from the phrase.
+    /// Minimum number of words between the two pieces in a text, for words that filters dropped
+    /// from the phrase.
     pub(super) least: u32,
-    /// The words between them that need no slop.
+    /// Number of words between the two pieces that cost no slop.
     pub(super) free: u32,
 }
 
-/// A word of a reading.
+/// One word position in a linear reading of the phrase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// One word of the text has all of them.
+    /// The pieces that must all match the same word of the text.
     pub(super) pieces: Vec<usize>,
-    /// How far after the beginning of the phrase it is.
+    /// The word's position relative to the start of the phrase.
     pub(super) offset: u32,
 }
 
@@ -93,7 +95,8 @@ impl Phrase {
         })
     }
 
-    /// In the first version, a text needs each token of the phrase.
+    /// Builds a phrase by the rules of analyzer version 1, where a text must have every token of
+    /// the phrase.
     fn of_all_tokens(
         analyzer: &Analyzer,
         text: &str,
@@ -128,7 +131,7 @@ impl Phrase {
         })
     }
 
-    /// Sets of terms. A text with the phrase has a term of each.
+    /// Returns sets of terms such that a matching text has at least one term from each set.
     pub(crate) fn needs(&self) -> BTreeSet<&[usize]> {
         let pieces = self.pieces.iter();
         pieces.map(|piece| &piece.alternatives[..]).collect()
@@ -145,7 +148,7 @@ struct Found {
     last_position: Option<u32>,
     /// For the first and last word of each token: the most exact form, and its terms.
     terms: BTreeMap<(u32, u32), (Form, TermsByExtent)>,
-    /// The position, whether it touches the word before, and the term.
+    /// Each punctuation token's position, whether it touches the preceding word, and its term.
     punctuation: BTreeSet<(u32, bool, usize)>,
     /// Where the last word ends in the text, with the punctuation that touches it.
     word_end: Option<u32>,
@@ -229,7 +232,8 @@ impl Found {
     }
 }
 
-/// The pieces that can come right after one, or first: those before which no other fits.
+/// Returns the pieces that can directly follow the piece `after`, with no room for another in
+/// between. With `None`, returns the pieces that can come first.
 fn next(extents: &[Extent], after: Option<usize>) -> Vec<usize> {
     let is_later = |at: &usize| after.is_none_or(|after| extents[*at].start >= extents[after].end);
     let later = (0..extents.len()).filter(is_later);
@@ -245,7 +249,8 @@ fn link(extents: &[Extent], pieces: &mut [Piece]) {
             let end = extent.end;
             let start = extents[follower].start;
             let (least, free) = if end.word == start.word {
-                // How many parts were dropped between them is not known, but each had a character.
+                // The number of dropped parts between the two pieces is unknown, but each had at
+                // least one character.
                 (0, u32::from(start.character - end.character))
             } else {
                 (end.words_until(start), end.words_until(start))

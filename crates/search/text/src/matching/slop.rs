@@ -16,7 +16,8 @@ impl Phrase {
         let pieces = self.pieces.iter();
         let lists: Vec<Cow<'_, [u32]>> = pieces.map(|p| self.find(p, occurrences)).collect();
         if self.numbering == Numbering::Extents {
-            // Only this knows that two pieces can be parts of one word, and one piece several words.
+            // Only the in-order check handles pieces that are parts of one word, or that span
+            // several words.
             if self.is_in_order(&lists, slop, stop) {
                 return true;
             }
@@ -105,7 +106,8 @@ impl Phrase {
     }
 }
 
-/// Lowers the slop that each occurrence of a piece needs to what it needs after one of `ends`.
+/// Lowers the entry in `slops` of each occurrence of a piece, if it needs less slop after one of
+/// the previous piece's `ends`.
 fn follow(
     ends: &[(Point, u32)],
     link: Link,
@@ -118,7 +120,8 @@ fn follow(
         let is_possible = end.word == start.word || between >= link.least;
         is_possible.then(|| slop.saturating_add(between.saturating_sub(link.free)))
     };
-    // Of the ends that are so far behind that each further word costs slop, one is the best for all that follow.
+    // Among the ends that are so far back that every further word costs slop, the same end is best
+    // for all later occurrences.
     let cost = |&(end, slop): &(Point, u32)| {
         i64::from(slop) + i64::from(!end.ends_word()) - i64::from(end.word)
     };
@@ -144,11 +147,12 @@ fn follow(
 /// The ascending positions at which a text has a word of a phrase, and how far into the phrase the word is.
 pub(super) type Slot<'a> = (&'a [u32], u32);
 
-/// Whether each slot has a position such that their shifts, from the place in the phrase to the position, differ by at
-/// most `slop`. With `distinct`, two slots cannot have the same position.
+/// Whether each slot can take a position such that all shifts differ by at most `slop`. A shift is
+/// the position in the text minus the offset in the phrase. With `distinct`, no two slots may share
+/// a position.
 pub(super) fn fits(slots: &[Slot<'_>], slop: u32, distinct: bool, stop: &Stop) -> bool {
-    // The smallest shift goes forward through all possible ones. Each slot is at its first position
-    // from there on.
+    // Try each possible smallest shift in ascending order, with every slot at its first position
+    // from that shift on.
     let mut window = Window {
         slots: slots.to_vec(),
         owners: HashMap::default(),
@@ -188,14 +192,14 @@ fn shift(position: u32, offset: u32) -> i64 {
 /// The positions that are left for each slot, and a matching of slots with positions that is kept as they go forward.
 struct Window<'a> {
     slots: Vec<Slot<'a>>,
-    /// The slot that has a position.
+    /// The slot to which each position is assigned.
     owners: HashMap<u32, usize>,
     /// The position that each slot has. Empty until it is needed.
     taken: Vec<Option<u32>>,
 }
 
 impl Window<'_> {
-    /// Leaves the first position of a slot behind, and returns the shift of the next.
+    /// Drops a slot's first remaining position, and returns the shift of its next position.
     fn advance(&mut self, slot: usize) -> Option<i64> {
         let (positions, offset) = self.slots[slot];
         let (&left, rest) = positions.split_first()?;

@@ -73,7 +73,7 @@ fn long_phrases_are_refused() {
     assert_eq!(phrase_slop(&standard(), &words, ""), Err(refused));
 }
 
-/// The definition, without any cleverness: tries all choices of one position for each word.
+/// Computes the slop by brute force, trying every choice of one position per word.
 fn slop_of_all_choices(slots: &[Slot<'_>], distinct: bool, chosen: &mut Vec<u32>) -> Option<u32> {
     let Some((positions, _)) = slots.get(chosen.len()) else {
         let shifts = chosen.iter().zip(slots).map(|(p, slot)| p + 100 - slot.1);

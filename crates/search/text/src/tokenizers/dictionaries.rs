@@ -1,4 +1,5 @@
-//! Words that are not separated, by the dictionaries of jieba and ICU.
+//! Tokenizers for languages without spaces between words, based on the dictionaries of jieba and
+//! ICU.
 
 use std::ops::Range;
 
@@ -110,7 +111,8 @@ impl Tokenizer for Chinese {
                 let is_cut = is_within_word(text, within.byte_start)
                     || is_within_word(text, within.byte_end);
                 if self.traits().has_extents && to - from < end - start && !is_cut {
-                    // Nothing lies between the halves of `well-known`.
+                    // Include the connector in the first part, so that the halves of `well-known`
+                    // are adjacent.
                     let connector =
                         text[within.byte_end..word.bytes.end].starts_with(['-', '.', '_']);
                     let to = to + usize::from(connector);
@@ -134,7 +136,7 @@ impl Tokenizer for Chinese {
 struct Word {
     bytes: Range<usize>,
     characters: Range<usize>,
-    /// What jieba found in it.
+    /// The range of jieba's tokens that belong to this word.
     found: Range<usize>,
 }
 
@@ -161,14 +163,14 @@ fn words(text: &str, found: &[jieba_rs::Token<'_>]) -> Vec<Word> {
     words
 }
 
-/// Whether jieba should not have cut at this offset. It knows no alphabet but the English one, and
-/// makes a word of each other letter and each mark.
+/// Whether jieba's cut at offset `at` splits an alphabetic word. jieba knows only the English
+/// alphabet, and makes every other letter and mark a word of its own.
 fn is_within_word(text: &str, at: usize) -> bool {
     let (Some(before), Some(after)) = (text[..at].chars().next_back(), text[at..].chars().next())
     else {
         return false;
     };
-    // From Thai on, few scripts have spaces between their words.
+    // Few scripts from the Thai block of Unicode onwards have spaces between their words.
     let is_spelled = |c: char| {
         let has_spaces =
             matches!(c, '\0'..='\u{dff}' | '\u{10a0}'..='\u{10ff}' | '\u{1e00}'..='\u{1fff}');
@@ -181,7 +183,7 @@ fn is_within_word(text: &str, at: usize) -> bool {
 
 /// Words by the rules of Unicode, and by dictionaries where words are not separated.
 pub(super) struct AnyLanguage {
-    /// Else spaces and punctuation are tokens too.
+    /// Whether to emit only words. Otherwise spaces and punctuation are tokens too.
     pub(super) only_words: bool,
     pub(super) rules: Rules,
 }

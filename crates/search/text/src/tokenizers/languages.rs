@@ -12,14 +12,14 @@ use crate::{
     stop::Stop,
 };
 
-/// The analyzer for texts in other languages.
+/// The name of the analyzer for languages that have none of their own.
 const DEFAULT: &str = "default";
 /// The language of a text is that of its beginning, up to this many bytes.
 const IDENTIFIED_BYTES: usize = 1_000;
 
 pub(super) struct ByLanguage {
     analyzers: Vec<Chain>,
-    /// Languages and names of analyzers, to positions in `analyzers`.
+    /// Maps languages and analyzer names to indexes in `analyzers`.
     names: HashMap<String, usize>,
     default: usize,
     /// Texts whose language is less certain than this, from 0 to 1, go to the default analyzer.

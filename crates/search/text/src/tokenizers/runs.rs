@@ -1,4 +1,4 @@
-//! Words between characters that belong to none.
+//! Tokenizers that split a text at delimiter characters.
 
 use regex::Regex;
 
@@ -12,7 +12,7 @@ use crate::{
     version::Rules,
 };
 
-/// Runs of characters for which the function holds.
+/// A tokenizer that emits the runs of characters that satisfy a predicate.
 pub(super) struct Runs<F>(pub(super) F, pub(super) Rules);
 
 impl<F: Fn(char) -> bool + Send + Sync> Tokenizer for Runs<F> {
@@ -46,7 +46,7 @@ impl Tokenizer for Words {
     }
 }
 
-/// What is between characters of some groups.
+/// A tokenizer that emits the text between delimiter characters.
 pub(super) struct Between(Regex, Rules);
 
 impl Between {

@@ -1,4 +1,4 @@
-//! What the versions differ in, and that the first one stays as it is.
+//! Tests the differences between analyzer versions, and that version 1 never changes.
 
 use holdfast_types::{DataType, FieldId};
 use proptest::{collection::vec, prelude::*, sample::select};

@@ -2,19 +2,19 @@
 //!
 //! Baeza-Yates, Gonnet, *A new approach to text searching*, CACM 35(10), 1992.
 
-/// A piece of a pattern, as bits for its positions.
+/// A Shift-And searcher for one piece of a pattern, with one bit per character position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ShiftAnd {
     chars: usize,
     /// The positions that match any character.
     any: Vec<u64>,
-    /// The positions of each character: the number of a word, and its bits. Sorted. Words without a
-    /// bit are left out, so that this grows with the piece and not with its alphabet.
+    /// The positions of each character, as sorted `(character, word index, bit mask)`. Zero masks
+    /// are omitted, so the size grows with the piece's length and not with its alphabet.
     places: Vec<(char, usize, u64)>,
 }
 
 impl ShiftAnd {
-    /// For a piece that is not empty. `None` stands for any character.
+    /// Builds the searcher for a non-empty piece. `None` matches any character.
     pub(super) fn new(piece: impl Iterator<Item = Option<char>>) -> Self {
         let mut chars = 0;
         let mut any = Vec::new();
@@ -50,7 +50,7 @@ impl ShiftAnd {
         let last_bit = 1 << ((self.chars - 1) % 64);
         // Bit i is set if the text so far ends with the first i + 1 characters of the piece.
         let mut state = vec![0_u64; self.any.len()];
-        // The words from here on are zero.
+        // The words of `state` from index `used` on are zero.
         let mut used = 0;
         let mut rest = text.chars();
         while let Some(found) = rest.next() {

@@ -1,25 +1,25 @@
 //! Translates the syntax of RE2 to that of the `regex` crate.
 //!
-//! The two look alike. But in RE2 `\d`, `\s`, `\w` and `\b` know only ASCII, a brace that begins no
-//! count stands for itself, and so do `[`, `&&` and `--` in a class. It has octal escapes and
-//! `\Q…\E`, and refuses what other engines read as possessive, such as `a*+`.
+//! The two syntaxes look alike. But in RE2, `\d`, `\s`, `\w` and `\b` are ASCII-only, a brace that
+//! begins no repetition is a literal, and so are `[`, `&&` and `--` in a class. RE2 also has octal
+//! escapes and `\Q…\E`, and refuses possessive repetitions such as `a*+`.
 
 use std::fmt::Write as _;
 
 use crate::error::excerpt;
 
-/// Maximum count of a repetition, and of repetitions inside each other together, as in RE2.
+/// Maximum count of a repetition, and maximum product of nested counts, as in RE2.
 const COUNT_MAX: usize = 1_000;
-/// Maximum characters and classes, with all counts written out. At worst a character of a text takes
-/// a step for each.
+/// Maximum number of characters and classes, with counted repetitions expanded. At worst, matching
+/// takes this many steps per input character.
 const LENGTH_MAX: usize = 16 << 10;
-/// Maximum groups inside each other.
+/// Maximum nesting depth of groups.
 const NESTING_MAX: usize = 50;
 /// The least cost of a class or a dot. Costs follow the time to compile; a byte of text costs 1.
 const CLASS_COST: usize = 4;
 /// The cost of a class such as `\pL`, which has hundreds of ranges.
 const UNICODE_CLASS_COST: usize = 250;
-/// The cost of ignoring case in a class of all characters: each of them is looked up.
+/// The cost of case-folding a class that spans all characters, each of which is looked up.
 const FOLDING_COST: usize = 2_500;
 const NAMED_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
@@ -29,12 +29,12 @@ const NAMED_CLASSES: [&str; 14] = [
 /// An expression in the syntax of the `regex` crate.
 pub(super) struct Translation {
     pub(super) text: String,
-    /// An estimate of the work to compile it.
+    /// An estimate of the work to compile the expression.
     pub(super) cost: usize,
 }
 
-/// The same expression for the `regex` crate, without capturing groups. A dot matches line breaks
-/// too, as in Milvus. Errors have the words of RE2.
+/// Translates an RE2 pattern for the `regex` crate, without capturing groups. A dot matches line
+/// breaks too, as in Milvus. Errors use RE2's messages.
 pub(super) fn translate(pattern: &str) -> Result<Translation, String> {
     let mut translator = Translator {
         rest: pattern,
@@ -69,11 +69,11 @@ fn wrong(problem: &str, place: &str) -> String {
 /// How large a part of an expression is.
 #[derive(Clone, Copy, Default)]
 struct Size {
-    /// Characters and classes, with counts written out.
+    /// Number of characters and classes, with counted repetitions expanded.
     length: usize,
-    /// The highest product of counts inside each other.
+    /// The highest product of nested repetition counts.
     count: usize,
-    /// The work to compile it, with counts written out.
+    /// The estimated work to compile this part, with counted repetitions expanded.
     cost: usize,
 }
 
@@ -84,7 +84,7 @@ impl Size {
         cost: 1,
     };
 
-    /// Of the class with this text.
+    /// Returns the size of the character class that is written as `text`.
     fn of_class(text: &str) -> Self {
         let of_unicode = text.matches("\\p").count() + text.matches("\\P").count();
         Self {
@@ -97,7 +97,7 @@ impl Size {
     }
 }
 
-/// What a repetition would apply to.
+/// The item that was read last, to which a following repetition operator would apply.
 #[derive(Clone, Copy)]
 enum Last {
     Nothing,
@@ -115,7 +115,7 @@ struct Translator<'p> {
     last: Last,
     /// Whether the flag `i` was set anywhere so far.
     ignores_case: bool,
-    /// The cost of ignoring case in classes, which counts do not multiply.
+    /// The cost of case-folding classes. Repetition counts do not multiply it.
     folding_cost: usize,
 }
 
@@ -214,7 +214,8 @@ impl Translator<'_> {
         }
     }
 
-    /// Consumes a repetition. Returns it, and how often it writes out what it repeats.
+    /// Consumes a repetition operator. Returns its text, and the number of copies of the operand
+    /// that it expands to.
     fn repetition(&mut self) -> Result<Option<(String, usize)>, String> {
         if let Some(operator) = ["*", "+", "?"].into_iter().find(|it| self.eat(it)) {
             return Ok(Some((operator.to_owned(), 1)));
@@ -242,7 +243,7 @@ impl Translator<'_> {
     }
 
     fn repeat(&mut self, operator: &str, count: usize, start: &str) -> Result<(), String> {
-        // Which match is preferred makes no difference to whether there is one.
+        // Ignore a lazy modifier, which does not change whether there is a match.
         self.eat("?");
         let size = match self.last {
             Last::Atom(size) => size,
@@ -263,7 +264,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Consumes what matches a place between characters.
+    /// Consumes a zero-width assertion, such as `\b`. Returns whether there was one.
     fn assertion(&mut self) -> bool {
         let assertions = [
             ("^", "^"),
@@ -278,7 +279,7 @@ impl Translator<'_> {
         found.is_some()
     }
 
-    /// What follows `(`: a group, or flags for the rest of the current one.
+    /// Translates what follows `(`: a new group, or flags for the rest of the current group.
     fn open(&mut self, start: &str) -> Result<(), String> {
         self.last = Last::Nothing;
         let mut flags = String::new();
@@ -314,7 +315,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// What follows `[`.
+    /// Translates a character class, after its `[`.
     fn class(&mut self, start: &str) -> Result<(), String> {
         let opening = if self.eat("^") { "[^" } else { "[" };
         self.out.push_str(opening);
@@ -333,7 +334,7 @@ impl Translator<'_> {
         }
     }
 
-    /// A character of a class, or a range of them.
+    /// Translates one character or character range of a class.
     fn range(&mut self) -> Result<(), String> {
         let start = self.rest;
         let low = self.character()?;
@@ -450,14 +451,14 @@ impl Translator<'_> {
     }
 }
 
-/// The number in a count. With a leading zero it is none.
+/// Parses a repetition count. Returns `None` if it is invalid or has a leading zero.
 fn count(digits: &str) -> Option<usize> {
     let is_number = !digits.is_empty() && !digits.contains(',');
     (is_number && (digits == "0" || !digits.starts_with('0')))
         .then(|| digits.parse().unwrap_or(usize::MAX))
 }
 
-/// Flags such as `im-s`, each once. `None` if they are not those of RE2.
+/// Normalizes flags such as `im-s`, so that each occurs once. `None` if they are not valid in RE2.
 fn normal_flags(flags: &str) -> Option<String> {
     const KNOWN: &str = "imsU";
     let (set, cleared) = match flags.split_once('-') {

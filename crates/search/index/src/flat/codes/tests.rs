@@ -1,4 +1,4 @@
-//! Searches by codes against the exact search.
+//! Compares searches that use codes with the plain exact search.
 
 use std::ops::Bound;
 

@@ -30,10 +30,10 @@ pub(in crate::hnsw) struct RowCodes {
     sums: Vec<Sums>,
 }
 
-/// The values that depend on one row alone.
+/// The precomputed sums over one row's codes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sums {
-    /// The squared norm. At most `32_768 * 127^2`, which fits.
+    /// The squared norm. At most `32_768 * 127^2`, which fits in an `i32`.
     norm: i32,
     /// The sum of the codes. Some kernels need it.
     sum: i32,
@@ -106,7 +106,7 @@ impl<'a> CodeDistances<'a> {
         if self.by_inner_product {
             -dot as f32
         } else {
-            // At most `32_768 * 254^2`, which fits.
+            // At most `32_768 * 254^2`, which fits in an `i32`.
             (a.norm + b.norm - 2 * dot) as f32
         }
     }
@@ -143,7 +143,7 @@ impl RowDistances for CodeDistances<'_> {
             // SAFETY: the kernel was chosen because the processor has the features.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Avx2 => unsafe { self.distances_avx2(from, to, out) },
-            // SAFETY: as above.
+            // SAFETY: the VNNI kernel is chosen only if the processor has its features.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Vnni => unsafe { self.distances_vnni(from, to, out) },
             kernel => self.distances_by(from, to, out, |a, b, sum| kernel.dot(a, b, sum)),
@@ -152,7 +152,8 @@ impl RowDistances for CodeDistances<'_> {
 }
 
 impl CodeDistances<'_> {
-    /// The loop is compiled for each kernel, so that the kernel is inlined into it.
+    /// Computes the distances from one row to the rows `to`. It is generic over `dot`, so that each
+    /// kernel is inlined into its own loop.
     #[inline(always)]
     fn distances_by(
         &self,
@@ -189,7 +190,7 @@ impl CodeDistances<'_> {
         let stride = self.codes.stride;
         let own = self.codes.padded(from);
         let own_sums = sums[from as usize];
-        // The last row fills up the last four.
+        // Repeat the last row to fill the last group of four.
         let row = |i: usize| to[i.min(to.len() - 1)] as usize;
         out.resize(to.len().next_multiple_of(4), 0.0);
         for (chunk, out) in out.as_chunks_mut::<4>().0.iter_mut().enumerate() {

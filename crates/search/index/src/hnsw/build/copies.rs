@@ -1,7 +1,7 @@
 //! The rows that are not inserted into a graph: copies of another row, zero vectors, and some outliers.
 //!
-//! Many equal rows fill the beam of each search that comes near them, so that new rows link to nothing
-//! else. One of them is inserted, and the others hang from it in a chain.
+//! Many equal rows would fill the beam of each search that comes near them, so that new rows link
+//! to nothing else. So only one is inserted, and the others are linked to it in a chain.
 //!
 //! By cosine or inner product, a zero vector is like no other row. In a Euclidean graph it would be
 //! nearer to most rows than their neighbours are, and take the place of their links. So would an
@@ -16,21 +16,21 @@ use crate::{
     search::{Cancel, Cancelled},
 };
 
-/// Up to this number of equal rows are all inserted.
+/// A group of equal rows up to this size is inserted in full.
 const EQUAL_MAX: usize = 4;
-/// No row of the graph stands for this one.
+/// Marks a row that has no representative in the graph.
 const NONE: u32 = u32::MAX;
 
 pub(super) struct Copies {
-    /// For each row, the one that stands for it in the graph, or [`NONE`].
+    /// For each row, its representative in the graph, or [`NONE`].
     inserted: Vec<u32>,
-    /// Groups of equal rows, each beginning with the one that the others hang from.
+    /// Groups of equal rows. The first row of each group is the head of its chain.
     chains: Vec<Vec<u32>>,
 }
 
 impl Copies {
-    /// Rows are equal if `distances` cannot tell them apart. At least one row is inserted.
-    /// `quantizer` has produced the codes, if `distances` are by codes.
+    /// Finds the rows to leave out of the graph; at least one row stays. Rows are equal if
+    /// `distances` can't tell them apart. `quantizer` is given if `distances` uses its codes.
     pub(super) fn find<D: RowDistances>(
         distances: &D,
         rows: &FloatRows<'_>,
@@ -57,7 +57,8 @@ impl Copies {
             hashes.push((crc32c::crc32c(distances.bytes(row)), row));
         }
         let bytes = |entry: &(u32, u32)| distances.bytes(entry.1);
-        // A row that keeps its links comes first: other such rows need it in the graph from the start.
+        // Prefer a row that keeps its links from a merged graph, because other such rows need it in
+        // the graph from the start.
         let rank = |entry: &(u32, u32)| (!old.keeps(entry.1), entry.1);
         hashes.sort_unstable_by(|a, b| {
             let by_value = a.0.cmp(&b.0).then_with(|| bytes(a).cmp(bytes(b)));
@@ -83,7 +84,7 @@ impl Copies {
         Ok(Self { inserted, chains })
     }
 
-    /// All rows are inserted.
+    /// Returns a `Copies` that leaves no row out of the graph.
     #[cfg(test)]
     pub(super) fn none(rows: usize) -> Self {
         Self {
@@ -92,7 +93,7 @@ impl Copies {
         }
     }
 
-    /// The row of the graph that stands for this one.
+    /// Returns the row that represents `row` in the graph, if any.
     pub(super) fn inserted(&self, row: u32) -> Option<u32> {
         Some(self.inserted[row as usize]).filter(|&row| row != NONE)
     }

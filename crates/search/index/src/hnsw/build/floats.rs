@@ -34,7 +34,7 @@ impl RowFloats {
         })
     }
 
-    /// A row.
+    /// Returns the vector of `row`.
     #[inline(always)]
     pub(super) fn of(&self, row: u32) -> &[f32] {
         &self.values[row as usize * self.dim..(row as usize + 1) * self.dim]

@@ -23,14 +23,16 @@ use crate::{error::BuildError, hnsw::write::BuiltGraph, search::Cancel};
 
 /// Number of rows whose data is prefetched ahead of the one that is being compared.
 pub(super) const PREFETCH_AHEAD: usize = 6;
-/// How much nearer a neighbour must be to another one, by squared distance, to need no link. With more than 1, rows have
-/// more links, as in Vamana (DiskANN). Inner products can't be compared like this.
+/// The pruning factor: a candidate gets no link if it is this many times nearer to a chosen
+/// neighbour than to the row, by squared distance. Above 1, rows have more links, as in Vamana
+/// (DiskANN). Not applicable to inner products.
 pub(super) const DIVERSITY: f32 = 1.05;
-/// A batch has at most this fraction of the rows that are in the graph.
+/// A batch has at most `1 / BATCH_SHARE` as many rows as are already in the graph.
 const BATCH_SHARE: usize = 32;
 /// Maximum rows of a batch. Their links are kept until all have been found.
 const BATCH_MAX: usize = 4096;
-/// Maximum rows that a thread takes at a time. At the end of a batch, the others wait for it.
+/// Maximum rows that a thread takes at a time. Kept small, because all threads wait for the last
+/// task of a batch.
 const ROWS_PER_TASK: usize = 8;
 
 /// The distances by which a graph is built. They are never NaN.
@@ -41,12 +43,13 @@ pub(super) trait RowDistances: Sync {
     fn distances(&self, from: u32, to: &[u32], out: &mut Vec<f32>);
     /// Prefetches what a distance to this row will read.
     fn prefetch(&self, row: u32);
-    /// What distances to this row are computed from.
+    /// The bytes of the row's codes or vector, from which distances are computed.
     fn bytes(&self, row: u32) -> &[u8];
     /// Whether the distances are negative inner products. Otherwise they are squared Euclidean.
     fn by_inner_product(&self) -> bool;
 
-    /// Whether `a` is so near to `b` that no link to `a` is needed from a row at `distance` that has one to `b`.
+    /// Whether a row that links to `b` can omit its link to `a`, because `a` is near enough to `b`.
+    /// `distance` is the distance from that row to `a`.
     #[inline(always)]
     fn is_shortcut(&self, a: u32, b: u32, distance: f32) -> bool {
         let factor = if self.by_inner_product() {
@@ -57,7 +60,8 @@ pub(super) trait RowDistances: Sync {
         self.distance(a, b) * factor < distance
     }
 
-    /// Whether two rows at this distance are equal. Inner products do not tell.
+    /// Whether two rows at this distance are equal. Always false for inner products, which can't
+    /// show that.
     fn means_equal(&self, distance: f32) -> bool {
         !self.by_inner_product() && distance == 0.0
     }
@@ -67,7 +71,7 @@ pub(super) trait RowDistances: Sync {
 pub(super) struct Graph<'a, D> {
     pub(super) distances: &'a D,
     pub(super) params: HnswParams,
-    /// Graphs over some of the rows.
+    /// The graphs of merged segments, whose links can be reused.
     pub(super) old: &'a OldGraphs<'a>,
     copies: &'a Copies,
     /// Number of rows that searches of the current batch can find.
@@ -159,9 +163,10 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         self.place.len()
     }
 
-    /// The number of links of a new row, and of a row whose list was full. At the base, a list has 2 M at most. With 1.5 M,
-    /// there is space for links back to it. Measured with 20,000 embeddings: M links make searches a fifth slower at
-    /// equal recall, and 2 M make building slower.
+    /// The minimum number of links to choose for a new row, or for a row whose list was full. At
+    /// the base it is 1.5 M of at most 2 M, which leaves space for backlinks. Measured with 20,000
+    /// embeddings: M links make searches a fifth slower at equal recall, and 2 M make building
+    /// slower.
     pub(super) fn links_min(&self, level: usize) -> usize {
         if level == 0 {
             self.params.m * 3 / 2
@@ -207,7 +212,8 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         (self.place[row as usize] as usize) < self.inserted || self.old.keeps(row)
     }
 
-    /// Replaces the content of `out` by the rows of this graph that stand for the old neighbours of a row.
+    /// Fills `out` with this graph's representatives of the neighbours that `row` had in its old
+    /// graph.
     pub(super) fn old_neighbours(&self, row: u32, out: &mut Vec<u32>) {
         self.old.neighbours(row, out);
         for neighbour in out.iter_mut() {
@@ -218,7 +224,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         out.dedup();
     }
 
-    /// Stores the base links of the rows that keep them.
+    /// Copies the base-level links of the rows that keep their links from an old graph.
     fn keep_old_links(&mut self, cancel: &Cancel) -> Result<(), BuildError> {
         let rows = self.rows();
         for start in (0..rows).step_by(BATCH_MAX) {
@@ -248,7 +254,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         Ok(())
     }
 
-    /// Inserts the rows with these positions in the order.
+    /// Inserts the rows at the positions `batch` of the insertion order.
     fn insert(&mut self, batch: std::ops::Range<usize>, cancel: &Cancel) -> Result<(), BuildError> {
         let graph = &*self;
         let approach = |searcher: &mut Searcher, at: usize| {
@@ -287,7 +293,8 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         Ok(())
     }
 
-    /// Stores the links of new rows, and links back to them. A full list is selected again.
+    /// Stores the links of new rows, and adds backlinks to them. A list that overflows is pruned by
+    /// choosing its links again.
     fn connect(
         &mut self,
         level: usize,
@@ -319,7 +326,7 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         }
         let distances = self.distances;
         let lists = &self.levels[level];
-        // Not up to the width, or the next link would make the list full again.
+        // Leave some slots free, or the next link would overflow the list again.
         let width = self.levels[level].width();
         let min = self.links_min(level);
         let max = width - width / 8;
@@ -341,9 +348,9 @@ impl<'a, D: RowDistances> Graph<'a, D> {
         Ok(())
     }
 
-    /// Removes the base links that others make unnecessary, down to M per row. They help to find the
-    /// links of new rows, but in the finished graph they take a quarter of its links, and searches are
-    /// no faster at equal recall. By inner products, too many links look unnecessary.
+    /// Removes redundant base links, down to M per row. They help while rows are inserted, but make
+    /// up a quarter of the finished graph without making searches faster at equal recall. With
+    /// inner products, too many links would look redundant.
     fn prune(&mut self, cancel: &Cancel) -> Result<(), BuildError> {
         if self.distances.by_inner_product() {
             return Ok(());

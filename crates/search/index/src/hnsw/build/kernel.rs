@@ -1,7 +1,8 @@
 //! The inner product of the codes of two rows.
 //!
-//! Both rows come from memory, so unlike the kernels of searches, these do not prepare one of them. simsimd is right
-//! here too, but widens each code to 16 bits first. On AVX2 that takes about twice the time.
+//! Both rows come from memory, so these kernels, unlike the search kernels, do not preprocess one
+//! operand. simsimd gives the same result but first widens each code to 16 bits, which takes about
+//! twice as long on AVX2.
 
 use crate::kernel::dense;
 
@@ -63,8 +64,9 @@ pub(super) mod x86 {
 
     use crate::kernel::prefetch_line;
 
-    /// `|a|` times `b` with the sign of `a`: the multiply-add instruction needs one unsigned operand. A pair of products
-    /// is at most `2 * 127^2`, which fits its 16 bits.
+    /// Computes the inner product as `|a|` times `b` with the sign of `a`, because the multiply-add
+    /// instruction needs one unsigned operand. A pair of products is at most `2 * 127^2`, which
+    /// fits in 16 bits.
     #[inline]
     #[target_feature(enable = "avx2")]
     pub(in super::super) fn dot_avx2(a: &[i8], b: &[i8]) -> i32 {

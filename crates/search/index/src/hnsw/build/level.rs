@@ -6,7 +6,8 @@ use crate::{
     kernel::{prefetch, prefetch_line},
 };
 
-/// Lists of at most `width` links each. The distances are apart from the rows, because searches read only the rows.
+/// The link lists of one graph level, with at most `width` links each. Distances are stored
+/// separately from target rows, because searches read only the rows.
 pub(super) struct Level {
     width: usize,
     lengths: Vec<u16>,
@@ -17,7 +18,7 @@ pub(super) struct Level {
 }
 
 impl Level {
-    /// Empty lists. A width is at most 510, twice the largest M.
+    /// Creates `lists` empty link lists. `width` is at most 510, twice the largest M.
     pub(super) fn new(lists: usize, width: usize) -> Self {
         Self {
             width,
@@ -65,7 +66,7 @@ impl Level {
         links.map(|(&row, &distance)| Link { distance, row })
     }
 
-    /// Number of first links of a list that are known to be diverse.
+    /// Number of leading links of a list that are known not to make each other redundant.
     pub(super) fn diverse(&self, list: usize) -> usize {
         self.diverse[list].into()
     }

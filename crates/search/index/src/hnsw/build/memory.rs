@@ -11,17 +11,19 @@ use crate::{
 
 /// Bytes of a list on the heap, besides its elements: its header, and what the allocator adds.
 const LIST: u64 = 40;
-/// What does not depend on the rows.
+/// Bytes of a build that do not depend on the number of rows.
 const FIXED: u64 = 1 << 20;
-/// What `hnsw_rs` keeps of a row besides its links: mainly, a list for each of 16 possible levels.
+/// Bytes that `hnsw_rs` keeps per row besides its links: mainly a list for each of 16 possible
+/// levels.
 const POINT: u64 = 640;
-/// A link in `hnsw_rs`: an allocation with a distance, and a pointer to it in a list that has space for more.
+/// Bytes per link in `hnsw_rs`: an allocation with a distance, and a pointer to it in a list with
+/// spare capacity.
 const LINK: u64 = 60;
-/// What `hnsw_rs` keeps of a row for each level above its own: a list with one link.
+/// Bytes that `hnsw_rs` keeps per row for each level above the row's own: a list with one link.
 const LEVEL_ABOVE: u64 = 96;
 
-/// An upper estimate of the bytes that [`super::HnswBuild::run`], and [`crate::lay_out_fast`] after it,
-/// allocate at the same time. The vectors are not in it.
+/// An upper estimate of the peak bytes that [`super::HnswBuild::run`] and then
+/// [`crate::lay_out_fast`] allocate. It excludes the input vectors.
 #[must_use]
 pub fn build_bytes(
     rows: u64,
@@ -33,8 +35,8 @@ pub fn build_bytes(
     let dim = dim as u64;
     let m = params.m as u64;
     let links = 4 * 2 * m;
-    // 8-bit codes and their sums, or all values in 32 bits where codes are too coarse. Which one it will be
-    // is known only from the vectors, so it is the larger part of either way.
+    // A build keeps 8-bit codes and their sums, or f32 values if codes are too coarse. Only the
+    // vectors tell which, so the estimate is the larger of both cases.
     let codes = dim.next_multiple_of(PAD as u64) + 8;
     let floats = 4 * dim;
     let graph = match builder {
@@ -46,7 +48,8 @@ pub fn build_bytes(
     };
     let lists = 2 * LIST + links + links / m;
     let file = links + links / m + 24;
-    // The graph is copied into lists; then these into the parts of the file; then all parts into the file.
+    // The graph is copied into link lists, the lists into file sections, and the sections into the
+    // file.
     let way = |values: u64, stored: u64| {
         let building = values + graph + lists;
         let writing = values + lists + 2 * links + 2 * (file + stored);

@@ -16,7 +16,7 @@ const PARAMS: HnswParams = HnswParams {
 };
 const DIM: usize = 16;
 const ROWS: usize = 12_000;
-/// The rows with the remainders 1, 2 and 3 by this number are groups of 80.
+/// Rows whose number modulo this is 1, 2 or 3 form three groups of 80 near-duplicates.
 const EVERY: usize = 150;
 /// The noise of each group: none, less than codes show, and a little more.
 const NOISE: [f32; 3] = [0.0, 0.0003, 0.003];
@@ -27,7 +27,8 @@ fn rows() -> Vec<f32> {
         .map(|_| rng.random_range(-1.0..1.0))
         .collect();
     for (group, noise) in (1..).zip(NOISE) {
-        // Long, so that members are each other's hits by inner product too.
+        // Give the centre a large norm, so that a group's members are each other's hits by inner
+        // product too.
         let centre = &rows[group * DIM..][..DIM];
         let centre: Vec<f32> = centre.iter().map(|x| 0.7 * x.signum() + 0.2 * x).collect();
         for row in rows.chunks_mut(DIM).skip(group).step_by(EVERY) {
@@ -80,7 +81,7 @@ fn check(index: &HnswIndex, data: &VectorData<'_>, rows: &[f32], what: &str) {
     assert!(index.is_quantized(), "{what}");
     let metric = index.metric();
     let cancel = &Cancel::new();
-    // The first members of a group have the links to it.
+    // Exclude the first members of each group, at which the links into the group end.
     let later = BitSet::from_rows(&(ROWS as u32 / 3..ROWS as u32).collect(), ROWS);
     let few = (0..ROWS as u32).filter(|&row| row as usize % EVERY < 8);
     let few = BitSet::from_rows(&few.collect(), ROWS);

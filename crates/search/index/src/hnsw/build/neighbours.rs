@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::graph::RowDistances;
 
-/// A link, seen from the row that has it.
+/// An outgoing link: its target row and its distance.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Link {
     pub(super) distance: f32,
@@ -19,31 +19,31 @@ impl Link {
     }
 }
 
-/// Maximum fraction of the links that lead to equal rows. Many rows may be equal. With more links
-/// to each other, they would have none that lead away.
+/// At most `1 / EQUAL_SHARE` of a row's links may lead to equal rows. Otherwise a large group of
+/// equal rows would have no links that lead out of it.
 const EQUAL_SHARE: usize = 4;
 
-/// While links are chosen, this bit of a row's number is set if an earlier choice found it diverse.
-/// Row numbers are smaller.
+/// A flag bit in a candidate's row number, set if an earlier selection found the link diverse. Real
+/// row numbers never have this bit.
 const KNOWN: u32 = 1 << 31;
 
 /// The links of a row.
 #[derive(Clone, Default)]
 pub(super) struct Chosen {
     pub(super) links: Vec<Link>,
-    /// Among this number of first links, none makes another unnecessary.
+    /// The number of leading links that are diverse: none of them makes another redundant.
     pub(super) diverse: usize,
 }
 
-/// Chooses links. Kept between choices, so that they do not allocate.
+/// Selects a row's links from candidates. It is reused between rows to avoid allocations.
 #[derive(Default)]
 pub(super) struct Chooser {
-    /// What to choose from.
+    /// The candidate links to choose from.
     pub(super) candidates: Vec<Link>,
     passed_over: Vec<Link>,
     /// The chosen rows, roughly in the order of how often they make another one unnecessary.
     tried: Vec<u32>,
-    /// Those of them that are not [`KNOWN`].
+    /// The rows of `tried` that lack the [`KNOWN`] flag.
     tried_new: Vec<u32>,
 }
 

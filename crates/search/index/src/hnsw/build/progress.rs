@@ -1,4 +1,4 @@
-//! How far a build is.
+//! Progress reporting for index builds.
 
 use std::sync::{
     Arc,
@@ -10,13 +10,13 @@ use std::sync::{
 pub struct BuildProgress(Arc<AtomicUsize>);
 
 impl BuildProgress {
-    /// No row yet.
+    /// Creates a counter that starts at zero rows.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Rows that are in the index.
+    /// Number of rows inserted so far.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.0.load(Relaxed)

@@ -1,8 +1,8 @@
-//! Links that are known from indexes over some of the rows.
+//! Reuses the graphs of merged segments to speed up a build.
 //!
-//! When segments are merged, each of them has a graph. The rows of the largest keep their links. A row of another one is
-//! inserted, but its old neighbours tell where: the search starts at those that are already in the graph, so it finds the
-//! new neighbours in a fraction of the steps.
+//! Each source segment of a merge has a graph. The rows of the largest graph keep their links.
+//! Other rows are inserted, but each search starts at the row's old neighbours that are already in
+//! the graph, and so takes a fraction of the steps.
 
 use std::cmp::Reverse;
 
@@ -10,40 +10,41 @@ use crate::hnsw::HnswIndex;
 
 /// Stands for a row that is not in the new index.
 const GONE: u32 = u32::MAX;
-/// The rows of the largest index keep their links if at most this fraction of them is gone. With
-/// more, too many links are.
+/// The largest old graph keeps its links if at most `1 / GONE_SHARE` of its rows were dropped.
+/// Beyond that, too many links are broken.
 const GONE_SHARE: usize = 4;
 
-/// An index over some of the rows, for [`super::HnswBuild::merged`].
+/// The index of a merge's source segment, for [`super::HnswBuild::merged`].
 #[derive(Clone, Debug)]
 pub struct MergedIndex<'a> {
     /// The index, built by the same metric and with the same parameters.
     pub index: &'a HnswIndex,
-    /// For each row of its segment, the row in the new segment. `None` if the row was left out.
+    /// For each row of the source segment, its row in the new segment. `None` if the row was
+    /// dropped.
     pub rows: Vec<Option<u32>>,
 }
 
-/// Where a row was.
+/// A row's old graph, and its node in that graph.
 #[derive(Clone, Copy)]
 struct Place {
     graph: u32,
     node: u32,
 }
 
-/// Graphs over some of the rows.
+/// The graphs of a merge's source segments, mapped to the rows of the new index.
 pub(super) struct OldGraphs<'a> {
-    /// The largest one first.
+    /// The old graphs, largest first.
     graphs: Vec<OldGraph<'a>>,
-    /// By new data row. The graph is [`GONE`] if the row was in none.
+    /// The old location of each new data row. Its graph is [`GONE`] if the row was in no old graph.
     places: Vec<Place>,
     keeps_largest: bool,
 }
 
 struct OldGraph<'a> {
     index: &'a HnswIndex,
-    /// By node, the new data row, or [`GONE`].
+    /// The new data row of each node, or [`GONE`].
     rows: Vec<u32>,
-    /// Number of nodes that are not gone.
+    /// Number of nodes whose rows are in the new index.
     left: usize,
 }
 
@@ -118,7 +119,7 @@ impl<'a> OldGraphs<'a> {
         }
     }
 
-    /// Whether the row keeps its links.
+    /// Whether the row keeps the links that it had in its old graph.
     pub(super) fn keeps(&self, row: u32) -> bool {
         self.keeps_largest
             && self
@@ -127,8 +128,8 @@ impl<'a> OldGraphs<'a> {
                 .is_some_and(|place| place.graph == 0)
     }
 
-    /// Replaces the content of `out` by the old neighbours of a row. Instead of a neighbour that is gone, its own
-    /// neighbours are there, so rows may occur twice, and the row itself too.
+    /// Fills `out` with a row's neighbours in its old graph. A dropped neighbour is replaced by its
+    /// own neighbours, so `out` may contain duplicates and `row` itself.
     pub(super) fn neighbours(&self, row: u32, out: &mut Vec<u32>) {
         out.clear();
         let Some(&place) = self.places.get(row as usize) else {

@@ -1,4 +1,4 @@
-//! What a sample of the rows shows: by which distances the graph should be built.
+//! Samples the rows to decide which kind of distance the graph is built with.
 
 use holdfast_types::Metric;
 use rayon::prelude::*;
@@ -26,7 +26,8 @@ const TRIAL_RECALL: f64 = 0.97;
 const NORM_VARIATION_MAX: f64 = 0.12;
 /// Size of the sample that shows whether the hits by inner product are near a query.
 const NEARNESS_ROWS: usize = 2_000;
-/// Minimum share of those hits that must be among the nearest rows.
+/// Minimum share of the hits by inner product that must also be among the nearest rows by Euclidean
+/// distance.
 const NEAR_HITS_MIN: f64 = 0.85;
 
 /// Whether Euclidean distances build a good graph for searches by inner product.
@@ -172,8 +173,9 @@ fn neighbours_found(
         .sum())
 }
 
-/// How many of the exact neighbours are among the nearest rows by another distance. Each row has that distance, and the
-/// exact one. Compared by distance, because rows at the same distance are equally good.
+/// Counts the exact neighbours that are also among the nearest rows by an approximate distance.
+/// `distances` has `(approximate, exact)` for each row. Rows at the same distance count as equally
+/// good.
 fn found(distances: &mut [(f32, f32)]) -> usize {
     let by_exact = |a: &(f32, f32), b: &(f32, f32)| a.1.total_cmp(&b.1);
     let (_, last, _) = distances.select_nth_unstable_by(TRIAL_NEIGHBOURS - 1, by_exact);

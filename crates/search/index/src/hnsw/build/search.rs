@@ -21,19 +21,20 @@ pub(super) struct Searcher {
 /// Rows are expanded until this number of their neighbours wait to be compared, so that the memory of
 /// most can be prefetched in time.
 const COMPARED_TOGETHER: usize = 20;
-/// The links of the row this number of positions further in the pool are prefetched.
+/// How many positions ahead in the pool the links of rows are prefetched.
 const LINKS_AHEAD: usize = 3;
-/// For this nearest fraction of the pool, all neighbours are compared. For the rest, only those
-/// that two expanded rows link to: most rows are seen just once, and few of those are near.
+/// All neighbours are compared for the nearest `1 / STRONG_SHARE` of the pool. For the rest, a
+/// neighbour is compared only if two expanded rows link to it: most rows are seen just once, and
+/// few of those are near.
 const STRONG_SHARE: usize = 6;
-/// Minimum size of that part.
+/// Minimum number of nearest pool entries whose neighbours are all compared.
 const STRONG_MIN: usize = 32;
-/// If old neighbours of a row are in the graph, this fraction of `efConstruction` is enough.
+/// `efConstruction` is divided by this for a row whose old neighbours are already in the graph.
 const KNOWN_PLACE_SHARE: usize = 4;
 
 impl Searcher {
-    /// Descends through the levels above `own`. Returns the row at which each of them was left, and the
-    /// last one as a link.
+    /// Descends greedily through the levels above `own`, the row's highest level. Returns the
+    /// nearest row found on each level, and a link to the last of those rows.
     pub(super) fn approach<D: RowDistances>(
         &mut self,
         graph: &Graph<'_, D>,
@@ -87,7 +88,8 @@ impl Searcher {
         found
     }
 
-    /// Puts those old neighbours of the row into the pool that are in the graph. Returns whether there are any.
+    /// Seeds the pool with the row's old neighbours that are already in the graph. Returns whether
+    /// there are any.
     fn start_at_old_neighbours<D: RowDistances>(&mut self, graph: &Graph<'_, D>, row: u32) -> bool {
         graph.old_neighbours(row, &mut self.fresh);
         self.fresh.retain(|&neighbour| graph.is_in_base(neighbour));
@@ -160,8 +162,8 @@ impl Searcher {
         }
     }
 
-    /// Walks from the rows in the pool. Afterwards it has the `ef` nearest rows that were found, nearest first:
-    /// Algorithm 2.
+    /// Runs a beam search from the rows in the pool (Algorithm 2 of arXiv:1603.09320). Afterwards
+    /// the pool has the `ef` nearest rows found, nearest first.
     fn walk<D: RowDistances>(&mut self, graph: &Graph<'_, D>, level: usize, row: u32, ef: usize) {
         let mut pool = Pool::new(ef.min(graph.rows()));
         let mut visited = Visited::take(graph.rows());
@@ -179,7 +181,7 @@ impl Searcher {
             while self.fresh.len() < COMPARED_TOGETHER
                 && let Some(next) = pool.choose()
             {
-                // Probably expanded soon.
+                // Prefetch the links of a row that will probably be expanded soon.
                 if let Some(ahead) = pool.nodes_from(pool.rank() + LINKS_AHEAD).next() {
                     graph.prefetch_links(level, ahead.node);
                 }

@@ -129,7 +129,8 @@ fn recall_is_high_for_every_metric_and_dimension() {
     }
 }
 
-/// The share decides between a walk and a scan. In between, neither recall nor time has a valley.
+/// The filter's selectivity decides between a walk and a scan. Neither recall nor speed may dip at
+/// the crossover.
 #[test]
 fn filters_of_every_share_are_served_by_both_layouts() {
     let mut rng = StdRng::seed_from_u64(49);
@@ -250,7 +251,7 @@ fn the_length_of_a_query_does_not_change_the_hits_by_inner_product() {
             AllowedRows::All,
             &DistanceRange::ALL,
         );
-        // With queries as long as the mean of the rows, it would be 0.936.
+        // If queries were scaled to the rows' mean length, recall would be 0.936.
         assert!(got >= 0.95, "{length}: {got}");
     }
 }
@@ -469,7 +470,7 @@ fn invalid_numbers_with_correct_checksums_are_refused() {
     assert_eq!(HnswIndex::open(shorter).unwrap_err().section, "blocks");
 }
 
-/// Whatever the numbers are, a file is refused or can be searched.
+/// However its blocks are corrupted, a file is either refused or safe to search.
 #[test]
 fn no_change_of_the_blocks_makes_a_search_fail() {
     let mut rng = StdRng::seed_from_u64(48);

@@ -1,4 +1,4 @@
-//! Scans with 1-bit codes against the exact search.
+//! Compares scans that use 1-bit codes with the exact search.
 
 use std::{
     cell::{Cell, RefCell},
@@ -14,7 +14,7 @@ use crate::{
     build_hnsw, flat_search, kernel::with_distance, rows::float_query,
 };
 
-/// The last block is not full.
+/// Number of rows, chosen so that the last block is not full.
 const COUNT: usize = 3_003;
 const QUERIES: usize = 30;
 
@@ -142,7 +142,7 @@ fn uneven_rows_and_dimensions_lose_no_hit() {
     }
 }
 
-/// Spare bytes, which are never given back.
+/// A test budget of spare bytes, which are never given back.
 #[derive(Debug, Default)]
 struct Spare(Mutex<u64>);
 

@@ -23,7 +23,8 @@ const BYTES_MAX: usize = u32::MAX as usize;
 const ENTRY_BYTES: usize = 144;
 /// The most memory that a row or an element takes during a build.
 const OCCURRENCE_BYTES: usize = 20;
-/// A text is a key of the hash map, and is in a buffer that may be half empty.
+/// Memory per byte of a distinct string: once as a hash map key, and twice for a buffer that may be
+/// half empty.
 const TEXT_COPIES: usize = 3;
 
 impl Dictionary {
@@ -44,7 +45,8 @@ impl Dictionary {
             bytes_max: (rows * ROW_BYTES_MAX).min(BYTES_MAX),
             cancel,
         };
-        // Without the memory for the rows alone, no row is read in vain.
+        // Reserve the memory for the rows first, so that a build that can't fit fails before it
+        // reads anything.
         builder.reserve(rows * OCCURRENCE_BYTES)?;
         for chunk in chunks {
             builder.add_column(access, &chunk?)?;
@@ -213,7 +215,8 @@ impl Encoder {
             + self.ids.len() * OCCURRENCE_BYTES
     }
 
-    /// Sorts the distinct values. Takes the row of each added value, and also returns its code.
+    /// Sorts the distinct values and builds their postings. `rows_of_values` gives the row of each
+    /// added value. Also returns the code of each added value.
     fn finish(self, rows_of_values: impl Iterator<Item = u32>) -> (Postings, Vec<u32>) {
         drop((self.id_of_text, self.id_of_other));
         let mut texts = self.texts;

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::{Dictionary, Lookup, plan};
 use crate::{FilterMethod, SegmentError, explain::FilterTrace, filter};
 
-/// Fewer rows than this are always read one by one.
+/// Minimum number of rows for a dictionary. Fewer rows are always scanned.
 const ROWS_MIN: usize = 64;
 /// The most fields and paths that are remembered. The least recently used one is forgotten first.
 pub(super) const PATHS_MAX: usize = 64;
@@ -26,25 +26,28 @@ const PATHS_OF_FILTER_MAX: usize = 16;
 const BUILDS_OF_READ_MAX: usize = 2;
 /// The time to build a dictionary for one row, in the unit of [`filter::cost`].
 const BUILD_COST: u64 = 64;
-/// After a build was given up, the next one waits for this many times as much reading.
+/// After an abandoned build, the scan cost that triggers the next build is multiplied by this
+/// factor.
 const BACKOFF: u64 = 4;
 
 /// Conditions, each with the lookup that answers it.
 type Lookups<'p> = Vec<(&'p Predicate, Lookup<'p>)>;
 
-/// The dictionaries of rows that never change, and the work that filters have done without one.
+/// The dictionaries over a set of immutable rows, and the scan costs that decide when to build
+/// more.
 #[derive(Debug)]
 pub(crate) struct Dictionaries {
     rows: usize,
-    /// The most recently used slot comes first.
+    /// One slot per field or path, most recently used first.
     slots: Mutex<Vec<Slot>>,
 }
 
-/// What is known about one field or path.
+/// The dictionary state and accumulated scan cost of one field or path.
 #[derive(Debug)]
 struct Slot {
     access: FieldAccess,
-    /// Rows that are older than a field have its default value, which is part of the schema.
+    /// The schema version for which the slot is valid. It matters because rows older than a field
+    /// have the schema's default value.
     schema_version: i32,
     /// The cost of the conditions that were evaluated row by row since the last attempt to build.
     spent: u64,
@@ -93,9 +96,10 @@ impl Dictionaries {
         })
     }
 
-    /// Keeps those of `rows` that pass the conditions which dictionaries answer, and returns the other
-    /// conditions. `scan` evaluates a condition row by row. It gets the cheap conditions first if a
-    /// lookup is expensive for each row that is left, and the parts of an `or` that have no dictionary.
+    /// Narrows `rows` by the conditions that dictionaries can answer, and returns the remaining
+    /// conditions. `scan` evaluates a condition row by row. It is used for the parts of an `or`
+    /// that have no dictionary, and to apply cheap conditions before a lookup that is expensive per
+    /// row.
     pub(crate) fn apply<'p>(
         &self,
         conditions: impl IntoIterator<Item = &'p Predicate>,
@@ -208,9 +212,9 @@ impl Dictionaries {
         first_due(&mut self.slots.lock(), filter, schema).is_some()
     }
 
-    /// Builds the dictionaries for this filter that earlier reads have paid for. `column` reads one of a
-    /// field's `chunks`. If a build is given up, the filter is evaluated row by row, which also reports
-    /// any error.
+    /// Builds this filter's dictionaries whose accumulated scan cost has reached the threshold.
+    /// `column` reads one of a field's `chunks`. If a build is abandoned, the filter is evaluated
+    /// row by row, which also reports any error.
     pub(crate) fn build_due(
         &self,
         filter: &Predicate,

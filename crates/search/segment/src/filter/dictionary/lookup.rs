@@ -10,9 +10,10 @@ use holdfast_index::{BitSet, Cancel, Cancelled};
 
 use super::{CodeSet, Dictionary, Postings, plan};
 
-/// The codes of this many rows are compared with a range in the time in which one row is listed.
+/// The cost of reading one row from a posting list, in sequential comparisons of a row's code with
+/// a range.
 const SCANNED_PER_LISTED: usize = 8;
-/// This many rows are listed in the time in which the code of a single row is fetched and tested.
+/// The cost of fetching and testing one row's code at random, in rows read from a posting list.
 const LISTED_PER_PROBED: usize = 8;
 
 /// A set of rows, described by the codes that they have.
@@ -61,8 +62,8 @@ impl Lookup<'_> {
         }
     }
 
-    /// The time of [`Self::retain`] for this many rows, as a number of listed rows. `None` if it
-    /// depends on how long the values are.
+    /// Estimates the cost of [`Self::retain`] for `rows` rows, in rows read from a posting list.
+    /// `None` if it depends on the length of the values.
     pub(crate) fn cost(&self, rows: usize) -> Option<usize> {
         let own = match self {
             Self::Values(dictionary, codes) => dictionary.cheapest_method(codes, rows).0,
@@ -90,7 +91,7 @@ impl Lookup<'_> {
                 wanted,
             } => {
                 let values = &dictionary.values;
-                // One value may take milliseconds.
+                // Testing one value may take milliseconds, so each test checks for cancellation.
                 let passes = |code| {
                     !cancel.is_cancelled() && plan::test(leaf, values, code) == Some(*wanted)
                 };
@@ -157,9 +158,9 @@ fn merge_values(parts: Vec<Lookup<'_>>, convert: fn(CodeSet, usize) -> CodeSet) 
 /// The ways to find the rows of a set of codes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Method {
-    /// Lists the rows of these codes.
+    /// Reads the posting lists of the matching codes.
     ListPassing,
-    /// Lists the rows of all other codes.
+    /// Reads the posting lists of the codes that do not match, and removes their rows.
     ListFailing,
     /// Compares the code of every row with each range.
     Scan,

@@ -1,7 +1,7 @@
 //! Translates conditions into lookups. Each gives the same answers as [`crate::filter::leaf`].
 //!
-//! A condition can be true, false or unknown, so `not` is no complement. It asks its child for the
-//! rows in which that is false.
+//! A condition can be true, false or unknown, so `not` is not a set complement. It looks up the
+//! rows for which its child is false.
 
 use std::{ops::Range, sync::Arc};
 
@@ -217,7 +217,8 @@ fn containing<'v>(
     Lookup::all(ranges.into_iter().map(|it| with_any(it.into())).collect())
 }
 
-/// The result of a leaf of [`Lookup::Tested`] in the rows that have this code.
+/// Evaluates the condition of a [`Lookup::Tested`] for the value with this code. `None` means
+/// unknown.
 pub(super) fn test(leaf: &Predicate, values: &Postings, code: usize) -> Option<bool> {
     let value = |operand| value_of(operand, values.entries[code], &values.texts);
     match leaf {

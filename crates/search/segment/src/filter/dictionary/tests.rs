@@ -1,4 +1,5 @@
-//! Dictionaries answer as the rows do, are built only when they pay, and keep to their memory.
+//! Tests that dictionaries agree with row-by-row evaluation, are built only when they pay off, and
+//! stay within their memory.
 
 use std::sync::{
     Arc,

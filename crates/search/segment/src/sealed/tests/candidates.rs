@@ -9,7 +9,7 @@ use crate::{Hit, Method, SearchSpec, SearchWork, fixture::query_vector};
 
 const SEGMENTS: i64 = 6;
 const ROWS: i64 = 1_500;
-/// Enough for small segments to use their graphs.
+/// A total row count that is large enough for small segments to use their graphs.
 const LARGE: usize = 1 << 20;
 
 /// Segments with graphs. All rows of the last one have one of two vectors.
@@ -135,7 +135,7 @@ fn segments_share_the_hits_unless_one_has_them_all() {
     let mut shared = search_spec(v, Metric::L2, 10);
     shared.queries = (0..20).map(|seed| query_vector(v, seed)).collect();
     let whole = shared.clone();
-    // For a higher one, such small segments may be scanned.
+    // With a higher recall target, such small segments might be scanned.
     shared.params.recall = Some(0.7);
     let distances = |work: &[SearchWork]| work.iter().map(|w| w.distances).sum::<u64>();
 

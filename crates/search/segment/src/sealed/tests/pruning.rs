@@ -19,7 +19,7 @@ const FLOATS: [f64; 9] = [
 ];
 const TEXTS: [&str; 5] = ["", "a", "ab", "b", "é"];
 
-/// The same choices for the same seed.
+/// A deterministic source of random choices.
 struct Choices(u64, i64);
 
 impl Choices {
@@ -189,7 +189,7 @@ fn the_range_of_a_field_is_known_after_a_read_and_that_of_the_keys_at_once() {
     };
     assert!(segment.count(&spec, &Cancel::new()).unwrap() > 0);
     assert!(segment.is_ruled_out(&by_field));
-    // What is not looked at may be true.
+    // Conditions beyond the limit are not examined, and so may be true.
     let many: Vec<String> = (0..100).map(|i| format!("n > {}", 107 - i)).collect();
     assert!(!segment.is_ruled_out(&predicate(&schema, &many.join(" or "))));
 }

@@ -82,11 +82,11 @@ fn cold<T>(read: impl Fn() -> Result<T, SegmentError>) -> (Result<T, SegmentErro
     (result, rounds, fetched.iter().map(|(_, len)| len).sum())
 }
 
-/// One segment, opened in both ways.
+/// The same segment, opened both whole and by ranges.
 struct Pair {
     whole: SealedSegment,
     ranged: SealedSegment,
-    /// Of the last read.
+    /// Number of fetch rounds of the last read.
     rounds: AtomicUsize,
     bytes: AtomicUsize,
 }
@@ -149,7 +149,7 @@ impl Pair {
         }
     }
 
-    /// The answer, which must be the same from both.
+    /// Runs `read` on both segments, checks that the results are equal, and returns the result.
     #[track_caller]
     fn same<T: PartialEq + Debug>(
         &self,
@@ -169,7 +169,7 @@ impl Pair {
     }
 }
 
-/// A search in the two steps of one over many segments.
+/// Searches in two steps, candidates and then rescoring, like a search over many segments.
 fn in_steps(
     segment: &SealedSegment,
     spec: &SearchSpec,

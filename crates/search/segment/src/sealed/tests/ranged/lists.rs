@@ -115,7 +115,7 @@ fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
         queries: [QueryVector::F32(floats(2, 1, 1, 2 * 16))].into(),
         ..by_element.clone()
     };
-    // So little that the index is used.
+    // A beam this narrow makes the search use the index.
     by_list.params.ef = Some(4);
     by_list.params.max_sim.ann_ratio = Some(1.0);
     by_list.params.max_sim.candidates = Some(8);
