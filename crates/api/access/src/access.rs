@@ -1,7 +1,7 @@
-//! The directory, kept in sync with the store, and changes to it.
+//! Keeps the [`Directory`] of users and roles in sync with the metadata store, and writes changes.
 //!
-//! Any process may change it: each change is one transaction that fails if another process got
-//! there first, and is then retried. It returns once this process has it in its own directory.
+//! Any process may change the directory. Each change is one transaction, which is retried if
+//! another process got there first. A change returns once this process's directory reflects it.
 //!
 //! | module   | what it changes                                                  |
 //! |----------|------------------------------------------------------------------|
@@ -42,23 +42,23 @@ pub use users::NewKey;
 /// Maximum attempts of a change. It starts over when another process changed the same value.
 const ATTEMPTS_MAX: usize = 64;
 
-/// What to do with a value.
+/// The outcome of an update function: what to do with the stored value.
 enum Change<T> {
     Keep,
     Put(T),
     Delete,
 }
 
-/// Users, roles and groups.
+/// Reads and changes the users, roles and privilege groups in the metadata store.
 pub struct Access {
     store: Arc<dyn MetaStore>,
     latest: watch::Receiver<Arc<Directory>>,
-    /// Ends when this is dropped.
+    /// The background task that updates the directory. Dropping it stops the task.
     follower: Follower,
 }
 
 impl Access {
-    /// Reads everything, and follows the store from then on.
+    /// Loads all users, roles and groups, and follows the store's changes from then on.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -90,8 +90,9 @@ impl Access {
         self.wait_for(revision).await
     }
 
-    /// Prepares the first start with authentication: gives `root` this password unless it has one,
-    /// and creates the operator secret. Returns whether `root` got the password.
+    /// Prepares the first start with authentication: creates the operator secret, and sets the
+    /// password of `root` if it has none or `replace` is true. Returns whether the password was
+    /// set.
     ///
     /// # Errors
     /// Any error of the store.
@@ -133,12 +134,12 @@ impl Access {
         Ok(())
     }
 
-    /// Stores the first of these values, as many as one transaction takes, unless one of their keys
+    /// Stores as many leading `values` as fit into one transaction, unless one of their keys
     /// exists. Returns how many were stored.
     async fn create_some(&self, values: &[(String, Bytes)]) -> Result<usize, Failure> {
         let mut txn = Txn::new();
         let mut bytes = 0;
-        // Each takes a compare and a put.
+        // Each value takes two operations: a compare and a put.
         for (key, value) in values.iter().take(MAX_TXN_OPERATIONS / 2) {
             bytes += 2 * key.len() + value.len();
             if bytes > MAX_TXN_BYTES && !txn.puts.is_empty() {

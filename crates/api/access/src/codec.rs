@@ -14,14 +14,14 @@ pub(crate) const PREFIX: &str = "access/";
 /// Key of the secret that lets operators read the status of every process.
 pub(crate) const OPERATORS: &str = "access/operators";
 
-/// A type that is stored, each value under a key with its name.
+/// A type whose values are kept in the metadata store, each under a key that contains its name.
 pub(crate) trait Stored: Sized {
     /// Prefix of the keys.
     const KEYS: &'static str;
     type Wire: Message + Default;
     fn name(&self) -> &str;
     fn to_wire(&self) -> Self::Wire;
-    /// `None` if a field can't be decoded.
+    /// Converts the stored message. Fails with a description if a field can't be decoded.
     fn from_wire(wire: Self::Wire) -> Result<Self, String>;
 
     fn key(name: &str) -> String {
@@ -37,7 +37,7 @@ pub(crate) fn damaged(key: &str, problem: impl Into<String>) -> MetaError {
     }
 }
 
-/// Encodes a value for its key.
+/// Encodes a value for the metadata store.
 pub(crate) fn encode<T: Stored>(value: &T) -> Bytes {
     envelope::seal(&T::key(value.name()), &value.to_wire().encode_to_vec())
 }
@@ -57,7 +57,7 @@ pub(crate) fn decode<T: Stored>(key: &str, value: &Bytes) -> Result<T, MetaError
     }
 }
 
-/// Wraps the operator secret.
+/// Encodes the operator secret for the metadata store.
 pub(crate) fn encode_secret(secret: [u8; 32]) -> Bytes {
     let wire = pb::OperatorSecret {
         secret: secret.to_vec().into(),
@@ -65,7 +65,7 @@ pub(crate) fn encode_secret(secret: [u8; 32]) -> Bytes {
     envelope::seal(OPERATORS, &wire.encode_to_vec())
 }
 
-/// The operator secret.
+/// Decodes the stored operator secret.
 pub(crate) fn decode_secret(value: &Bytes) -> Result<[u8; 32], MetaError> {
     let wire = pb::OperatorSecret::decode(envelope::open(OPERATORS, value)?)
         .map_err(|_| damaged(OPERATORS, "not a valid message"))?;
@@ -74,7 +74,7 @@ pub(crate) fn decode_secret(value: &Bytes) -> Result<[u8; 32], MetaError> {
 }
 
 impl Export {
-    /// The bytes stored in a backup.
+    /// Encodes the export as it is stored in a backup.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let Self {

@@ -14,12 +14,12 @@ use holdfast_runtime::Secret;
 /// never mistaken for something encoded.
 pub const KEY_PREFIX: &str = "hf_";
 
-/// The limit that a server needs for the headers of a request: enough for the longest JWT in
-/// base64. No longer `authorization` is examined.
+/// The size limit that a server must allow for request headers: enough for the longest JWT in
+/// base64. An `authorization` beyond this size is not examined.
 pub const HEADER_BYTES_MAX: u32 = 64 << 10;
 /// Longest JWT, in bytes. It may list hundreds of groups.
 pub(crate) const JWT_BYTES_MAX: usize = 32 << 10;
-/// Longest `authorization` of any other kind, in bytes.
+/// Maximum length of an `authorization` that is not a JWT, in bytes.
 const BYTES_MAX: usize = 4_096;
 
 /// Base64 with or without padding.
@@ -33,7 +33,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub enum Credentials {
     /// Name and password of a user.
     Password {
-        /// The name.
+        /// The user name.
         user: String,
         /// The password.
         password: Secret,

@@ -25,7 +25,7 @@ use rights::Right;
 /// Ids of the roles that always exist.
 const BUILT_IN_ROLES: [(&str, RoleId); 2] = [(ADMIN, 1), (PUBLIC, 2)];
 
-/// What a request is about.
+/// The scope in which a privilege is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place<'a> {
     /// The whole server or cluster.
@@ -34,9 +34,9 @@ pub enum Place<'a> {
     Database(&'a str),
     /// A collection, by its own name and not by an alias. It need not exist.
     Collection {
-        /// Its database.
+        /// The name of the collection's database.
         database: &'a str,
-        /// Its name.
+        /// The name of the collection.
         collection: &'a str,
     },
     /// A user; `*` for all of them.
@@ -53,13 +53,13 @@ pub struct Account {
 }
 
 impl Account {
-    /// Whether it may do everything.
+    /// Whether the user has every privilege.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.is_admin
     }
 
-    /// Whether it has this privilege in this scope.
+    /// Whether the user has `privilege` in the scope `place`.
     #[must_use]
     pub fn allows(&self, privilege: Privilege, place: Place<'_>) -> bool {
         use Privilege::{
@@ -81,7 +81,7 @@ impl Account {
         }
     }
 
-    /// Whether it may know that this database exists.
+    /// Whether the user may know that this database exists.
     #[must_use]
     pub fn sees_database(&self, database: &str) -> bool {
         self.is_admin
@@ -89,7 +89,7 @@ impl Account {
             || self.allows(Privilege::ListDatabases, Place::Cluster)
     }
 
-    /// Whether it may know that this collection exists.
+    /// Whether the user may know that this collection exists.
     #[must_use]
     pub fn sees_collection(&self, database: &str, collection: &str) -> bool {
         let mut rights = self.rights();
@@ -110,13 +110,13 @@ pub struct Directory {
     groups: BTreeMap<String, Arc<PrivilegeGroup>>,
     /// What each role allows, by its name.
     rights: BTreeMap<String, Arc<[Right]>>,
-    /// Who logs in with an API key, by its hash, and when it expires.
+    /// Maps the hash of each API key to its account and its expiry time.
     keys: HashMap<[u8; 32], (Arc<Account>, u64)>,
     operator_secret: Option<[u8; 32]>,
 }
 
 impl Directory {
-    /// The revision of the store up to which it has every change.
+    /// The store revision up to which the directory reflects every change.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -179,8 +179,8 @@ impl Directory {
         self.operator_secret
     }
 
-    /// Reads a listing of everything under [`codec::PREFIX`]. What can't be read is reported and
-    /// left out, so its owner can do less and never more.
+    /// Builds the directory from a listing of [`codec::PREFIX`]. Unreadable values are reported and
+    /// skipped, which can only take privileges away.
     pub(crate) fn of(range: &Range) -> Self {
         let mut users = BTreeMap::from([(ROOT.to_owned(), User::default())]);
         let mut directory = Self {

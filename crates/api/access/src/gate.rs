@@ -30,9 +30,9 @@ const VERIFIED_AT_ONCE: usize = 2;
 /// A caller whose credentials were verified.
 #[derive(Clone, Debug)]
 pub enum Principal {
-    /// Nobody has to log in, and everybody may do everything.
+    /// Authentication is off, so the caller may do everything.
     Anybody,
-    /// This user, with a password or with the API key that has this id.
+    /// A local user, with the id of the API key that was used, or `None` for a password login.
     Account(Arc<Account>, Option<String>),
     /// A user of the identity provider, with what its token says.
     External(Arc<Account>, Arc<Identity>),
@@ -63,7 +63,7 @@ impl Principal {
         }
     }
 
-    /// The name by which people know a user of the identity provider. `None` for all others.
+    /// The display name of a single sign-on user. `None` for other callers.
     #[must_use]
     pub fn sso_name(&self) -> Option<&str> {
         match self {
@@ -72,19 +72,19 @@ impl Principal {
         }
     }
 
-    /// Whether it has this privilege in this scope.
+    /// Whether the caller has `privilege` in the scope `place`.
     #[must_use]
     pub fn allows(&self, privilege: Privilege, place: Place<'_>) -> bool {
         self.account().is_none_or(|a| a.allows(privilege, place))
     }
 
-    /// Whether it may know that this database exists.
+    /// Whether the caller may know that this database exists.
     #[must_use]
     pub fn sees_database(&self, database: &str) -> bool {
         self.account().is_none_or(|a| a.sees_database(database))
     }
 
-    /// Whether it may know that this collection exists.
+    /// Whether the caller may know that this collection exists.
     #[must_use]
     pub fn sees_collection(&self, database: &str, collection: &str) -> bool {
         let account = self.account();
@@ -122,11 +122,11 @@ pub enum Refused {
 struct Verified {
     /// Keyed hash of the password.
     digest: blake3::Hash,
-    /// The hash that the user had then.
+    /// The user's stored password hash at the time of verification.
     password_hash: String,
 }
 
-/// Lets users in.
+/// Authenticates callers by password, API key or JWT.
 pub struct Gate {
     access: Arc<Access>,
     provider: Option<Provider>,
@@ -134,9 +134,10 @@ pub struct Gate {
     requires_history_privilege: bool,
     clock: Arc<dyn Clock>,
     pool: Arc<CpuPool>,
-    /// Chosen at random, so that the cached hashes are useless elsewhere.
+    /// The key for hashing cached passwords. It is random, so that the hashes are useless
+    /// elsewhere.
     key: [u8; 32],
-    /// By name of the user. It has no entries of users who never existed.
+    /// The last verified password, by user name. Unknown users never get an entry.
     verified: Mutex<HashMap<String, Verified>>,
     throttle: LoginThrottle,
     refusals: RefusalLog,
@@ -293,10 +294,11 @@ impl Gate {
         })
     }
 
-    /// The same caller with the privileges of this moment, for a call that lasts.
+    /// Returns the caller with its current privileges. Long-running calls use this to notice
+    /// revocations.
     ///
     /// # Errors
-    /// The user is gone, or the password or key with which it logged in, or its token has expired.
+    /// The user was dropped, the password or API key is no longer valid, or the token has expired.
     pub fn renew(&self, principal: &Principal) -> Result<Principal, Refused> {
         let (before, key) = match principal {
             Principal::Anybody => return Ok(Principal::Anybody),
@@ -341,8 +343,8 @@ impl Gate {
         account.map_or_else(String::new, |account| account.user.name.clone())
     }
 
-    /// Whether this `authorization` was made by [`operator::token`] a moment ago. It may read the
-    /// status of this process, and nothing else.
+    /// Whether `authorization` is an unexpired token from [`operator::token`]. Its bearer may read
+    /// the status of this process, and nothing else.
     #[must_use]
     pub fn is_operator(&self, authorization: &str) -> bool {
         let secret = self.access.directory().operator_secret();
@@ -384,10 +386,10 @@ impl Gate {
         ))
     }
 
-    /// Whether this is the password of the user. Slow if it was not verified before.
+    /// Verifies a user's password, and returns the account. Slow unless the password is cached.
     ///
     /// # Errors
-    /// It is not, or many wrong ones came from the address.
+    /// The password is wrong, or too many wrong passwords came from the address.
     pub async fn check_password(
         &self,
         user: &str,
@@ -445,7 +447,8 @@ impl Gate {
         hasher.finalize()
     }
 
-    /// The user as it is now, if this password was verified since it was last changed.
+    /// Returns the user's current account if this password is cached as correct and has not changed
+    /// since.
     fn remembered(&self, user: &str, digest: blake3::Hash) -> Option<Arc<Account>> {
         let directory = self.access.directory();
         let mut verified = self.verified.lock();

@@ -16,13 +16,13 @@ pub type RoleId = u64;
 /// An account that can log in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// The name.
+    /// The user name.
     pub name: String,
     /// The password as [`crate::password::hash`] returned it. Empty: no password matches.
     pub password_hash: String,
     /// The roles by name. One that was dropped since has no effect.
     pub roles: BTreeMap<String, RoleId>,
-    /// A text for people.
+    /// A free-text description.
     pub description: String,
     /// Keys that can be sent instead of name and password.
     pub keys: Vec<ApiKey>,
@@ -35,27 +35,27 @@ pub struct ApiKey {
     pub id: String,
     /// BLAKE3 of the key.
     pub hash: [u8; 32],
-    /// When it expires, in Unix milliseconds.
+    /// When the key expires, in Unix milliseconds.
     pub expires: u64,
-    /// A text for people.
+    /// A free-text description.
     pub description: String,
 }
 
 /// A set of grants that users can be given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
-    /// The name.
+    /// The role name.
     pub name: String,
-    /// Differs from that of an earlier role with this name.
+    /// Distinguishes the role from an earlier role with the same name.
     pub id: RoleId,
-    /// A text for people.
+    /// A free-text description.
     pub description: String,
     /// What the role allows.
     pub grants: Vec<Grant>,
 }
 
-/// The kind of object that a grant names. The second version of grants knows only databases and
-/// collections; the kind then follows from the privilege.
+/// The kind of object that a grant names. Milvus's v2 grant API names only databases and
+/// collections; there the kind follows from the privilege.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ObjectType {
     /// The server, or a database.
@@ -80,7 +80,7 @@ impl ObjectType {
         }
     }
 
-    /// The kind of this name.
+    /// Parses the name that the public API uses for a kind.
     #[must_use]
     pub fn of(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
@@ -96,14 +96,14 @@ pub struct Grant {
     pub object_type: ObjectType,
     /// The name of the object: of a collection or a user.
     pub object_name: String,
-    /// The database.
+    /// The database in which the grant applies.
     pub database: String,
-    /// The user who granted it, for people to read.
+    /// The user who made the grant. Informational only.
     pub grantor: String,
 }
 
 impl Grant {
-    /// Whether both allow the same, regardless of the grantor.
+    /// Whether two grants are equal, ignoring the grantor.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         let Self {
@@ -123,7 +123,7 @@ impl Grant {
 /// A group of privileges that was defined at run time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrivilegeGroup {
-    /// The name.
+    /// The group name.
     pub name: String,
     /// Names of privileges and built-in groups.
     pub privileges: BTreeSet<String>,

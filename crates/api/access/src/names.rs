@@ -41,7 +41,8 @@ pub fn check_user_name(name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses the name of a role or of an object (`what`) that no collection could have.
+/// Validates the name of a role or an object by the rules for collection names. `what` names it in
+/// the error.
 ///
 /// # Errors
 /// `InvalidArgument`.
@@ -68,7 +69,7 @@ pub fn check_name(what: &str, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Like [`check_name`], in the words that Milvus has for privilege groups.
+/// Like [`check_name`], with Milvus's error messages for privilege groups.
 ///
 /// # Errors
 /// `InvalidArgument`.

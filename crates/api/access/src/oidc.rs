@@ -38,8 +38,8 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// `None` if the settings name none. It does not wait for the provider, so that a server
-    /// starts during an outage.
+    /// Starts the provider's client, or returns `None` if no provider is configured. Does not wait
+    /// for the provider, so that a server starts during an outage.
     pub(crate) fn start(
         options: &OidcOptions,
         clock: Arc<dyn Clock>,
@@ -56,7 +56,8 @@ impl Provider {
         }))
     }
 
-    /// Who a token stands for. It waits for the provider only if no known key has signed it.
+    /// Verifies a token, and returns its identity. Waits for the provider only if no known key has
+    /// signed the token.
     pub(crate) async fn verify(&self, token: &Secret) -> Result<Arc<Identity>, TokenError> {
         let token = token.reveal();
         let options = &self.options;
@@ -82,8 +83,9 @@ impl Provider {
         }
     }
 
-    /// The server's clock follows a jump of the machine's only slowly. Whichever is right, an
-    /// expired token must not pass.
+    /// The time against which tokens are checked. The server's clock follows a jump of the
+    /// machine's clock only slowly, and an expired token must not pass whichever of the two is
+    /// right.
     fn now_ms(&self) -> u64 {
         self.clock.unix_ms().max(self.clock.machine_ms())
     }

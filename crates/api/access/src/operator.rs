@@ -6,11 +6,12 @@ use holdfast_meta::{MetaError, MetaStore};
 
 use crate::codec::{self, OPERATORS};
 
-/// How long a token is valid, in milliseconds. Clocks of machines may differ by less.
+/// How long a token is valid, in milliseconds. The clock skew between machines must be smaller.
 const VALID_MS: u64 = 60_000;
 const PREFIX: &str = "operator_";
 
-/// A token that is valid for a minute. `None` if no process of the cluster ever asked for a login.
+/// Creates an operator token that is valid for a minute. `None` if the cluster never required
+/// logins.
 ///
 /// # Errors
 /// The store is unreachable or damaged.

@@ -30,7 +30,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Checks what the types can't express.
+    /// Validates the settings.
     ///
     /// # Errors
     /// The key and what is wrong with its value.

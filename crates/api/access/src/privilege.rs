@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::model::ObjectType;
 
-/// What a privilege is about. A grant names a scope of this kind.
+/// The kind of scope to which a privilege applies, and which its grants name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// The whole server or cluster.
@@ -40,7 +40,7 @@ macro_rules! privileges {
             /// Every privilege.
             pub const ALL: &[Self] = &[$($(Self::$name,)*)*];
 
-            /// Its name in grants.
+            /// The privilege's name in grants.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -48,7 +48,7 @@ macro_rules! privileges {
                 }
             }
 
-            /// What it is about.
+            /// The kind of scope to which the privilege applies.
             #[must_use]
             pub fn level(self) -> Level {
                 match self {
@@ -56,7 +56,7 @@ macro_rules! privileges {
                 }
             }
 
-            /// The smallest built-in group that has it.
+            /// The smallest built-in group that contains the privilege.
             #[must_use]
             pub fn rank(self) -> Rank {
                 match self {
@@ -105,7 +105,7 @@ impl Privilege {
         Self::ALL.iter().copied().find(|p| p.name() == name)
     }
 
-    /// The kind of object that the first version of grants names with it.
+    /// The object type that Milvus's v1 grant API uses for this privilege.
     #[must_use]
     pub fn object_type(self) -> ObjectType {
         match self {
@@ -143,19 +143,19 @@ pub struct PrivilegeSet(u128);
 const _: () = assert!(Privilege::ALL.len() <= 128, "one bit for each privilege");
 
 impl PrivilegeSet {
-    /// The privileges for which this holds, and those that they imply.
+    /// The set of privileges that satisfy `has`, plus the privileges that they imply.
     pub(crate) fn which(has: impl Fn(Privilege) -> bool) -> Self {
         let all = Privilege::ALL.iter().copied();
         all.filter(|privilege| has(*privilege)).collect()
     }
 
-    /// Whether it has this privilege.
+    /// Whether the set contains this privilege.
     #[must_use]
     pub fn contains(self, privilege: Privilege) -> bool {
         self.0 & (1 << privilege as u32) != 0
     }
 
-    /// Whether it has none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.0 == 0
@@ -167,7 +167,7 @@ impl PrivilegeSet {
         Self(self.0 | other.0)
     }
 
-    /// Its privileges, in the order of [`Privilege::ALL`].
+    /// The privileges in the set, in the order of [`Privilege::ALL`].
     pub fn iter(self) -> impl Iterator<Item = Privilege> {
         let all = Privilege::ALL.iter().copied();
         all.filter(move |privilege| self.contains(*privilege))
@@ -186,12 +186,12 @@ impl FromIterator<Privilege> for PrivilegeSet {
     }
 }
 
-/// Stands for every name, and in the first version of grants for every privilege of an object.
+/// The wildcard for any name. In the v1 grant API it also means every privilege of an object.
 pub const ANY: &str = "*";
 /// Stands for every privilege.
 pub const ALL: &str = "All";
 
-/// The built-in groups of the second version of grants, each with its level and rank.
+/// The built-in groups of the v2 grant API, each with its level and rank.
 pub const BUILT_IN_GROUPS: [(&str, Level, Rank); 9] = [
     ("ClusterReadOnly", Level::Cluster, Rank::ReadOnly),
     ("ClusterReadWrite", Level::Cluster, Rank::ReadWrite),
@@ -204,10 +204,10 @@ pub const BUILT_IN_GROUPS: [(&str, Level, Rank); 9] = [
     ("CollectionAdmin", Level::Collection, Rank::Admin),
 ];
 
-/// The groups of the first version of grants.
+/// The built-in groups of the v1 grant API.
 pub const FIRST_GROUPS: [&str; 3] = ["ReadOnly", "ReadWrite", "Admin"];
 
-/// The privileges of a built-in group, of either version.
+/// The privileges of a built-in group of the v1 or v2 grant API.
 #[must_use]
 pub fn built_in_group(name: &str) -> Option<PrivilegeSet> {
     if let Some((_, level, rank)) = BUILT_IN_GROUPS.iter().find(|(known, ..)| *known == name) {

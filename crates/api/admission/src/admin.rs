@@ -44,7 +44,8 @@ impl Admission {
         Ok(request.into_inner())
     }
 
-    /// Like [`Self::admit_site`], for a stream. Also returns what tells whether it may go on.
+    /// Like [`Self::admit_site`], for a stream. Also returns a function that checks whether the
+    /// stream may continue.
     ///
     /// # Errors
     /// The caller is refused.

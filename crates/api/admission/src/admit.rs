@@ -15,12 +15,12 @@ use crate::{
     limits::Limiter,
 };
 
-/// Outcome of a call whose caller is not known.
+/// The outcome label of a call that failed authentication.
 pub(crate) const UNAUTHENTICATED: &str = "unauthenticated";
-/// Outcome of a call that its caller may not make.
+/// The outcome label of a call whose caller lacks a privilege.
 pub(crate) const PERMISSION_DENIED: &str = "permission_denied";
 
-/// What every call passes before it does anything.
+/// Checks the login, privileges and limits of every call before it runs.
 #[derive(Clone)]
 pub struct Admission {
     /// Logins and the audit log.
@@ -51,7 +51,7 @@ impl Entrance {
     /// and again for requests that come another way. The second time costs microseconds.
     ///
     /// # Errors
-    /// The caller is not known.
+    /// Authentication fails.
     pub async fn sign_in(
         &self,
         call: &'static str,
@@ -69,7 +69,8 @@ impl Entrance {
         })
     }
 
-    /// Counts a refused login, and records it like a change of access: somebody tried to get in.
+    /// Counts a refused login, and records it in the audit log in the same class as access control
+    /// changes.
     pub fn record_failed_login(
         &self,
         call: &'static str,
@@ -88,7 +89,7 @@ impl Entrance {
     /// Authenticates a call whose request was read.
     ///
     /// # Errors
-    /// The caller is not known.
+    /// Authentication fails.
     pub async fn caller(
         &self,
         call: &'static str,
@@ -132,7 +133,8 @@ impl Admission {
     }
 }
 
-/// Tells a client whether it needs other credentials, or may try again.
+/// Converts a refused login into a status that tells the client whether to retry or to use other
+/// credentials.
 pub(crate) fn login_status(refused: Refused) -> Status {
     let code = match refused {
         Refused::Stopping | Refused::Token(TokenError::Unavailable) => Code::Unavailable,

@@ -12,13 +12,13 @@ pub const ABANDONED: &str = "abandoned";
 /// What a call does, which decides whether it is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// It changes what exists: databases, collections, indexes, and where they are served.
+    /// The call changes databases, collections or indexes, or where they are served.
     Definition,
-    /// It changes who may do what, or shows that.
+    /// The call changes or shows users, roles or privileges.
     Access,
-    /// It changes rows.
+    /// The call changes rows.
     Write,
-    /// It changes nothing.
+    /// The call changes nothing.
     Read,
 }
 
@@ -46,7 +46,7 @@ pub struct Event {
     pub user: String,
     /// The id of the API key with which the user logged in.
     pub api_key: Option<String>,
-    /// The name by which people know a user of the identity provider.
+    /// The display name of a single sign-on user.
     pub sso_name: Option<String>,
     /// Where the call came from, if that is known.
     pub peer: Option<SocketAddr>,
@@ -56,7 +56,7 @@ pub struct Event {
     pub collection: String,
     /// The user, role, group or backup that the call is about; empty if it is about none.
     pub subject: String,
-    /// What else tells this call from others, such as the privilege that is granted.
+    /// Further details of the call, such as the privilege that is granted.
     pub details: Details,
     /// `ok`, or the kind of failure, as in the metric of calls.
     pub result: &'static str,
@@ -71,7 +71,7 @@ pub trait Sink: Send + Sync {
     fn record(&self, event: &Event);
 }
 
-/// The audit log, or none.
+/// A handle to the audit log. It records nothing if auditing is off.
 #[derive(Clone, Default)]
 pub struct AuditLog(Option<Arc<dyn Sink>>);
 
@@ -111,11 +111,11 @@ impl fmt::Debug for AuditLog {
 #[derive(Debug)]
 pub struct Pending {
     log: AuditLog,
-    /// A handler may add what it finds out.
+    /// The event to record. The call's handler may add details to it.
     pub event: Event,
 }
 
-/// The names that an event has.
+/// The names of what an audited call acts on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     /// See [`Event::database`].
@@ -128,7 +128,7 @@ pub struct Names {
     pub details: Details,
 }
 
-/// Keys and their values. They never have a secret, or a value of a row.
+/// Extra key-value pairs of an audit event. They never contain secrets or row values.
 pub type Details = Vec<(&'static str, String)>;
 
 impl Names {

@@ -8,7 +8,7 @@ use holdfast_types::Failure;
 use http::Extensions;
 use tonic::{Status, metadata::MetadataMap, transport::server::TcpConnectInfo};
 
-/// As in Milvus.
+/// Maximum length of an idempotency key, as in Milvus.
 const KEY_BYTES_MAX: usize = 256;
 /// Marks a `client-request-id` as an idempotency key, for clients that can set no other header. Any
 /// other such id is for tracing, and many requests may share it.
@@ -22,7 +22,7 @@ pub struct Caller {
     pub peer: Option<SocketAddr>,
     /// The database of the connection; empty if it names none.
     database: String,
-    /// As it was sent; empty for none.
+    /// The idempotency key as the client sent it; empty if there is none.
     idempotency_key: Box<[u8]>,
 }
 
@@ -56,10 +56,10 @@ impl Caller {
         Ok(str::from_utf8(key).ok().filter(|key| !key.is_empty()))
     }
 
-    /// Takes the privileges of this moment, for a call that lasts.
+    /// Reloads the caller's privileges. Long-running calls use this to notice revocations.
     ///
     /// # Errors
-    /// Its login is not valid any more.
+    /// The caller's login is no longer valid.
     pub fn renew(&mut self, gate: &Gate) -> Result<(), Status> {
         let renewed = gate.renew(&self.principal);
         self.principal = renewed.map_err(crate::admit::login_status)?;

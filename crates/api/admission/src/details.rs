@@ -1,10 +1,11 @@
-//! What the audit log says of Milvus's calls beside their target: who got what, and what went where.
+//! The details that the audit log records for Milvus calls besides their target, such as who was
+//! granted what.
 
 use holdfast_proto::milvus::{common::KeyValuePair, milvus};
 
 use crate::{Caller, audit::Details};
 
-/// Items of a list beyond this many would not fit into a line.
+/// Maximum number of list items that are recorded. More would not fit into an audit line.
 const ITEMS_MAX: usize = 1_000;
 
 fn of(pairs: &[(&'static str, &str)]) -> Details {
@@ -18,7 +19,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
     items.take(ITEMS_MAX).collect::<Vec<_>>().join(",")
 }
 
-/// Each of these requests gives with 0, and takes with 1.
+/// The audit detail for a request's operation type: 0 grants, and 1 revokes.
 fn action(number: i32) -> (&'static str, &'static str) {
     let name = match number {
         0 => "grant",
@@ -107,7 +108,8 @@ pub(crate) fn restored_access(request: &milvus::RestoreRbacMetaRequest, _: &Call
     ]
 }
 
-/// A client can store anything as a property, so only numbers, durations and switches are shown.
+/// The audit details of a property change. A client can store anything as a property, so only
+/// numbers, durations and booleans are shown.
 fn properties(set: &[KeyValuePair], removed: &[String]) -> Details {
     let set = set.iter().map(|KeyValuePair { key, value }| {
         let is_known = ["database.", "collection.", "partition."]

@@ -61,7 +61,7 @@ impl Admission {
         }
     }
 
-    /// Whether it does not matter for this caller where a collection has been.
+    /// Whether the caller may read a collection's history regardless of which databases it was in.
     #[must_use]
     pub fn allows_any_history(&self, caller: &Caller) -> bool {
         let everywhere = Place::Collection {
@@ -73,7 +73,8 @@ impl Admission {
     }
 }
 
-/// Only grants for all databases cover one that was dropped: its name may be another tenant's.
+/// The scope in which privileges on a collection are checked. If its database was dropped, only
+/// grants for all databases apply, because another tenant may have taken the name.
 fn place_of<'p>(catalog: &'p CatalogSnapshot, meta: &'p CollectionMeta) -> Place<'p> {
     Place::Collection {
         database: catalog

@@ -38,18 +38,19 @@ pub use options::{DefaultLimits, LimitOptions};
 pub use reservations::DiskReservation;
 
 const MIB: f64 = (1 << 20) as f64;
-/// Databases that the metric of refusals names. Further ones share one label.
+/// Maximum number of databases with a label of their own in the refusal metric. The rest share one
+/// label.
 const LABELS_MAX: usize = 100;
 
-/// What a limiter is built on.
+/// The dependencies of a [`Limiter`].
 pub struct Components {
     /// The properties of databases and collections.
     pub catalog: Arc<Catalog>,
-    /// Knows the sizes of flushed segments.
+    /// Reports the sizes of flushed segments.
     pub coordinator: Arc<dyn Coordinator>,
-    /// Knows those of the others.
+    /// Reports the sizes of unflushed segments.
     pub streams: Arc<dyn StreamNode>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -57,17 +58,17 @@ pub struct Components {
 pub struct Limiter {
     parts: Components,
     options: Reloadable<LimitOptions>,
-    /// Absent if this is the only proxy.
+    /// The cluster's members, for sharing rates among proxies. `None` if this is the only proxy.
     members: Option<Members>,
     buckets: rates::Buckets,
     usage: disk::Usage,
     reservations: reservations::Reservations,
-    /// Held from the check of a restore until it is a job, which the next check then sees.
+    /// Held from a restore's quota check until its job exists, so that the next check sees the job.
     starting: tokio::sync::Mutex<()>,
     labels: Mutex<HashSet<String>>,
 }
 
-/// What has a limit.
+/// The database or collection to which a limit applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Scope {
     Database(DatabaseId),
@@ -79,7 +80,7 @@ enum Scope {
 struct Rule {
     scope: Scope,
     limit: Limit,
-    /// In the unit of its property.
+    /// The limit, in the unit of the property that sets it.
     value: f64,
 }
 
@@ -118,7 +119,7 @@ impl Limiter {
     /// Admits an insert or an upsert into the partition of this name, or a delete.
     ///
     /// # Errors
-    /// A denial, a quota or a rate refuses it.
+    /// A denial, a quota or a rate limit rejects the write.
     pub async fn admit_write(
         self: &Arc<Self>,
         collection: &CollectionMeta,
@@ -133,7 +134,7 @@ impl Limiter {
         if limit != Limit::Delete {
             tenant.check_disk(partition).await?;
         }
-        // In Milvus an upsert is an insert.
+        // As in Milvus, an upsert also counts as an insert.
         let limits: &[Limit] = match limit {
             Limit::Upsert => &[Limit::Insert, Limit::Upsert],
             _ => &[limit],
@@ -144,14 +145,14 @@ impl Limiter {
     /// Admits a query, or a search with this many query vectors.
     ///
     /// # Errors
-    /// A denial or a rate refuses it.
+    /// A denial or a rate limit rejects the read.
     pub fn admit_read(
         self: &Arc<Self>,
         collection: &CollectionMeta,
         limit: Limit,
         count: usize,
     ) -> Result<(), Failure> {
-        // The past of a collection has the limits of its present.
+        // A read of the past is subject to the collection's current limits.
         let present = (collection.moment)
             .and_then(|moment| self.snapshot().collection(moment.collection).cloned());
         let Some(tenant) = Tenant::of(self, present.as_deref().unwrap_or(collection)) else {
@@ -183,7 +184,7 @@ impl Limiter {
     /// Admits the next `bytes` of the files of an import. `false` if it has to wait for its rate.
     ///
     /// # Errors
-    /// A denial, a quota or a rate of zero refuses it.
+    /// A denial, a quota or a rate limit of zero rejects the import.
     pub async fn admit_import(
         self: &Arc<Self>,
         collection: &CollectionMeta,
@@ -205,7 +206,7 @@ impl Limiter {
 }
 
 impl<'p> Tenant<'p> {
-    /// `None` if the database has just been dropped.
+    /// Looks up the collection's database. `None` if the database has just been dropped.
     fn of(limiter: &'p Arc<Limiter>, collection: &'p CollectionMeta) -> Option<Self> {
         let snapshot = limiter.snapshot();
         Some(Self {
@@ -240,7 +241,7 @@ impl<'p> Tenant<'p> {
         of_database.into_iter().chain(of_collection)
     }
 
-    /// Takes `amount` from the rates of all these kinds, or from none.
+    /// Charges `amount` to all of these rate limits, or to none if one is exhausted.
     fn charge(&self, limits: &[Limit], amount: impl FnOnce() -> f64) -> Result<(), Failure> {
         let rules: Vec<Rule> = limits.iter().flat_map(|limit| self.rules(*limit)).collect();
         if rules.is_empty() {
@@ -266,7 +267,8 @@ impl<'p> Tenant<'p> {
         })
     }
 
-    /// A rate of zero will not allow the call later either, so clients must not retry it.
+    /// Rejects a call if one of its rate limits is zero. Waiting would not help, so clients must
+    /// not retry.
     fn check_not_zero(&self, rules: &[Rule]) -> Result<(), Failure> {
         let Some(&rule) = rules.iter().find(|rule| rule.value == 0.0) else {
             return Ok(());
@@ -296,7 +298,7 @@ impl<'p> Tenant<'p> {
 }
 
 impl Rule {
-    /// The property that sets it, or that would override its default.
+    /// The property that sets this limit, or that would override its default.
     fn key(self) -> &'static str {
         match self.scope {
             Scope::Database(_) => self.limit.of_database(),
@@ -314,7 +316,8 @@ impl Limiter {
         self.members.as_ref().map_or(0, count).max(1)
     }
 
-    /// Counts a refusal by the property `limit`.
+    /// Builds the failure for a call that the property `limit` rejects, and counts it in the
+    /// metrics.
     fn refuse(
         &self,
         database: &DatabaseMeta,

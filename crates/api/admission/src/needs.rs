@@ -1,5 +1,5 @@
-//! The privilege that each call needs, and for what. The service asks every request, so a call that
-//! is missing here does not compile.
+//! The privilege that each call needs, and on which target. Every request must implement [`Needs`],
+//! so a call that is missing here does not compile.
 //!
 //! Privileges are those that Milvus requires. Where it requires none, the call either has no
 //! target, or shows only what its caller may know, or needs the privilege to know the collection.
@@ -20,7 +20,7 @@ pub trait Needs {
     /// What the call does, for the audit log.
     const CLASS: Class;
 
-    /// What the request is about.
+    /// The object on which the privilege is needed.
     fn target(&self) -> Target<'_>;
 
     /// What else the audit log records.
@@ -212,7 +212,7 @@ fn dropped_alias(request: &milvus::DropAliasRequest) -> Target<'_> {
     Target::collection(&request.db_name, &request.alias)
 }
 
-/// An alias moves from one collection to another.
+/// Moving an alias needs the privilege on both its old and its new collection.
 fn both_collections(request: &milvus::AlterAliasRequest) -> Target<'_> {
     let database = &request.db_name;
     Target::Each(vec![
@@ -234,7 +234,8 @@ fn both_names(request: &milvus::RenameCollectionRequest) -> Target<'_> {
     ])
 }
 
-/// A restore gives the rows of one collection to any user with grants for the name of another.
+/// A restore needs the privilege on both collections, because it exposes the source's rows to any
+/// user with grants on the target's name.
 fn source_and_target(request: &milvus::RestoreSnapshotRequest) -> Target<'_> {
     Target::Each(vec![
         Target::collection(&request.db_name, &request.collection_name),

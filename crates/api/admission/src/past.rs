@@ -2,8 +2,8 @@
 
 use holdfast_types::Failure;
 
-/// The collection in a name, and what should be a time. Only what begins like a date counts as one, so
-/// that any other name with an `@` is just invalid.
+/// Splits `collection@time` into its parts. The suffix counts as a time only if it begins like a
+/// date, so that any other name with an `@` is just invalid.
 pub fn split(name: &str) -> (&str, Option<&str>) {
     let is_date = |time: &str| matches!(time.as_bytes().first_chunk::<5>(), Some([year @ .., b'-']) if year.iter().all(u8::is_ascii_digit));
     match name.split_once('@') {
@@ -12,7 +12,7 @@ pub fn split(name: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Refuses a name of the past in a call that is not a read.
+/// Rejects a `collection@time` name in a call that is not a read.
 ///
 /// # Errors
 /// The name has a time.

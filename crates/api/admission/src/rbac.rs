@@ -1,6 +1,7 @@
 //! Answers Milvus's calls about users, roles and privileges. Their callers are admitted already.
 //!
-//! Each fails if its request is invalid, or as the same change of [`holdfast_access::Access`] does.
+//! Each call fails if its request is invalid, or with the errors of the matching method of
+//! [`holdfast_access::Access`].
 
 #![expect(clippy::missing_errors_doc, reason = "they are the same for all calls")]
 

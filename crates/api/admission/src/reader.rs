@@ -14,7 +14,7 @@ use crate::{
     resolve,
 };
 
-/// A caller who is known. The audit log records the call when this is dropped.
+/// An authenticated reader of a change stream. The audit log records the call when this is dropped.
 pub struct CollectionReader {
     admission: Admission,
     caller: Caller,
@@ -27,7 +27,7 @@ impl Admission {
     /// Authenticates a call about the database and the collection that `names` finds in its request.
     ///
     /// # Errors
-    /// The caller is not known.
+    /// Authentication fails.
     pub async fn admit_reader<T: Send + Sync>(
         &self,
         call: &'static str,
@@ -69,12 +69,12 @@ impl CollectionReader {
             .map_err(|failure| tonic_status(&failure))
     }
 
-    /// Checks that the caller may query a collection, which may have been dropped. Privileges for a
-    /// name are meant for the collection that has it, so once another one does, only an administrator
-    /// may.
+    /// Checks that the caller may query a collection, which may have been dropped. Grants go by
+    /// name, so once another collection has taken the name, only an administrator may read the
+    /// dropped one.
     ///
     /// # Errors
-    /// The caller may not, or the database denies reading.
+    /// The caller lacks the privilege, or the database denies reading.
     pub fn check(&self, meta: &CollectionMeta) -> Result<(), Status> {
         let snapshot = self.admission.snapshot();
         let is_allowed = snapshot.database_by_id(meta.database).is_some_and(|found| {
@@ -102,7 +102,7 @@ impl CollectionReader {
     /// Checks that the caller may read the changes of a collection under an earlier definition.
     ///
     /// # Errors
-    /// The caller may not.
+    /// The caller lacks the privilege.
     pub fn check_earlier(
         &self,
         today: &CollectionMeta,
@@ -116,7 +116,8 @@ impl CollectionReader {
             .map_err(|denied| Status::permission_denied(denied.message))
     }
 
-    /// Whether it does not matter where the collection has been.
+    /// Whether the caller may read the collection's history regardless of which databases it was
+    /// in.
     #[must_use]
     pub fn allows_any_history(&self) -> bool {
         self.admission.allows_any_history(&self.caller)
@@ -125,7 +126,7 @@ impl CollectionReader {
     /// Counts the call as one query of a collection, however often it looks for changes.
     ///
     /// # Errors
-    /// A rate refuses it.
+    /// A rate limit rejects the call.
     pub fn charge(&mut self, meta: &CollectionMeta) -> Result<(), Status> {
         if std::mem::replace(&mut self.is_charged, true) {
             return Ok(());
@@ -134,8 +135,9 @@ impl CollectionReader {
         admitted.map_err(|failure| tonic_status(&failure))
     }
 
-    /// Like [`Self::check`], with every change of access that any process has acknowledged. Call it
-    /// after rows were read and before they are sent: then none that followed a revocation is.
+    /// Like [`Self::check`], but first catches up with every access change that any process has
+    /// acknowledged. Call it between reading rows and sending them, so that no row written after a
+    /// revocation is sent.
     ///
     /// # Errors
     /// The caller has lost its login or its privilege, or the metadata store can't tell.

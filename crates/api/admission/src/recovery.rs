@@ -17,7 +17,8 @@ pub fn allows_task(catalog: &CatalogSnapshot, who: &Principal, task: &BackupTask
         from.is_some_and(|from| allows(from.names().0)) && to.is_none_or(allows)
     };
     match task {
-        // Only the own store and the locations in the settings: the server reads with its own rights.
+        // Allow only the server's own store and configured locations, because the server reads with
+        // its own credentials.
         BackupTask::Restore(it) => {
             !it.with_users
                 && !it.backup.location.contains('/')

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::{Admission, Caller, audit::Names, past};
 
-/// What a request is about, as it names it.
+/// The object that a request acts on, as the request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target<'r> {
     /// Nothing for which a privilege is needed.
@@ -18,20 +18,20 @@ pub enum Target<'r> {
     Database(&'r str),
     /// A collection by name, alias or, if the name is empty, id.
     Collection {
-        /// That of the connection if it is empty.
+        /// The database name; empty for the connection's database.
         database: &'r str,
-        /// It may end with a time.
+        /// The collection's name or alias, which may end with `@time`.
         name: &'r str,
-        /// 0 if the request has none.
+        /// The collection's id, or 0 if the request has none.
         id: i64,
     },
-    /// A user. Users may always do this with themselves.
+    /// A user. Callers need no privilege to act on themselves.
     User(&'r str),
-    /// A role. Users may always do this with roles that they have.
+    /// A role. Callers need no privilege for a role that they have.
     Role(&'r str),
     /// A privilege group, or something else that has a name and no privileges of its own.
     Named(&'r str),
-    /// All of these.
+    /// Several targets, on each of which the privilege is needed.
     Each(Vec<Self>),
 }
 
@@ -53,7 +53,7 @@ impl<'r> Target<'r> {
         }
     }
 
-    /// Whether the caller has this privilege there.
+    /// Whether the caller has `privilege` on this target.
     pub(crate) fn allows(
         &self,
         admission: &Admission,
@@ -171,8 +171,8 @@ impl<'r> Target<'r> {
     }
 }
 
-/// The name under which a collection was created, because grants are for that and not for aliases.
-/// The given name if there is no such collection.
+/// Resolves an alias or id to the collection's own name, because grants don't apply to aliases.
+/// Returns `name` if there is no such collection.
 fn own_name<'n>(snapshot: &'n CatalogSnapshot, database: &str, name: &'n str, id: i64) -> &'n str {
     let found = match (name, id) {
         ("", 1..) => {

@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::retry::{Attempts, Patience, Refusal};
 
-/// Maximum size of the texts of a call, unless it has only one. A token has at least a byte, and OpenAI
-/// takes 300,000 in a call.
+/// Maximum total size of the texts in one call, unless the call has only one text. A token is at
+/// least one byte, and OpenAI accepts 300,000 tokens per call.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The indexes of the texts of each call, given the index and the size of each text.
+/// Groups `(index, size)` pairs of texts into batches, and returns the indexes in each batch.
 pub(crate) fn divide(
     texts: impl Iterator<Item = (usize, usize)>,
     texts_max: usize,

@@ -16,15 +16,15 @@ pub struct EmbeddingModel {
     pub(crate) endpoint: Option<String>,
 }
 
-/// The protocol of the server, with the parameters that only this one has.
+/// The model server's protocol, with its protocol-specific parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     OpenAi {
-        /// The name that the server knows.
+        /// The model's name on the server.
         name: String,
         /// Whether the model is asked to shorten its vectors to [`EmbeddingModel::dim`].
         asks_dim: bool,
-        /// Names the end user to the server.
+        /// The end-user identifier that is sent to the server.
         user: Option<String>,
     },
     Tei {
@@ -34,7 +34,7 @@ pub(crate) enum Protocol {
         query_prompt: String,
         /// Whether texts that are too long for the model are truncated.
         truncate: bool,
-        /// The end at which they are truncated.
+        /// The end at which long texts are truncated.
         direction: Option<String>,
     },
     /// No server: the model runs in this process.
@@ -140,7 +140,7 @@ impl EmbeddingModel {
     /// answers.
     #[must_use]
     pub fn call_bytes(&self, texts: usize) -> u64 {
-        /// A number as text, with a comma, and the same as f32.
+        /// Bytes per vector element: its JSON text with a comma, plus the parsed `f32`.
         const NUMBER: usize = 24 + 4;
         /// A prompt is prepended to a text, and appears again in the JSON of the request.
         const COPIES: usize = 2;
@@ -175,7 +175,8 @@ impl EmbeddingModel {
 /// Concurrent calls per request.
 pub(crate) const CALLS_MAX: usize = 4;
 
-/// Reads `dim`: 0 leaves it to the model.
+/// Parses the `dim` parameter, and returns whether to ask the model for that dimension. 0 leaves it
+/// to the model; any other value must match the field.
 fn asks_dim(text: &str, dim: usize) -> Result<bool, Failure> {
     match text.trim().parse::<usize>() {
         Ok(0) => Ok(false),

@@ -28,7 +28,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// The local model that a function names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Choice {
-    /// Without a name, the function gets the first model that the operator allows.
+    /// The model's name. `None` selects the first model that the operator allows.
     pub(crate) name: Option<String>,
     /// The hash of the files that the function was defined with.
     pub(crate) hash: Option<String>,
@@ -78,7 +78,7 @@ impl fmt::Debug for LocalModels {
 }
 
 impl LocalModels {
-    /// Reads and downloads nothing yet.
+    /// Creates the set without reading or downloading any model.
     #[must_use]
     pub fn new(
         options: &Options,
@@ -95,7 +95,8 @@ impl LocalModels {
         }
     }
 
-    /// The chosen model, if the operator allows it and its files are those that the function was defined with.
+    /// Loads the chosen model. Fails unless the operator allows it and its files match the hash in
+    /// the function's definition.
     pub(crate) async fn get(self: &Arc<Self>, choice: &Choice) -> Result<Arc<Loaded>, Failure> {
         let allowed = &self.options.local;
         let name = allowed.iter().find(|it| choice.name.as_ref().is_none_or(|name| name == *it)).ok_or_else(|| {

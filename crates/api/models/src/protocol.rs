@@ -46,7 +46,7 @@ pub(crate) fn scores(provider: Provider, answer: &[u8], count: usize) -> Result<
         Provider::Vllm => read::<Results>(answer)?.results,
         Provider::Tei => read(answer)?,
     };
-    // An omitted score is 0, but an answer without any has them under another name.
+    // An omitted score means 0. But if all are omitted, the server must use another key for them.
     if !found.is_empty() && found.iter().all(|it| it.score.is_none()) {
         return Err("unexpected answer: missing field `score`".to_owned());
     }
@@ -173,7 +173,7 @@ pub(crate) fn vectors(
     Ok(vectors)
 }
 
-/// The parser also refuses a number that is too large for its type.
+/// Parses a JSON response. A number that is too large for its type is an error.
 fn read<'a, T: Deserialize<'a>>(answer: &'a [u8]) -> Result<T, String> {
     serde_json::from_slice(answer).map_err(|e| {
         if e.is_data() {

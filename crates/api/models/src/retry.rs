@@ -9,17 +9,19 @@ use holdfast_types::{Code, Failure};
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 use tokio::time::Instant;
 
-/// The backoff doubles from the first to the longest if the server specifies none.
+/// The first backoff, which doubles up to [`PAUSE_MAX`]. It applies if the server specifies no
+/// pause.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Maximum retries of a call that gets a server error.
 const REPEATS_MAX: u32 = 2;
-/// Rate limits are mostly for a minute. A call that is refused for longer may never fit into one.
+/// The usual window of a rate limit. A call that is rejected for longer may be too large to ever
+/// pass, so it is split.
 const LIMIT_PERIOD: Duration = Duration::from_secs(60);
-/// The same holds after this many pauses of the length that the server has asked for.
+/// A call is also split once it has been rejected after this many pauses that the server asked for.
 const ASKED_PAUSES_MAX: u32 = 2;
 
-/// A call without an answer that can be used.
+/// A failed call to a model server, with its cause.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) failure: Failure,
@@ -49,9 +51,9 @@ impl From<Failure> for Refusal {
 /// How long a rate limit is waited out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// For this time after the last answer that the request got.
+    /// The longest wait, counted from the last response that the request got.
     pub wait_max: Duration,
-    /// And no later than this deadline.
+    /// The time at which waiting ends in any case.
     pub deadline: Option<Instant>,
 }
 
@@ -85,10 +87,11 @@ impl Attempts {
         }
     }
 
-    /// `answered` is when the request began, or when a call of it was last answered.
+    /// Decides whether and when to retry after a refusal. `answered` is when the request began, or
+    /// when one of its calls last succeeded.
     ///
     /// # Errors
-    /// The failure of the call; `RateLimited` if that lasts too long.
+    /// The call's failure if it can't be retried; `RateLimited` if a rate limit lasts too long.
     pub(crate) fn after(
         &mut self,
         Refusal { failure, cause }: Refusal,
@@ -135,7 +138,8 @@ impl Attempts {
     }
 }
 
-/// How long an answer asks to wait. A date is compared with that of the answer, not with a clock here.
+/// The pause that a response's headers ask for. A date is compared with the response's own date,
+/// not with the local clock.
 pub(crate) fn asked_pause(headers: &HeaderMap) -> Option<Duration> {
     let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.trim());
     let number = |name: &str, per_second: f64| {

@@ -131,7 +131,7 @@ impl Server {
         )
     }
 
-    /// An answer that can't be used.
+    /// Builds the failure for an unusable response.
     pub(crate) fn wrong(&self, problem: &str) -> Failure {
         Failure::new(
             Code::Unavailable,

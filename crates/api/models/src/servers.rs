@@ -29,9 +29,9 @@ pub enum Provider {
 pub struct Model {
     /// The protocol, which decides the server.
     pub provider: Provider,
-    /// The name that the server knows. Empty if it has only one model.
+    /// The model's name on the server. Empty if the server has only one model.
     pub name: String,
-    /// Maximum number of texts in a call. Without it, what servers allow by default.
+    /// Maximum number of texts in a call. `None` uses the default limit of such servers.
     pub batch_max: Option<usize>,
 }
 
@@ -154,7 +154,8 @@ impl ModelServers {
         Ok(vectors.into_iter().flatten().collect())
     }
 
-    /// Fills in the vectors that texts do not have yet. Those that have arrived stay if it fails.
+    /// Embeds the texts whose entry in `vectors` is `None`. On failure, the vectors received so far
+    /// are kept.
     ///
     /// # Errors
     /// As for [`Self::embed`], and `RateLimited` at the end of `patience`.
@@ -240,8 +241,8 @@ fn pick(texts: &[String], numbers: &[usize]) -> Vec<String> {
     numbers.iter().map(|at| texts[*at].clone()).collect()
 }
 
-/// Clients automatically retry a request that fails as `RateLimited`, and would pay again for the
-/// texts that were answered.
+/// Changes the code of a `RateLimited` failure. Clients retry that code automatically, and would
+/// pay again for the texts that were already answered.
 fn for_client(failure: Failure) -> Failure {
     match failure.code {
         Code::RateLimited => Failure::new(Code::Unavailable, failure.message),

@@ -300,7 +300,7 @@ async fn vectors_that_do_not_fit_are_refused() {
 
 #[tokio::test]
 async fn vectors_that_have_arrived_are_not_asked_for_again() {
-    // It takes two texts in a call, and never the text 5 with its first path.
+    // The server accepts two texts per call, and always rate-limits "text 5" under `/first`.
     let (url, seen) = serve(
         |path, request| match request["inputs"].as_array().unwrap() {
             texts if texts.len() > 2 => StatusCode::PAYLOAD_TOO_LARGE.into_response(),

@@ -83,7 +83,7 @@ pub(crate) struct FileResource {
 }
 
 /// Maximum size of the texts of a request. Their tokens are converted in memory, where they take a
-/// hundred times as much.
+/// hundred times the size of the text.
 const TEXTS_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn run(

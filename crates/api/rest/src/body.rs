@@ -9,7 +9,8 @@ use http::{HeaderMap, StatusCode, header};
 
 use crate::{memory::Memory, refusal::Refusal};
 
-/// The text grows by doubling, so up to half of its buffer may be empty while it is read.
+/// The memory reserved per byte of body. The buffer grows by doubling, so up to half of it may be
+/// empty.
 const BUFFER: usize = 2;
 /// How long a client may pause within its request. HTTP/1.1 has no other way to show that a client
 /// is gone, and the memory of what it has sent would stay reserved.

@@ -18,8 +18,8 @@ use crate::{
     service::Shared,
 };
 
-/// Up to this size, JSON and messages are converted where they arrive. It takes microseconds. Larger
-/// ones go to the CPU pool.
+/// Up to this size, JSON and messages are converted on the request's task, which takes
+/// microseconds. Larger ones go to the CPU pool.
 const INLINE_BYTES: usize = 8 << 10;
 
 /// A request to the REST API.
@@ -32,7 +32,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// The request without its rows and vectors, which stay text.
+    /// Parses the request, leaving its rows and vectors as JSON text.
     pub(crate) async fn parse<Q: DeserializeOwned + Send + 'static>(&self) -> Result<Q, Refusal> {
         if self.text.trim_ascii().is_empty() {
             return parser::parse("{}");
@@ -47,7 +47,8 @@ impl Call {
         .await
     }
 
-    /// Runs a job that is about this many bytes, on the CPU pool if that takes long.
+    /// Runs a job that processes about `bytes` bytes: inline if that is little, otherwise on the
+    /// CPU pool.
     pub(crate) async fn compute<T: Send + 'static>(
         &self,
         bytes: usize,

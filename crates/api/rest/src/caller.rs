@@ -7,19 +7,20 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode, header, r
 
 use crate::refusal::Refusal;
 
-/// `false`: large integers are sent as text, for clients that read all numbers as doubles.
+/// If this header is `false`, large integers are sent as strings, for clients that read all numbers
+/// as doubles.
 const ALLOW_INT64: &str = "accept-type-allow-int64";
-/// The database of a request that names none.
+/// The header with the database for a request whose body names none.
 const DATABASE: &str = "db-name";
-/// Seconds after which the client no longer waits.
+/// The header with the client's timeout, in seconds.
 const TIMEOUT: &str = "request-timeout";
 
 /// How 64-bit integers are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Int64 {
-    /// As numbers.
+    /// As JSON numbers.
     Number,
-    /// As text.
+    /// As JSON strings.
     Text,
 }
 

@@ -1,4 +1,4 @@
-//! Collections.
+//! The REST routes for collections.
 //!
 //! | module        | what it does                               |
 //! |---------------|--------------------------------------------|

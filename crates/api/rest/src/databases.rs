@@ -1,4 +1,4 @@
-//! Databases.
+//! The REST routes for databases.
 
 use holdfast_proto::milvus::milvus;
 use schemars::JsonSchema;

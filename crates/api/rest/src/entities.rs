@@ -1,4 +1,4 @@
-//! Rows: written, searched and read.
+//! The REST routes that write, search and read rows.
 //!
 //! | module        | what it does                                            |
 //! |---------------|---------------------------------------------------------|
@@ -37,7 +37,7 @@ async fn schema(
     let request = milvus::DescribeCollectionRequest {
         db_name: database.to_owned(),
         collection_name: collection.to_owned(),
-        // 0 asks for the latest, which would put the coordinator on the path of rows.
+        // 0 would ask for the latest schema, which would put the coordinator on the data path.
         time_stamp: 1,
         ..Default::default()
     };
@@ -50,7 +50,8 @@ fn primary(schema: &schema::CollectionSchema) -> Result<&schema::FieldSchema, Re
     primary.ok_or_else(|| Refusal::key("the collection has none"))
 }
 
-/// The level with this name. Without a name, that of the collection.
+/// Parses a consistency level. Without a name, the returned flag selects the collection's default
+/// level.
 pub(crate) fn consistency(name: Option<&str>) -> Result<(ConsistencyLevel, bool), Refusal> {
     match name.filter(|name| !name.is_empty()) {
         None => Ok((ConsistencyLevel::Bounded, true)),

@@ -1,4 +1,4 @@
-//! Indexes.
+//! The REST routes for indexes.
 
 use holdfast_proto::{
     kv::{self, pair},
@@ -16,7 +16,7 @@ use crate::{
     reply::{Done, Nothing},
 };
 
-/// The code of a collection without indexes, or without the one that was asked for.
+/// Milvus's error code for an index that is not found.
 const NOT_FOUND: i32 = 700;
 
 /// An index to be created.
@@ -73,7 +73,7 @@ impl Index {
         }
     }
 
-    /// The gRPC request that creates it.
+    /// Builds the gRPC request that creates the index.
     pub(crate) fn to_request(
         &self,
         database: &str,
@@ -146,7 +146,8 @@ pub(crate) async fn create(call: Call, request: Create) -> Result<Done<Nothing>,
     Ok(Done::nothing())
 }
 
-/// Drops what the first `count` indexes of a request have added to those `before` it.
+/// Rolls back the first `count` indexes of a request, except those that already existed in
+/// `before`.
 async fn undo(
     call: &Call,
     request: &Create,

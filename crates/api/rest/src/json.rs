@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 
 use crate::{keys, parser, refusal::Refusal};
 
-/// A value of a request whose type depends on other things. It stays text.
+/// A request value that stays raw JSON, because its type depends on the context.
 pub(crate) type Raw = Option<Box<RawValue>>;
 
-/// The members of a request that are rows or vectors, or have them.
+/// The key under which a request has its rows or vectors.
 const BULK: &str = "data";
 const SEARCHES: &str = "search";
 /// Parameters take up to this many times the memory of their text, if their values are long.
@@ -45,8 +45,8 @@ pub(crate) fn each_member<'a>(
     read::each_member(text, each)
 }
 
-/// The maximum memory that the parameters of a request take, as its type and as gRPC requests. Rows
-/// and vectors are not among them.
+/// An upper bound on the memory that a request's parameters take, both parsed and as gRPC requests.
+/// Rows and vectors are not counted.
 pub(crate) fn parsed_bytes(request: &str) -> Result<usize, Refusal> {
     if request.len() <= SMALL_BYTES {
         return Ok(PARAMETER_FACTOR * request.len());
@@ -107,7 +107,7 @@ pub(crate) fn member<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, R
     Ok(found)
 }
 
-/// A setting as answers list them.
+/// A key-value pair in the form in which responses list settings.
 #[derive(Deserialize)]
 struct Listed {
     key: String,

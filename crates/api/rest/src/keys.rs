@@ -1,7 +1,7 @@
-//! What a key of a request means if its object does not have it.
+//! Decides whether an unknown key in a request is ignored or rejected.
 //!
-//! Clients add keys of their own, which Milvus skips. But a key of the API in the wrong place or
-//! with a typo asks for something: a delete with `partitionNames` is not meant for all partitions.
+//! Clients add keys of their own, which Milvus ignores. But a misplaced or misspelled key of the
+//! API expresses an intent: a delete with `partitionNames` is not meant for all partitions.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -9,7 +9,7 @@ use schemars::SchemaGenerator;
 
 use crate::{refusal::Refusal, routes};
 
-/// Options that Milvus has in a route or in its other clients, and no route has here.
+/// Options that Milvus accepts in some route or client, but no route here does.
 const OF_MILVUS: &[&str] = &[
     "dataPaths",
     "expr",
@@ -36,8 +36,8 @@ const OF_MILVUS: &[&str] = &[
     "weights",
 ];
 
-/// Keys that name or describe something, and ask for nothing where an object does not have them. Clients
-/// send some with every request, and programs use one object for several routes.
+/// Keys that only name or describe something, and are safe to ignore where they are unknown.
+/// Clients send some with every request, and programs reuse one object for several routes.
 const HARMLESS: &[&str] = &[
     "aliasName",
     "collectionName",
@@ -68,12 +68,12 @@ const HARMLESS: &[&str] = &[
     "vectorFieldName",
 ];
 
-/// No key of the API is longer.
+/// An upper bound on the length of the API's keys.
 const KEY_BYTES_MAX: usize = 64;
 /// A shorter key is too similar to other words to be treated as a typo.
 const MISTYPED_BYTES_MIN: usize = 6;
 
-/// The keys of all requests that ask for something, squashed.
+/// The keys that affect the behaviour of any request, normalized by [`squashed`].
 static OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let mut generator = SchemaGenerator::default();
     for route in routes::all() {
@@ -101,13 +101,14 @@ pub(crate) fn is_same(known: &str, key: &str) -> bool {
     folded.eq(known.chars().map(|c| c.to_ascii_lowercase()))
 }
 
-/// A key in lower case, without what separates its words.
+/// Normalizes a key to lower case without word separators.
 pub(crate) fn squashed(key: &str) -> String {
     let letters = key.chars().filter(|c| !matches!(c, '_' | '-' | '.' | ' '));
     letters.map(|c| c.to_ascii_lowercase()).collect()
 }
 
-/// Refuses a member that asks for something, of an object that only has the keys `fields`.
+/// Rejects a key that is not in `fields`, if it looks like an option that the client expects to
+/// take effect.
 pub(crate) fn check_unused(key: &str, value: &str, fields: &[&str]) -> Result<(), Refusal> {
     if key.len() > KEY_BYTES_MAX || asks_for_nothing(value) {
         return Ok(());

@@ -18,7 +18,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Nothing, yet. Reservations wait for at most `wait_max`.
+    /// Creates an empty reservation. Growing it waits at most `wait_max` for memory.
     pub(crate) fn new(budget: &Arc<MemoryBudget>, kind: MemoryKind, wait_max: Duration) -> Self {
         Self {
             budget: Arc::clone(budget),
@@ -28,7 +28,7 @@ impl Memory {
         }
     }
 
-    /// Reserves more. Waits a limited time for memory.
+    /// Reserves `bytes` more, waiting a limited time for memory.
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Refusal> {
         let more = self.budget.reserve(self.kind, bytes as u64, self.wait_max);
         let more = more.await.map_err(refusal)?;
@@ -47,7 +47,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Sets what is in use.
+    /// Resizes the reservation to the `bytes` that are actually in use.
     pub(crate) fn set(&self, bytes: usize) {
         self.held.lock().resize(bytes as u64);
     }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::{routes::Route, service::PREFIX};
 
-/// Where the document has the types.
+/// The path of the type definitions in the OpenAPI document.
 const TYPES: &str = "/components/schemas";
 
-/// The document.
+/// Builds the OpenAPI document for these routes.
 pub(crate) fn document(routes: &[Route]) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = TYPES.into();
@@ -97,7 +97,7 @@ mod tests {
             );
         }
         assert_eq!(search["required"], json!(["collectionName"]));
-        // Types with the same name would get numbers.
+        // Types with clashing names would get a numeric suffix.
         let types = document["components"]["schemas"].as_object().unwrap();
         let numbered = types
             .keys()

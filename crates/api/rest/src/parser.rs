@@ -26,7 +26,7 @@ pub(crate) fn parse<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, Refus
 /// The text of one value.
 struct Text<'de>(&'de str);
 
-/// Leaves values without keys to `serde_json`.
+/// Delegates values that contain no keys to `serde_json`.
 macro_rules! as_json {
     ($($method:ident($($name:ident: $kind:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $kind,)* visitor: V) -> Result<V::Value, Refusal> {
@@ -74,7 +74,7 @@ impl<'de> Deserializer<'de> for Text<'de> {
         }
     }
 
-    /// The text was checked with the object that it is in.
+    /// Skips a value. Its syntax was already checked with the enclosing object.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
         visitor.visit_unit()
     }
@@ -219,8 +219,8 @@ mod tests {
         assert_eq!(read.params.unwrap().get(), r#"{"Key": null}"#);
     }
 
-    /// Every text that differs from a request by truncation, or by one character that means
-    /// something in JSON. Nothing may panic, and what is not JSON is never accepted.
+    /// Tries every truncation of a request, and every change of one character that is significant
+    /// in JSON. Nothing may panic, and invalid JSON is never accepted.
     #[test]
     fn damaged_requests_are_refused_or_read() {
         let text = r#"{"CollectionName":"é\n","partitionNames":["p"],"search":[{"limit":-1},{"x":[null]}],"params":{"a":{}}}"#;

@@ -16,8 +16,8 @@ const PARAMETER_MISSING: i32 = 1802;
 const INVALID_ROWS: i32 = 1804;
 const INVALID_KEY: i32 = 1806;
 const LIMITED: i32 = 1807;
-/// How the proxy's refusals by a rate, a disk quota or a denial begin. Their codes in gRPC also stand
-/// for a lack of memory.
+/// The prefixes of the proxy's messages for a rate limit, a disk quota or a denial. Their gRPC
+/// codes are ambiguous, because a lack of memory has the same codes.
 const LIMITER_REASONS: [&str; 4] = [
     "request is rejected by grpc RateLimiter",
     "quota exceeded[reason=rate type",
@@ -88,7 +88,7 @@ impl Refusal {
         )
     }
 
-    /// A feature that is not built.
+    /// The request uses a feature that is not implemented.
     pub(crate) fn unbuilt(what: &str) -> Self {
         Failure::new(Code::Unsupported, format!("{what} is not built")).into()
     }
@@ -102,7 +102,7 @@ impl Refusal {
         }
     }
 
-    /// The status of a gRPC answer, unless it is success.
+    /// Converts the status in a gRPC response into a refusal, unless it is success.
     pub(crate) fn of_status(status: &common::Status) -> Result<(), Self> {
         match (status.code, status.error_code) {
             (0, 0) => Ok(()),
@@ -115,7 +115,7 @@ impl Refusal {
         }
     }
 
-    /// The refusal of a gRPC call that has no answer.
+    /// Converts the status of a gRPC call that failed without a response message.
     pub(crate) fn of_grpc(status: &tonic::Status) -> Self {
         let message = status.message().to_owned();
         let (http, code) = match status.code() {

@@ -78,7 +78,7 @@ pub(crate) struct RowCount {
 }
 
 impl RowCount {
-    /// Reads it from the statistics of a gRPC answer.
+    /// Reads the row count from the statistics of a gRPC response.
     pub(crate) fn of(stats: &[holdfast_proto::milvus::common::KeyValuePair]) -> Self {
         let count = holdfast_proto::kv::get(stats, "row_count").unwrap_or("0");
         Self {

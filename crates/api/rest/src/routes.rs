@@ -16,7 +16,7 @@ use crate::{
     resource_groups, roles, users,
 };
 
-/// Routes whose memory counts as that of writes.
+/// Routes whose memory is charged to the budget for writes.
 pub(crate) const WRITES: [&str; 3] = ["entities/insert", "entities/upsert", "entities/delete"];
 
 type Run = dyn Fn(Call) -> BoxFuture<'static, Result<Response, Refusal>> + Send + Sync;
@@ -27,13 +27,13 @@ pub(crate) struct Route {
     pub(crate) path: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) run: Box<Run>,
-    /// Describes the request.
+    /// Generates the JSON schema of the request.
     pub(crate) request: fn(&mut SchemaGenerator) -> Schema,
-    /// Describes the answer.
+    /// Generates the JSON schema of the response.
     pub(crate) answer: fn(&mut SchemaGenerator) -> Schema,
 }
 
-/// The route of a function. Its types are those of the request and the answer.
+/// Builds the route for a handler, whose types determine the request and response schemas.
 fn route<Q, A, F>(path: &'static str, handler: fn(Call, Q) -> F, summary: &'static str) -> Route
 where
     Q: DeserializeOwned + JsonSchema + Send + 'static,

@@ -24,9 +24,9 @@ use crate::{
     routes::{self, Route},
 };
 
-/// Where all routes begin.
+/// The path prefix of all routes.
 pub(crate) const PREFIX: &str = "/v2/vectordb/";
-/// The description of all routes.
+/// The path of the OpenAPI document.
 pub(crate) const OPENAPI: &str = "openapi.json";
 
 /// Larger requests are read only from authenticated callers.
@@ -37,7 +37,7 @@ const STRANGERS_BYTES_MAX: u64 = 64 << 10;
 pub struct Resources {
     /// The memory budget of the process.
     pub budget: Arc<MemoryBudget>,
-    /// Threads that compute.
+    /// The thread pool for CPU work.
     pub pool: Arc<CpuPool>,
     /// Maximum size of a request, in bytes.
     pub request_bytes_max: usize,
@@ -49,7 +49,7 @@ pub struct Resources {
 #[derive(Clone)]
 pub struct Rest(Arc<Shared>);
 
-/// What all requests need.
+/// The state that all requests share.
 pub(crate) struct Shared {
     pub(crate) grpc: Grpc,
     pub(crate) budget: Arc<MemoryBudget>,
@@ -123,8 +123,8 @@ async fn answer(server: Arc<Shared>, request: Request) -> Result<Response, Refus
     let caller = Caller::of(parts)?;
     let timeout = caller.timeout;
     let answering = async {
-        // The calls that are made for a request check its sender, but only after it was read. This one
-        // needs no privilege, only a login.
+        // The gRPC calls for a request authenticate its sender only after the body was read. So
+        // first make a call that needs a login but no privilege.
         if body::announced(&headers).is_none_or(|bytes| bytes > STRANGERS_BYTES_MAX) {
             let login = Encoded::new(&GetVersionRequest {})?;
             server.grpc.send(&caller, login).await?;

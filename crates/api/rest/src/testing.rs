@@ -21,7 +21,7 @@ use crate::{
 /// Limit for the size of requests.
 pub(crate) const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// By name of the call.
+/// The prepared responses, by the name of the call.
 type Answers = HashMap<&'static str, Result<Vec<u8>, tonic::Code>>;
 
 /// The service. It answers calls that have no prepared answer with success and no data.

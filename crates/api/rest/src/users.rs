@@ -1,4 +1,4 @@
-//! Users.
+//! The REST routes for users.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use holdfast_proto::milvus::milvus::{self, OperateUserRoleType};

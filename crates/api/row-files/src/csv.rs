@@ -33,16 +33,17 @@ use crate::{
 use records::{Cell, Record, Records};
 use values::Null;
 
-/// The separators that are found without an option.
+/// The separators that are detected automatically.
 const USUAL_SEPARATORS: [u8; 4] = *b",;\t|";
 const HEADER_ADVICE: &str = ". Its first line must name the fields, with no title above it, and the option sep names what separates them";
-/// After this many lines that fit it, the first one is surely the header.
+/// After this many lines with the header's column count, errors stop suggesting that the first line
+/// may not be the header.
 const TITLE_LINES_MAX: u64 = 10;
 
 /// How CSV files are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsvOptions {
-    /// What separates the values. With the default, a file may have another usual one.
+    /// The value separator. If it is left at the default, other common separators are detected too.
     pub separator: u8,
     /// The text that stands for null.
     pub null_key: String,
@@ -173,7 +174,8 @@ struct Lines<'a> {
 type EachLine<'e> = &'e mut dyn FnMut(u64, &[Cell<'_>]) -> Result<(), Failure>;
 
 impl<'a> Lines<'a> {
-    /// Also returns the names of the columns. `expected` has the fields that they should name.
+    /// Opens a CSV file, reads its header, and returns the column names too. `expected` has the
+    /// fields that the header should name.
     fn open(
         source: &'a Source,
         options: &'a CsvOptions,
@@ -202,7 +204,7 @@ impl<'a> Lines<'a> {
         if expected.is_none() {
             header::make_distinct(&mut names);
         }
-        // A file whose names have spaces after the separators has them before its values too.
+        // If the header has spaces after its separators, so do the rows.
         records.skips_spaces = first.is_spaced;
         let lines = Self {
             source,
@@ -216,7 +218,7 @@ impl<'a> Lines<'a> {
         Ok(Some((lines, names)))
     }
 
-    /// Reads all rows. With `skips_blank`, a line without any value is none.
+    /// Calls `each` for every row. With `skips_blank`, lines without any value are skipped.
     fn each(mut self, skips_blank: bool, each: EachLine<'_>) -> Result<(), Failure> {
         let unreadable = |error: io::Error| place::failure(self.source.name(), &error);
         let mut record = Record::default();
@@ -251,7 +253,7 @@ fn wrong(source: &Source, line: u64, problem: &str) -> Failure {
     Failure::invalid(format!("file {}, line {line}: {problem}", source.name()))
 }
 
-/// Whether a line without any value can't be a row, because of this column.
+/// Whether this column requires a value, so that a blank line can't be a row.
 fn needs_value(target: Target<'_>) -> bool {
     match target {
         Target::Field(field) => {
@@ -262,8 +264,8 @@ fn needs_value(target: Target<'_>) -> bool {
     }
 }
 
-/// A column without a name is left out if nothing is lost by that: it is empty, or it comes first
-/// and numbers the rows, as pandas and R write it.
+/// Checks that an unnamed column can be dropped without loss: it is empty, or it is a leading row
+/// index as pandas and R write it.
 fn check_unnamed(text: &str, column: usize, is_first: bool) -> Result<(), String> {
     if text.is_empty() || (is_first && text.parse::<u64>().is_ok()) {
         Ok(())
@@ -281,7 +283,7 @@ fn is_field(name: &str, schema: &CollectionSchema) -> bool {
     fields.any(|field| field.top_name().eq_ignore_ascii_case(name.trim()))
 }
 
-/// The separator of a text. Leaves the text positioned at its header.
+/// Determines the separator of a CSV text, and leaves the reader at the header.
 fn separator(
     text: &mut impl BufRead,
     given: u8,
@@ -319,8 +321,8 @@ fn separator(
     Ok(found)
 }
 
-/// Whether a file that begins like this writes null without quotes: its header has none, or one of
-/// its first rows shows it. A program that puts quotes around everything may do so for null too.
+/// Whether a file with this beginning writes nulls without quotes: its header is unquoted, or an
+/// early row has an unquoted null. A program that quotes everything may quote nulls too.
 fn has_bare_nulls(begin: &[u8], separator: u8, key: &str) -> io::Result<bool> {
     // The last line may be incomplete.
     let end = begin.iter().rposition(|byte| b"\r\n".contains(byte));
@@ -329,7 +331,8 @@ fn has_bare_nulls(begin: &[u8], separator: u8, key: &str) -> io::Result<bool> {
     let mut record = Record::default();
     records.read(&mut first)?;
     let header = first.cells()?;
-    // Alone in a line an empty value needs quotes, and so does a key with these characters.
+    // An empty value needs quotes if it is alone on its line, and so does a null key that contains
+    // these characters.
     if header.len() < 2 || key.contains(['"', char::from(separator)]) {
         return Ok(false);
     }

@@ -22,7 +22,7 @@ impl fmt::Debug for Files {
     }
 }
 
-/// None.
+/// By default, no files may be imported.
 impl Default for Files {
     fn default() -> Self {
         let nowhere = || Err(Failure::internal("no place was set"));
@@ -31,8 +31,8 @@ impl Default for Files {
 }
 
 impl Files {
-    /// Those at the place that `open` returns. It is called for each file, and not at all if the
-    /// settings name no place.
+    /// Allows imports from the location that `open` returns. `open` is called for each file, and
+    /// never if no location is configured.
     pub fn new(
         options: Options,
         open: impl Fn() -> Result<Place, Failure> + Send + Sync + 'static,
@@ -73,7 +73,8 @@ impl Files {
         Ok(source.unpacking_to(bytes_max))
     }
 
-    /// The text of a small file anywhere in the place, for the whole server. It may block.
+    /// Reads a small text file from anywhere in the import location, regardless of database. May
+    /// block.
     ///
     /// # Errors
     /// As [`Self::open`]; and the file is not UTF-8, or has more than `bytes_max`.

@@ -52,7 +52,7 @@ pub(crate) fn read(
     let mut rows = RowsOfFile::new(source, &wire, rows_max(schema), selection, each);
     each_row(source, form, memory, &mut |row: Row<'_>| {
         rows.line = row.line;
-        // A survey has settled the doubt.
+        // With a column map, a survey has already established that the object is a row.
         if !row.is_doubtful || source.columns().is_some() {
             return rows.add(&members::for_fields(source, schema, row.text));
         }
@@ -72,9 +72,9 @@ pub(crate) fn read(
 #[derive(Clone, Copy)]
 pub(crate) struct Row<'r> {
     pub(crate) text: &'r str,
-    /// The line in which it begins, from 1.
+    /// The line on which the row begins, from 1.
     pub(crate) line: u64,
-    /// Whether it is the object at the top of a `.json` file, which may be something else.
+    /// Whether this is the top-level object of a `.json` file, which may not be a row at all.
     pub(crate) is_doubtful: bool,
 }
 
@@ -204,10 +204,10 @@ fn unreadable(name: &str, error: &serde_json::Error) -> Failure {
     ))
 }
 
-/// A list or an object that a file has as text.
+/// Validates a JSON list or object that a file stores as text.
 ///
 /// # Errors
-/// The end of an error message.
+/// Returns the problem, to be appended to an error message.
 pub(crate) fn checked(text: &str) -> Result<&str, String> {
     match serde_json::from_str::<&RawValue>(text) {
         Ok(value) => Ok(value.get()),
@@ -218,8 +218,8 @@ pub(crate) fn checked(text: &str) -> Result<&str, String> {
     }
 }
 
-/// A problem of a row as the end of an error message. That of a single field begins with a dot and its
-/// name.
+/// Formats a row's problem for the end of an error message. A problem with a single field begins
+/// with a dot and the field's name.
 pub(crate) fn of_field(mut problem: String) -> String {
     // The JSON reader adds a position within the value, which would pass for one in the file.
     let is_position = |end: &str| {
@@ -275,7 +275,7 @@ impl<'a> RowsOfFile<'a> {
         }
     }
 
-    /// Passes over the next row unless it is selected. Returns whether it did.
+    /// Skips the next row if it is not selected, and returns whether it was skipped.
     pub(crate) fn skip(&mut self) -> bool {
         let is_skipped = self.next < self.selection.next_rows(self.next).start;
         self.next += u64::from(is_skipped);
@@ -311,8 +311,8 @@ impl<'a> RowsOfFile<'a> {
         self.wrong_at(self.line, row, problem)
     }
 
-    /// The failure of the last row of the piece. That an earlier row lacks a field shows only when a
-    /// later one has it, or at the end, so the problem may name that row.
+    /// Builds the failure for the last row of the piece. The problem may name an earlier row,
+    /// because a missing field is noticed only when a later row has it, or at the end.
     fn wrong_in_piece(&self, problem: &str) -> Failure {
         let earlier = problem
             .strip_suffix(" leaves it out, and others have it")
@@ -367,7 +367,7 @@ impl<'a> RowsOfFile<'a> {
     }
 }
 
-/// A list of rows, or an object that has it.
+/// Deserializes a list of rows, or an object that contains such a list.
 struct List<'l> {
     add: &'l mut dyn FnMut(&RawValue) -> Result<(), Failure>,
     refused: &'l mut Option<Failure>,

@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use tokio::runtime::Handle;
 
-/// For the pieces on their way into the log: two, each of them as it was read, as columns and
+/// The memory for two pieces on their way into the log, each in three forms: raw, as columns, and
 /// encoded.
 const PIECES_BYTES: u64 = 8 << 20;
 /// How long a reader waits for memory that others use.
@@ -19,7 +19,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Nothing, until something is read.
+    /// Creates an empty reservation.
     #[must_use]
     pub fn new(budget: &Arc<MemoryBudget>) -> Self {
         Self {
@@ -28,7 +28,7 @@ impl Memory {
         }
     }
 
-    /// What is reserved. Nothing is left here.
+    /// Moves the reservation out, leaving this one empty.
     pub(crate) fn take(&mut self) -> Self {
         let nothing = Self::new(&self.budget);
         std::mem::replace(self, nothing)

@@ -10,13 +10,13 @@ use crate::Source;
 /// Where the values of a column go.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Target<'s> {
-    /// Into this field, which may be the one of all dynamic keys.
+    /// Into this field, which may be the dynamic field.
     Field(&'s FieldSchema),
     /// Into the fields of this struct of this collection.
     Struct(&'s StructSchema, &'s CollectionSchema),
-    /// Under the dynamic key of its name.
+    /// Into the dynamic field, under the column's name.
     DynamicKey,
-    /// Nowhere: it numbers the rows of a data frame, or the caller leaves it out.
+    /// Nowhere: the column is a data frame's row index, or the caller excludes it.
     Nothing,
 }
 
@@ -24,7 +24,7 @@ pub(crate) enum Target<'s> {
 /// are not part of the rows.
 ///
 /// # Errors
-/// The end of an error message, with the columns that the file has.
+/// Returns the problem and the file's columns, to be appended to an error message.
 pub(crate) fn targets<'s, 'n>(
     source: &'n Source,
     names: &mut [&'n str],
@@ -126,7 +126,7 @@ fn listed(names: &[&str]) -> String {
     }
 }
 
-/// A text of a file as a message quotes it.
+/// Formats text from a file for quoting in an error message.
 pub(crate) fn shown(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     match text.char_indices().nth(CHARS_MAX) {

@@ -105,7 +105,7 @@ pub(crate) fn read(
     Ok(rows)
 }
 
-/// Some rows of a file.
+/// Reads a range of rows from a NumPy file.
 fn column(source: &Source, header: &Header, rows: Range<u64>) -> io::Result<ArrayRef> {
     let count = usize::try_from(rows.end - rows.start).expect("a batch has few rows");
     let size = header.element_bytes;

@@ -114,7 +114,7 @@ pub(crate) fn read(
         // Rows before the selected ones are decoded too: the decoder would skip many pages within
         // one batch, and the memory of all would be reserved.
         let mut next = span.start;
-        // Who has the last row reads on, to see that it is the last.
+        // The reader that has the last row reads past it, to verify that no more rows follow.
         while selection.next_rows(next.min(span.end - 1)).start < span.end {
             pages.begin_batch();
             let Some(batch) = reader.next() else {
@@ -204,7 +204,8 @@ fn spans(metadata: &ParquetMetaData) -> Vec<(Range<usize>, Range<u64>)> {
     spans
 }
 
-/// The columns of a file. If the index is returned, it has the values of a field, and is the last one.
+/// Maps the columns of a file to their targets. The pandas index is returned only if it supplies
+/// values, and is then the last column.
 fn columns_of<'s>(
     source: &Source,
     file: &FileMetaData,
@@ -249,8 +250,8 @@ fn columns_of<'s>(
     Ok((columns, index))
 }
 
-/// The size of a row's vectors that are bytes of a fixed length. The decoder takes that much memory even
-/// for a null, so other values of a fixed length must be as short as numbers are.
+/// The bytes per row of vectors that are stored as fixed-length byte arrays. The decoder allocates
+/// that much even for a null, so other fixed-length values must be as short as numbers.
 fn fixed_bytes(
     described: &SchemaDescriptor,
     columns: &[Column],

@@ -17,7 +17,8 @@ pub(crate) const ROW_BYTES_MAX: u64 = 64 << 20;
 pub(crate) const ROW_COPIES: u64 = 4;
 /// Maximum rows of a piece.
 const PIECE_ROWS_MAX: usize = 16_384;
-/// Models and MinHash functions add a vector to each row, however short its text is. Those of a piece take up to this many bytes.
+/// Maximum bytes of generated vectors in a piece. Models and MinHash functions add a vector to each
+/// row, however short its text is.
 const FILLED_BYTES_MAX: u64 = 16 << 20;
 
 /// Maximum rows of a piece for this collection.
@@ -46,7 +47,8 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// The checks of an insert count the rows of the request. This names the row of the file, and its line.
+    /// Rewrites an insert's failure, which counts rows within the request, to name the row and line
+    /// in the file.
     #[must_use]
     pub fn locate(&self, mut failure: Failure, file: &str) -> Failure {
         for label in ["row number=", "row number: ", "but row "] {
@@ -114,8 +116,8 @@ impl Form {
     }
 }
 
-/// Divides the files of an import into those that have the same rows. A NumPy file shares them with
-/// its neighbours; if two of these are for the same field, with those in its folder.
+/// Groups the files of an import that describe the same rows. Consecutive NumPy files form one
+/// group, or one per folder if a field name repeats. Every other file is a group by itself.
 #[must_use]
 pub fn groups(names: &[&str]) -> Vec<Range<usize>> {
     let is_column = |name: &str| Form::of(name) == Ok(Form::NumPy);
@@ -143,7 +145,7 @@ pub fn groups(names: &[&str]) -> Vec<Range<usize>> {
     groups
 }
 
-/// What messages call a group of files.
+/// The name of a group of files in messages.
 #[must_use]
 pub fn name_of(group: &[Source]) -> String {
     match group {
@@ -152,7 +154,7 @@ pub fn name_of(group: &[Source]) -> String {
     }
 }
 
-/// Receives pieces in order. It aborts the read by returning a failure.
+/// Receives pieces in order. Returning a failure aborts the read.
 pub(crate) type Each<'e> = &'e mut dyn FnMut(Piece) -> Result<(), Failure>;
 
 /// Reads the selected rows of one of the [`groups`], and calls `each` with all pieces in

@@ -111,7 +111,7 @@ fn elsewhere(within: &str) -> String {
     )
 }
 
-/// The object that a client means, below the prefix.
+/// Resolves a client's file name to an object below the prefix.
 fn in_bucket(
     name: &str,
     url: &str,

@@ -2,15 +2,15 @@
 
 use std::ops::Range;
 
-/// The stripes of a file that does not say how many rows it has.
+/// The rows per stripe for a file whose row count is unknown.
 const TEXT_STRIPE_ROWS: u64 = 1_024;
 
 /// Rows are divided into stripes, which the readers take in turn. No piece crosses two stripes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Selection {
-    /// Earlier rows are left out.
+    /// The first row to read.
     pub from: u64,
-    /// The rows of a stripe. With 0, it is whatever suits the file.
+    /// The number of rows per stripe. 0 chooses a size that suits the file.
     pub stripe_rows: u64,
     /// The number of this reader, from 0.
     pub reader: u64,
@@ -30,7 +30,7 @@ impl Selection {
         }
     }
 
-    /// Chooses the stripes for a file of so many rows, unless they are given.
+    /// Chooses the stripe size for a file with `rows` rows, unless it is set already.
     pub(crate) fn for_file(mut self, rows: Option<u64>) -> Self {
         if self.stripe_rows == 0 {
             self.stripe_rows = match (self.readers, rows) {
@@ -42,7 +42,7 @@ impl Selection {
         self
     }
 
-    /// From the first selected row at or after `row` to the end of its stripe.
+    /// The range from the first selected row at or after `row` to the end of its stripe.
     #[must_use]
     pub fn next_rows(&self, row: u64) -> Range<u64> {
         let row = row.max(self.from);

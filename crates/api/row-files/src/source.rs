@@ -14,7 +14,7 @@ use object_store::{
 };
 use tokio::runtime::Handle;
 
-/// The fields for columns that are named differently. `None` leaves a column out.
+/// Maps column names to differently named fields. `None` excludes a column.
 pub type ColumnMap = HashMap<String, Option<String>>;
 
 /// An open file of the place that imports may read. Clones share it.
@@ -23,10 +23,10 @@ pub struct Source {
     /// The name that the client gave.
     name: Arc<str>,
     bytes: u64,
-    /// Differs after a change of the file.
+    /// A fingerprint that changes when the file does.
     version: Arc<str>,
     content: Content,
-    /// Maximum size of what it holds if it is compressed.
+    /// Maximum decompressed size, if the file is compressed.
     unpacked_bytes_max: u64,
     columns: Option<Arc<ColumnMap>>,
 }
@@ -38,7 +38,7 @@ enum Content {
     Object {
         bucket: Arc<dyn ObjectStore>,
         location: Location,
-        /// The object must still have this tag.
+        /// The ETag that the object must still have when it is read.
         tag: Option<String>,
         runtime: Handle,
     },
@@ -48,7 +48,7 @@ impl Source {
     /// A file of this machine.
     ///
     /// # Errors
-    /// It is no regular file.
+    /// The file is not a regular file.
     pub fn file(name: &str, file: File) -> io::Result<Self> {
         let found = file.metadata()?;
         if !found.is_file() {
@@ -65,7 +65,7 @@ impl Source {
         })
     }
 
-    /// A file that is in memory or mapped, and may hold `unpacked_bytes_max` if it is compressed.
+    /// Wraps a file that is in memory or mapped. `unpacked_bytes_max` limits its decompressed size.
     #[must_use]
     pub fn in_memory(name: &str, content: Bytes, unpacked_bytes_max: u64) -> Self {
         Self {
@@ -125,7 +125,7 @@ impl Source {
         })
     }
 
-    /// The same file, which may hold this many bytes if it is compressed.
+    /// Sets the limit on the file's decompressed size.
     pub(crate) fn unpacking_to(self, unpacked_bytes_max: u64) -> Self {
         Self {
             unpacked_bytes_max,
@@ -158,7 +158,7 @@ impl Source {
     /// Reads `length` bytes from `start` on, all of which the file must have.
     ///
     /// # Errors
-    /// It is shorter, or can't be read.
+    /// The file is too short, or can't be read.
     pub fn read_at(&self, start: u64, length: usize) -> io::Result<Bytes> {
         let end = start.checked_add(length as u64);
         let end = end.filter(|end| *end <= self.bytes).ok_or_else(|| {

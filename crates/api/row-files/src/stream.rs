@@ -14,16 +14,16 @@ use crate::{
     text::{CHUNK_BYTES, Text},
 };
 
-/// A row that is longer is most likely the rest of a damaged file. If there is no memory for it,
+/// A row beyond this size is most likely the rest of a damaged file. If there is no memory for it,
 /// the import is not retried.
 const LONG_ROW_BYTES: u64 = 16 << 20;
 
-/// What a reader of rows tells the stream: that a row has ended.
+/// Lets a row parser tell the stream that a row has ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowEnd(Rc<Cell<u64>>);
 
 impl RowEnd {
-    /// The next row begins.
+    /// Marks the end of a row.
     pub(crate) fn reached(&self) {
         self.0.set(0);
     }

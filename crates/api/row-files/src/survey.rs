@@ -23,7 +23,7 @@ pub enum Cell<'a> {
     Bytes(usize),
     /// A date or a timestamp.
     Time {
-        /// Whether it is the same moment in all zones.
+        /// Whether the value has a time zone, and so names an absolute instant.
         has_zone: bool,
     },
     /// A value of a column that has this type.
@@ -33,9 +33,9 @@ pub enum Cell<'a> {
 /// Where a row is in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Its number, from 0.
+    /// The row number, from 0.
     pub row: u64,
-    /// The line in which it begins, from 1, if the file is text.
+    /// The line on which the row begins, from 1, if the file is text.
     pub line: Option<u64>,
 }
 

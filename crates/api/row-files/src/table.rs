@@ -1,4 +1,4 @@
-//! Columns with types of their own, as Parquet and NumPy files have them, as pieces.
+//! Converts the typed columns of Parquet and NumPy files into pieces.
 //!
 //! A column whose type is that of its field is copied. All others are written as JSON and read as
 //! the rows of a JSON file are, so a value means the same in every file format.
@@ -44,15 +44,15 @@ pub(crate) struct Column<'s> {
     pub(crate) target: Target<'s>,
     /// Whether the file says that its texts are JSON.
     pub(crate) is_json: bool,
-    /// Whether its bytes are geometries.
+    /// Whether the column's bytes are WKB geometries.
     pub(crate) is_wkb: bool,
 }
 
-/// Reserves this much memory besides that of the file's reader, in place of what it was given
-/// before.
+/// A callback that reserves this many bytes on top of the file reader's memory, replacing its
+/// previous amount.
 pub(crate) type Cover<'c> = &'c mut dyn FnMut(u64) -> io::Result<()>;
 
-/// What takes the rows.
+/// The consumer of the decoded rows.
 pub(crate) enum Sink<'e> {
     Pieces(Each<'e>),
     Values(Visit<'e>),
@@ -260,7 +260,7 @@ fn write_value(
             "" => out.extend(b"null"),
             text => out.extend(checked(text)?.bytes()),
         },
-        // A struct has a member for each index that any row has.
+        // A sparse vector stored as a struct has a member for each index that any row uses.
         _ if data_type == Some(&DataType::SPARSE_VECTOR) => {
             as_json::write(out, values, row, as_json::Nulls::LeftOut)?;
         }

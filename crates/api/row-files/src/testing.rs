@@ -45,7 +45,7 @@ pub(crate) fn schema() -> CollectionSchema {
     }
 }
 
-/// The same fields, and dynamic keys.
+/// Like [`schema`], with a dynamic field.
 pub(crate) fn dynamic_schema() -> CollectionSchema {
     let mut schema = schema();
     schema.fields.push(FieldSchema::dynamic(FieldId(200)));
@@ -102,7 +102,7 @@ pub(crate) fn read_all(name: &str, content: &[u8]) -> Vec<Piece> {
     pieces
 }
 
-/// The first row of each piece, and their number.
+/// The first row and the row count of each piece.
 pub(crate) fn rows_of(pieces: &[Piece]) -> Vec<(u64, u32)> {
     pieces
         .iter()

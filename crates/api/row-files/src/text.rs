@@ -9,8 +9,8 @@ use crate::source::Source;
 
 /// A file is read in pieces of this size.
 pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
-/// Zstandard keeps as much of the text as the file asks for, up to this power of two. That is enough
-/// for all levels but those of `--ultra` and `--long`.
+/// The base-2 logarithm of the largest Zstandard window that a file may ask for. It suffices for
+/// all levels except with `--ultra` and `--long`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// Number of bytes that identify a file's type.
 const MARK_BYTES: u64 = 5;
@@ -53,7 +53,7 @@ impl Text {
     }
 }
 
-/// The first bytes of a reader, and all of them.
+/// Returns the first bytes of `reader`, and a reader that still yields everything from the start.
 fn peek(mut reader: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     let mut mark = Vec::new();
     reader.by_ref().take(MARK_BYTES).read_to_end(&mut mark)?;
@@ -119,7 +119,7 @@ fn from_utf16(unit: Unit) -> impl FnMut(&[u8], &mut Vec<u8>) -> io::Result<()> {
     }
 }
 
-/// Bytes that a function derives from others, piece by piece. An empty piece is the end.
+/// A reader that transforms another reader's bytes piece by piece. An empty piece marks the end.
 pub(crate) struct Converted<R, F> {
     input: R,
     convert: F,
@@ -175,7 +175,7 @@ impl Read for Chunks {
     }
 }
 
-/// What a compressed file holds, up to the size that any file may have.
+/// The decompressed content of a file, limited to the maximum file size.
 struct Unpacked {
     decoder: Box<dyn Read>,
     bytes: u64,

@@ -83,7 +83,7 @@ impl Writer {
     /// and are one column together.
     ///
     /// # Errors
-    /// Those of the file.
+    /// Writing the file fails.
     pub fn new(
         file: impl Write + Send + 'static,
         format: Format,
@@ -94,7 +94,7 @@ impl Writer {
             Format::JsonLines => Sink::JsonLines(BufWriter::new(file)),
             Format::Parquet => {
                 let schema = parquet_schema(&fields)?;
-                // What describes single pages would stay in memory until the end of the file.
+                // Page-level metadata would stay in memory until the end of the file.
                 let properties = WriterProperties::builder()
                     .set_compression(Compression::ZSTD(ZstdLevel::default()))
                     .set_max_row_group_bytes(Some(ROW_GROUP_BYTES))
@@ -121,7 +121,7 @@ impl Writer {
     /// Adds the rows of an answer.
     ///
     /// # Errors
-    /// Those of the file, or the answer lacks a field or has other values than the field can have.
+    /// Writing the file fails, or the answer lacks a field or has values of the wrong type.
     pub fn write(&mut self, answer: Vec<FieldData>, rows: usize) -> io::Result<()> {
         let mut answer = structs::unnested(answer);
         let columns = self.fields.iter();
@@ -141,7 +141,7 @@ impl Writer {
     /// Passes the rows so far on to the file, which ends a row group.
     ///
     /// # Errors
-    /// Those of the file.
+    /// Writing the file fails.
     pub fn flush(&mut self) -> io::Result<()> {
         match &mut self.sink {
             Sink::JsonLines(out) => out.flush(),
@@ -152,7 +152,7 @@ impl Writer {
     /// Writes what is still in memory. The caller syncs the file.
     ///
     /// # Errors
-    /// Those of the file.
+    /// Writing the file fails.
     pub fn finish(self) -> io::Result<()> {
         match self.sink {
             Sink::JsonLines(mut out) => out.flush(),
@@ -165,7 +165,7 @@ impl Writer {
 /// [`holdfast_types::columns`], and there is one for each field.
 ///
 /// # Errors
-/// A column has other values than its field can have.
+/// A column's values do not match the type of its field.
 pub fn json_rows(fields: &[FieldSchema], stored: &[ArrayRef]) -> io::Result<Vec<String>> {
     let plain = stored.iter().zip(fields);
     let plain = plain.map(|(column, field)| columns::plain(Arc::clone(column), field));
@@ -204,7 +204,7 @@ fn parquet_schema(fields: &[FieldSchema]) -> io::Result<SchemaRef> {
     Ok(Arc::new(Schema::new(fields)))
 }
 
-/// The error of the file, if that is the cause.
+/// Unwraps the I/O error behind a Parquet error, if there is one.
 fn cause(error: ParquetError) -> io::Error {
     match error {
         ParquetError::External(inner) => inner.downcast().map_or_else(io::Error::other, |io| *io),

@@ -1,4 +1,4 @@
-//! Many users, roles and groups at once, as stored in a backup.
+//! Restores many users, roles and groups at once from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 

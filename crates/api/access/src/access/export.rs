@@ -32,7 +32,7 @@ pub struct Export {
 /// What a restore did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// How much came back.
+    /// The numbers of restored items, by kind.
     pub counts: UserCounts,
     /// The users that were restored, other than `root`.
     pub users: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Restored {
 }
 
 impl Export {
-    /// How much it has.
+    /// Counts the items in the export, by kind.
     #[must_use]
     pub fn counts(&self) -> UserCounts {
         UserCounts {
@@ -56,8 +56,8 @@ impl Export {
         }
     }
 
-    /// Restores it into an empty store in memory, which has the limits of every store. Returns
-    /// whether all of it was stored.
+    /// Test-restores the export into an empty in-memory store, which has the same limits as a real
+    /// one. Returns whether everything was stored.
     ///
     /// # Errors
     /// Those of [`Access::restore_export`].
@@ -68,7 +68,7 @@ impl Export {
         Ok((&found.users, &found.roles, &found.groups) == (&self.users, &self.roles, &self.groups))
     }
 
-    /// Refuses what no server could have stored.
+    /// Validates the export, rejecting values that no server could have stored.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if !(is_in_order(&self.users) && is_in_order(&self.roles) && is_in_order(&self.groups)) {
             return Err(Failure::invalid("names are repeated, or out of order"));
@@ -124,7 +124,7 @@ impl Restored {
 }
 
 impl Access {
-    /// Everything that the store has now.
+    /// Exports the current users, roles, groups and API keys from the store.
     ///
     /// # Errors
     /// `Corrupt` if a value can't be read; any error of the store.
@@ -178,7 +178,8 @@ impl Access {
         Err(changed_too_often("a user or a role"))
     }
 
-    /// Returns false if something was created by somebody else meanwhile.
+    /// Creates the items of `export` that `present` lacks. Returns false if another writer created
+    /// one of them meanwhile.
     async fn create_missing(
         &self,
         export: &Export,
@@ -218,8 +219,9 @@ impl Access {
         Ok(true)
     }
 
-    /// `root` exists on every server. It keeps its password if it has one. It gets the API keys of
-    /// another server; those that the same server lacks were dropped.
+    /// Merges the backup's `root` into this server's. An existing password is kept. API keys are
+    /// restored only from another server's backup: on the same server, a missing key was dropped
+    /// deliberately.
     async fn restore_root(
         &self,
         backed_up: &User,
@@ -277,7 +279,7 @@ fn missing<'v, T: Stored>(wanted: &'v [T], present: &'v [T]) -> impl Iterator<It
     wanted.filter(move |value| find(present, value.name()).is_none())
 }
 
-/// The user with the roles of the same names that a server has already.
+/// Returns `user` with each role id replaced by the id of the same-named role in `present`, if any.
 fn with_roles_of(present: &Export, user: &User) -> User {
     let mut user = user.clone();
     for (name, id) in &mut user.roles {

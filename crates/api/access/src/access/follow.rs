@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The task that updates the directory. It ends when this is dropped.
 pub(super) struct Follower {
     task: JoinHandle<()>,
-    /// Makes it list the directory without a change.
+    /// Makes the task reload the directory even though no change was seen.
     pub(super) wake: Arc<Notify>,
 }
 
@@ -44,8 +44,8 @@ async fn list(store: &dyn MetaStore) -> Result<Arc<Directory>, MetaError> {
     Ok(Arc::new(Directory::of(&store.range(PREFIX).await?)))
 }
 
-/// Returns when the store is closed. While it is unreachable, the last known directory stays in
-/// use.
+/// Publishes a new directory to `latest` after every change, until the store is closed. While the
+/// store is unreachable, the last known directory stays in use.
 async fn follow(
     store: &dyn MetaStore,
     latest: &watch::Sender<Arc<Directory>>,

@@ -46,7 +46,7 @@ impl Access {
     /// Drops a group that no role has. Dropping a missing one succeeds.
     ///
     /// # Errors
-    /// `InvalidArgument` if it is built in or a role has it; any error of the store.
+    /// `InvalidArgument` if the group is built in or granted to a role; any error of the store.
     pub async fn drop_group(&self, name: &str) -> Result<(), Failure> {
         check_group_name(name)?;
         if is_defined(name) {

@@ -134,7 +134,8 @@ impl Access {
         .await
     }
 
-    /// A role with the version to compare with. Built-in ones are stored with their first grant.
+    /// Reads a role and its version for a compare-and-swap. A built-in role is not stored until its
+    /// first grant.
     async fn read_role(&self, name: &str) -> Result<(Role, Option<Versioned>), Failure> {
         let (found, version) = self.read::<Role>(name).await?;
         let built_in = || {

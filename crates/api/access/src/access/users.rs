@@ -22,14 +22,14 @@ const KEYS_MAX: usize = 100;
 /// A newly created API key. This is the only time that it is visible.
 #[derive(Clone, Debug)]
 pub struct NewKey {
-    /// Names the key.
+    /// The public id of the key.
     pub id: String,
     /// The key itself.
     pub key: holdfast_runtime::Secret,
 }
 
 impl Access {
-    /// Creates a user with this password, as [`crate::password::hash`] returned it.
+    /// Creates a user. `password_hash` comes from [`crate::password::hash`].
     ///
     /// # Errors
     /// `InvalidArgument` for a bad or taken name; any error of the store.
@@ -61,8 +61,8 @@ impl Access {
         .await
     }
 
-    /// Changes a user's password hash and description, those that are given, if its password hash is
-    /// still `before`. Its API keys stay.
+    /// Sets a user's password hash and description, if the stored hash still equals `before`.
+    /// `None` leaves a value unchanged. API keys are kept.
     ///
     /// # Errors
     /// `InvalidArgument` if the user does not exist; `Conflict` if its password was changed
@@ -112,7 +112,7 @@ impl Access {
     /// Grants a role to a user. Granting it again changes nothing.
     ///
     /// # Errors
-    /// `InvalidArgument` if one of them does not exist; any error of the store.
+    /// `InvalidArgument` if the user or the role does not exist; any error of the store.
     pub async fn add_role(&self, user: &str, role: &str) -> Result<(), Failure> {
         let id = self.role_id(role).await?;
         let dropped = self.dropped_roles(user).await?;
@@ -129,15 +129,16 @@ impl Access {
         .await
     }
 
-    /// The dropped roles that a user still names, once it names more than can exist. They have no
-    /// effect, and would eventually fill its value.
+    /// Returns the dropped roles that a user's record still lists, but only once it lists more than
+    /// [`ROLES_MAX`] roles. They have no effect, and would eventually make the record too large.
     async fn dropped_roles(&self, user: &str) -> Result<BTreeMap<String, RoleId>, Failure> {
         let (found, _) = self.read::<User>(user).await?;
         let mut named = found.map(|user| user.roles).unwrap_or_default();
         if named.len() <= ROLES_MAX {
             return Ok(BTreeMap::new());
         }
-        // Read after the user, so it has every role that was granted and not dropped.
+        // The directory is read after the user, so it has every role that was granted and not
+        // dropped.
         let directory = Directory::of(&self.store.range(PREFIX).await?);
         named.retain(|name, id| directory.role(name).is_none_or(|role| role.id != *id));
         Ok(named)
@@ -171,9 +172,9 @@ impl Access {
         found.map(|role| role.id).ok_or_else(|| no_role(role))
     }
 
-    /// Creates an API key that logs in as this user until it `expires`, in Unix milliseconds.
-    /// Removes the user's expired ones only to make room, because the clock that considers them
-    /// expired may be wrong.
+    /// Creates an API key for `user` that is valid until `expires`, in Unix milliseconds. Expired
+    /// keys are removed only to make room, because the clock that considers them expired may be
+    /// wrong.
     ///
     /// # Errors
     /// `InvalidArgument` if the user does not exist, `QuotaExceeded` if it has many keys; any error

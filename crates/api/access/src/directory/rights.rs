@@ -16,7 +16,8 @@ pub(super) struct Right {
     privileges: PrivilegeSet,
     database: Scope,
     object: Scope,
-    /// Whether it is about a database or its collections, and so reveals that they exist.
+    /// Whether the grant is scoped to a database or its collections, and so reveals that they
+    /// exist.
     is_local: bool,
 }
 
@@ -43,7 +44,8 @@ impl Scope {
 }
 
 impl Right {
-    /// A grant whose privilege does not exist in this version allows nothing.
+    /// Resolves a grant into its privileges and scope. A privilege unknown to this version allows
+    /// nothing.
     pub(super) fn of(grant: &Grant, groups: &BTreeMap<String, Arc<PrivilegeGroup>>) -> Self {
         let database = Scope::of(&grant.database);
         let object = Scope::of(&grant.object_name);
@@ -55,10 +57,10 @@ impl Right {
             None => group(&grant.privilege, groups),
         };
         let is_single = Privilege::of(&grant.privilege).is_some();
-        // Its scope is a user, and users are in no database.
+        // Such a grant is scoped to a user, and users belong to no database.
         let is_for_user = grant.privilege == ANY && grant.object_type == ObjectType::User;
-        // Of a group that is granted for one database or collection, the privileges that are about
-        // the whole server do not count.
+        // If a group is granted for one database or collection, its cluster-level privileges are
+        // ignored.
         let is_everywhere = database == Scope::Any && object == Scope::Any;
         let privileges = if is_single || is_for_user || is_everywhere {
             privileges
@@ -91,12 +93,12 @@ impl Right {
             }
     }
 
-    /// Whether it is about this database, or something in it.
+    /// Whether the grant covers this database, or something in it.
     pub(super) fn shows_database(&self, database: &str) -> bool {
         self.is_local && self.database.has(database)
     }
 
-    /// Whether it is about this collection.
+    /// Whether the grant covers this collection.
     pub(super) fn shows_collection(&self, database: &str, collection: &str) -> bool {
         self.shows_database(database) && self.object.has(collection)
     }

@@ -1,4 +1,4 @@
-//! Who may do what.
+//! Tests of authorization decisions.
 
 use holdfast_meta::Versioned;
 
@@ -145,7 +145,7 @@ fn a_group_gives_its_privileges_and_no_others() {
         in_collection("a", "c"),
         false,
     );
-    // Everything in one database is not everything on the server.
+    // `All` in one database does not grant cluster-level privileges.
     check(
         ("All", "a", "*"),
         DropCollection,

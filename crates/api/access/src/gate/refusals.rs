@@ -18,7 +18,7 @@ pub(super) struct RefusalLog(Mutex<State>);
 struct State {
     /// Monotonic time of the last line.
     logged: Option<Duration>,
-    /// Refusals since then.
+    /// The number of refusals since the last logged line.
     skipped: u64,
 }
 

@@ -131,7 +131,7 @@ async fn a_client_that_does_not_wait_for_the_answer_is_slowed_down_too() {
         let wrong = sign_in(&gate, "root:wrong");
         drop(tokio::time::timeout(Duration::from_millis(5), wrong).await);
         let sender = gate.throttle.of(None, clock.monotonic());
-        // Its turn comes when the password was verified.
+        // This waits until the verification of the password has finished.
         let mut turn = sender.turn().await.unwrap();
         if turn.pause(clock.monotonic()) > Duration::ZERO {
             return;

@@ -15,26 +15,27 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-/// Wrong passwords that cost nothing but their verification.
+/// The number of wrong passwords that an address may send before it is slowed down.
 const FREE_FAILURES: u32 = 5;
-/// Pause after the next one. It doubles with each further one.
+/// The pause after the first wrong password beyond [`FREE_FAILURES`]. It doubles with each further
+/// failure.
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
-/// How often it doubles.
+/// Maximum number of times that the pause doubles.
 const DOUBLED_MAX: u32 = 5;
 /// Wrong passwords are forgotten when none followed for this long.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 /// Calls of one address that may wait for their turn. Further ones are refused.
 const WAITING_MAX: usize = 1_000;
-/// The same after too many wrong passwords.
+/// Replaces [`WAITING_MAX`] for an address that has sent too many wrong passwords.
 const WAITING_MAX_WHEN_SLOWED: usize = 16;
-/// Addresses that are remembered.
+/// Maximum number of addresses that are tracked.
 const CLIENTS_MAX: usize = 10_000;
 
 /// All addresses that sent a password recently.
 #[derive(Default)]
 pub(super) struct LoginThrottle(Mutex<HashMap<IpAddr, Arc<Client>>>);
 
-/// An address.
+/// The throttling state of one client address.
 #[derive(Default)]
 pub(super) struct Client {
     waiting: AtomicUsize,
@@ -57,8 +58,8 @@ pub(super) struct Turn {
 }
 
 impl LoginThrottle {
-    /// The address, or the network if a customer usually has a whole one. All unknown addresses
-    /// count as one.
+    /// Returns the throttling state of an address. IPv6 addresses are grouped by /64, because a
+    /// customer usually has a whole network. All unknown addresses share one state.
     pub(super) fn of(&self, address: Option<IpAddr>, now: Duration) -> Arc<Client> {
         let address = match address.map(|address| address.to_canonical()) {
             None => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

@@ -19,20 +19,20 @@ use super::{
 pub struct Authorization {
     /// The provider's login page.
     pub url: String,
-    /// The browser must accept only an answer that repeats this.
+    /// The OAuth `state`. The browser must accept only a redirect that repeats it.
     pub state: String,
-    /// Proves that whoever has the code has begun this login.
+    /// The PKCE verifier, which proves that whoever redeems the code also began the login.
     pub verifier: Secret,
 }
 
 /// What the console keeps while its user is logged in.
 #[derive(Debug)]
 pub struct Tokens {
-    /// The login for its calls.
+    /// The token that authenticates the console's calls.
     pub id_token: Secret,
-    /// How long that is valid.
+    /// How long the ID token is valid.
     pub expires_in: Duration,
-    /// Gets the next one, if the provider allows that.
+    /// The token for getting the next ID token, if the provider issues one.
     pub refresh_token: Option<Secret>,
 }
 
@@ -63,7 +63,7 @@ impl Provider {
             .append_pair("state", &state)
             .append_pair("code_challenge", &challenge)
             .append_pair("code_challenge_method", "S256")
-            // So a stolen code is useless here even if the provider ignores PKCE.
+            // The nonce makes a stolen code useless here even if the provider ignores PKCE.
             .append_pair("nonce", &challenge);
         Ok(Authorization {
             url: url.into(),
@@ -72,10 +72,10 @@ impl Provider {
         })
     }
 
-    /// Ends a login with the code that the provider has given the browser.
+    /// Completes a login by exchanging the browser's authorization code for tokens.
     ///
     /// # Errors
-    /// The provider refuses the code, or this server the token.
+    /// The provider rejects the code, or this server rejects the token.
     pub async fn redeem(
         &self,
         code: &Secret,
@@ -91,7 +91,7 @@ impl Provider {
         Box::pin(self.exchange(&grant, Some(challenge_of(verifier)))).await
     }
 
-    /// Gets the next token of a login.
+    /// Exchanges a refresh token for new tokens.
     ///
     /// # Errors
     /// The provider has ended the login, or this server refuses the token.

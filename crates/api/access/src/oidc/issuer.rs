@@ -26,7 +26,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Maximum concurrent requests for tokens, which callers cause before they have logged in.
 const EXCHANGES_AT_ONCE: usize = 16;
 
-/// The discovery document. An issuer of tokens for machines has only keys.
+/// The provider's discovery document. An issuer of machine tokens publishes only its keys.
 #[derive(Deserialize)]
 pub(super) struct Discovery {
     issuer: String,
@@ -63,7 +63,7 @@ pub(super) struct Issuer {
 
 impl Issuer {
     pub(super) fn new(options: &OidcOptions) -> Result<Self, String> {
-        // It fails only if there is one already.
+        // This fails only if a crypto provider is already installed.
         drop(rustls::crypto::ring::default_provider().install_default());
         let url = secure_url(&options.issuer)?;
         let mut client = Client::builder()
@@ -167,7 +167,7 @@ async fn ask<T: DeserializeOwned>(url: &str, request: RequestBuilder) -> Result<
     }
     let status = answer.status();
     if !status.is_success() {
-        // Only the code of OAuth, because a description may repeat a secret.
+        // Report only the OAuth error code, because the description may repeat a secret.
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let code = body["error"]
             .as_str()

@@ -60,7 +60,7 @@ impl Default for OidcOptions {
 }
 
 impl OidcOptions {
-    /// Checks what the types can't express. An error begins with its key.
+    /// Validates the settings. An error message begins with the setting's key.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let ensure = |holds: bool, problem: &str| holds.then_some(()).ok_or(problem.to_owned());
         if self.issuer.is_empty() {

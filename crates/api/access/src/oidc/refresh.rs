@@ -25,12 +25,12 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 struct State {
-    /// The last answer, and the monotonic time when it came.
+    /// The result of the last successful fetch, and its monotonic time.
     last: Option<(Arc<Published>, Duration)>,
     /// How many fetches have begun, and how many have ended.
     begun: u64,
     ended: u64,
-    /// Why the last one has failed.
+    /// Why the last fetch failed.
     problem: Option<String>,
 }
 
@@ -64,13 +64,14 @@ impl Refresher {
         }
     }
 
-    /// The last answer, unless it is too old to be trusted.
+    /// The last fetched keys, unless they are too old to be trusted.
     pub(super) fn current(&self) -> Option<Arc<Published>> {
         let (published, fetched) = self.state.borrow().last.clone()?;
         (self.clock.monotonic().saturating_sub(fetched) < self.age_max).then_some(published)
     }
 
-    /// The answer of a fetch that begins after this call: one under way may miss a new key.
+    /// Waits for a fetch that begins after this call, because a fetch in progress may miss a new
+    /// key.
     pub(super) async fn fetch(&self) -> Result<Arc<Published>, TokenError> {
         let mut state = self.state.clone();
         let begun = state.borrow().begun;

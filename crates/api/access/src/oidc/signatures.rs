@@ -14,11 +14,11 @@ use ring::signature::{
 static RING: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
     verifier_factory: verifier,
-    // Only for making keys and their thumbprints.
+    // These functions are needed only to create keys and thumbprints.
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Must precede the first verification. Later calls change nothing.
+/// Installs the `ring` backend. Call it before the first verification; later calls do nothing.
 pub(super) fn install() {
     let _is_first = RING.install_default().is_ok();
 }
@@ -33,7 +33,8 @@ enum Scheme {
 }
 
 impl Scheme {
-    /// `None` for HMAC, with which whoever can verify a token can also make one.
+    /// The signature scheme of an algorithm. `None` for HMAC, because whoever can verify such a
+    /// token can also forge one.
     fn of(algorithm: Algorithm) -> Option<Self> {
         Some(match algorithm {
             Algorithm::RS256 => Self::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256),

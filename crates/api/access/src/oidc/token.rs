@@ -27,31 +27,31 @@ const SUBJECT_BYTES_MAX: usize = 255;
 /// Why a token is refused. No message repeats a part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The settings name no provider.
+    /// No identity provider is configured.
     #[error("the token is a JWT, but this server has no single sign-on: set auth.oidc.issuer")]
     NoProvider,
-    /// It is longer than any that is read.
+    /// The token exceeds the size limit.
     #[error("the token has more than 32 KiB: have the provider put fewer groups into it")]
     TooLong,
-    /// It can't be parsed, or lacks a claim.
+    /// The token can't be parsed, or lacks a claim.
     #[error("the token is not a signed JWT with the claims iss, sub, aud and exp")]
     Malformed,
-    /// It is signed with a shared secret.
+    /// The token is signed with a shared secret.
     #[error("the token's algorithm is not accepted: use RSA, ES256, ES384 or EdDSA")]
     Algorithm,
-    /// It is from another provider.
+    /// The token is from another provider.
     #[error("the token's issuer is not the one in auth.oidc.issuer")]
     Issuer,
-    /// It was changed, or its key was withdrawn.
+    /// The token was altered, or its signing key was withdrawn.
     #[error("the token's signature matches no current key of the provider: get a new token")]
     Signature,
-    /// It is for another service.
+    /// The token is meant for another service.
     #[error("the token's audience is not in auth.oidc.audiences")]
     Audience,
-    /// Its time is over.
+    /// The token has expired.
     #[error("the token has expired: get a new one")]
     Expired,
-    /// Its time has not begun.
+    /// The token is not valid yet.
     #[error("the token is not valid yet: compare the clocks of the server and the provider")]
     Early,
     /// The provider knows the user, but the settings give it no role.
@@ -59,7 +59,7 @@ pub enum TokenError {
         "the token has no group with a role: check auth.oidc.group_roles and auth.oidc.groups_claim"
     )]
     NoRole,
-    /// It may be valid.
+    /// The provider is unavailable, so the token can't be checked. It may be valid.
     #[error(
         "the identity provider is unavailable, and the server's log says why: try again, or log in with a password"
     )]
@@ -71,7 +71,7 @@ pub enum TokenError {
 pub struct Identity {
     /// `ISSUER#SUBJECT`, which can't be the name of a local user.
     pub(crate) user: String,
-    /// A name for people. Users may be able to choose it, so it decides nothing.
+    /// The display name. Users may be able to choose it, so it is never used for authorization.
     pub name: String,
     pub(crate) roles: BTreeSet<String>,
     pub(super) nonce: Option<String>,
@@ -126,15 +126,15 @@ fn claim<'c>(claims: &'c Value, name: &str) -> &'c Value {
     claims.get(name).unwrap_or_else(nested)
 }
 
-/// The provider's keys at one time. The cache ends with them, so a withdrawn key leaves no token
-/// behind.
+/// One fetched set of the provider's keys, with a cache of the tokens they verified. Both are
+/// dropped together, so no cached token outlives a withdrawn key.
 pub(super) struct KeySet {
     keys: Vec<(Arc<Jwk>, DecodingKey)>,
     verified: Mutex<HashMap<blake3::Hash, Arc<Identity>>>,
 }
 
 impl KeySet {
-    /// Leaves out keys for encryption and those of unknown kinds, as RFC 7517 asks.
+    /// Parses the published keys. Skips encryption keys and unknown key types, as RFC 7517 asks.
     pub(super) fn new(published: Vec<Value>) -> Self {
         signatures::install();
         let usable = |key: Value| {
@@ -156,7 +156,7 @@ impl KeySet {
         self.keys.iter().any(|(jwk, _)| *jwk == identity.key)
     }
 
-    /// Checks everything but the time.
+    /// Verifies a token's signature and claims, except for its validity period.
     pub(super) fn verify(
         &self,
         token: &str,
@@ -201,7 +201,7 @@ impl KeySet {
     }
 }
 
-/// Refuses what no key could make valid, so that the provider is not asked for one.
+/// Rejects a token that no key could make valid, so that it does not trigger a fetch of the keys.
 pub(super) fn check_unverified(token: &str, options: &OidcOptions) -> Result<Header, TokenError> {
     let token = insecure_decode::<Value>(token).map_err(|_| TokenError::Malformed)?;
     if !signatures::is_supported(token.header.alg) {

@@ -68,7 +68,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks what the types can't express.
+    /// Validates the settings.
     ///
     /// # Errors
     /// The key and what is wrong with its value.
@@ -148,7 +148,7 @@ impl AuditFile {
     /// Waits for a short time until all lines are written.
     pub async fn close(&self) {
         self.shared.is_closing.store(true, Ordering::Release);
-        // Wakes the writer. If the queue is full, it is awake.
+        // Wake the writer. If the queue is full, the writer is awake already.
         drop(self.queue.try_send(String::new()));
         let ended = self.ended.lock().take();
         if let Some(ended) = ended

@@ -1,4 +1,5 @@
-//! Which calls the properties `database.force.deny.*` refuse, and a locked database.
+//! Rejects calls because of the properties `database.force.deny.*`, or because a database is
+//! locked.
 
 use holdfast_meta::{DatabaseMeta, limits::Denial};
 use holdfast_types::{Code, Failure};
@@ -6,7 +7,7 @@ use holdfast_types::{Code, Failure};
 use super::Limiter;
 use crate::{Caller, Target};
 
-/// What denies the call of this name, if it changes definitions. Databases, aliases and access are
+/// The denials that apply to the DDL call of this name. Calls on databases, aliases and access are
 /// never denied, so a denial can always be lifted.
 pub fn denial_of(call: &str) -> &'static [Denial] {
     match call {
@@ -36,10 +37,10 @@ pub fn denial_of(call: &str) -> &'static [Denial] {
 }
 
 impl Limiter {
-    /// Refuses a call that one of the databases which it names denies.
+    /// Rejects a DDL call if any database that it names denies it.
     ///
     /// # Errors
-    /// It is denied.
+    /// The call is denied.
     pub fn admit_definition(
         &self,
         caller: &Caller,
@@ -61,7 +62,7 @@ impl Limiter {
             | Target::Named(_) => return Ok(()),
         };
         let snapshot = self.snapshot();
-        // If it does not exist, the call says so in its own words.
+        // The call itself reports a missing database, with its own error message.
         let Ok(database) = snapshot.database(name) else {
             return Ok(());
         };

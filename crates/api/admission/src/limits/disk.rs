@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::{Limiter, MIB, Rule, Scope, Tenant, reservations::Coming};
 use crate::resolve::DEFAULT_PARTITION;
 
-/// The time between two measurements is this many times what the first took, within these bounds.
+/// The pause after a measurement is its duration times this factor, clamped to the bounds below.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -28,7 +28,8 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 /// The bytes of the partitions of one collection.
 type Partitions = HashMap<PartitionId, u64>;
 
-/// The last measurement of each database that has a quota, and of each collection in another one.
+/// The last measured disk usage: per database if the database has a quota, otherwise per
+/// collection.
 #[derive(Default)]
 pub(super) struct Usage(Mutex<HashMap<Scope, Measurement>>);
 
@@ -36,7 +37,7 @@ pub(super) struct Usage(Mutex<HashMap<Scope, Measurement>>);
 struct Measurement {
     collections: HashMap<CollectionId, Partitions>,
     total: u64,
-    /// When the next one is due; never while one is running.
+    /// When the next measurement is due; never while one is running.
     due: Duration,
 }
 
@@ -46,7 +47,7 @@ impl Tenant<'_> {
         self.check_room(partition, Coming::default()).await
     }
 
-    /// The same if one of them would be full with what is `coming`.
+    /// Like [`Self::check_disk`], but also counts the `coming` bytes, which are not stored yet.
     pub(super) async fn check_room(&self, partition: &str, coming: Coming) -> Result<(), Failure> {
         let rules: Vec<Rule> = self.rules(Limit::Disk).collect();
         let limiter = self.limiter;
@@ -76,7 +77,7 @@ impl Tenant<'_> {
         Err(limiter.refuse(&self.database, key, Code::QuotaExceeded, message))
     }
 
-    /// A quota that is used up: its property, and the message.
+    /// Finds an exhausted quota, and returns its property and an error message.
     fn find_full(
         &self,
         scope: Scope,
@@ -130,7 +131,8 @@ impl Limiter {
         own.or(self.options.get().database.get(Limit::Disk))
     }
 
-    /// Admits a whole collection into a database. That may add much, so it is measured afresh.
+    /// Checks the disk quota before a whole collection is added to a database. The collection may
+    /// be large, so usage is measured afresh.
     ///
     /// # Errors
     /// The database is full.
@@ -167,10 +169,11 @@ fn full(quota: &str, used: u64, coming: u64) -> String {
 }
 
 impl Usage {
-    /// Whether the caller has to measure now. Nobody else will until it is done.
+    /// Returns true if a measurement is due, and the caller must run it. No other caller gets true
+    /// until it has finished.
     fn begin(&self, scope: Scope, now: Duration) -> bool {
         let mut usage = self.0.lock();
-        // Those of dropped collections go before the map would grow.
+        // Evict the entries of dropped collections before the map grows.
         if usage.len() == usage.capacity() {
             usage.retain(|_, measured| now < measured.due.saturating_add(PAUSE_MAX));
             let kept = usage.len();
@@ -185,7 +188,8 @@ impl Usage {
     }
 }
 
-/// Returns the total. A collection that can't be measured keeps its last result.
+/// Measures the disk usage of `scope`, and returns the total in bytes. A collection that can't be
+/// measured keeps its last result.
 async fn measure(limiter: Arc<Limiter>, database: String, scope: Scope) -> u64 {
     let began = limiter.parts.clock.monotonic();
     let collections = match scope {

@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 
 use super::{Rule, Scope};
 
-/// The buckets of a proxy. One that is absent is full.
+/// The token buckets of a proxy. A missing bucket counts as full.
 #[derive(Default)]
 pub(super) struct Buckets(Mutex<HashMap<(Scope, Limit), Bucket>>);
 
 #[derive(Clone, Copy)]
 struct Bucket {
     tokens: f64,
-    /// Tokens per second, when it was last used.
+    /// The refill rate when the bucket was last used, in tokens per second.
     rate: f64,
     at: Duration,
 }
@@ -30,8 +30,8 @@ impl Bucket {
 }
 
 impl Buckets {
-    /// Takes `amount` from the bucket of each rule, of whose rate this process has `share`. If one is
-    /// in debt, nothing is taken and its rule is the error.
+    /// Takes `amount` from the bucket of each rule. `share` is this process's fraction of each
+    /// rate. If a bucket is in debt, takes nothing and returns its rule as the error.
     pub(super) fn take(
         &self,
         rules: &[Rule],
@@ -48,7 +48,7 @@ impl Buckets {
         if let Some(rule) = rules.iter().find(|rule| tokens(&buckets, rule) < 0.0) {
             return Err(*rule);
         }
-        // Those of dropped collections go before the map would grow.
+        // Evict the buckets of dropped collections before the map grows.
         if buckets.len() == buckets.capacity() {
             buckets.retain(|_, bucket| bucket.tokens_at(now, bucket.rate) < bucket.rate);
             let kept = buckets.len();

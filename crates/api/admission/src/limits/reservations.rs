@@ -1,5 +1,5 @@
-//! Room within the disk quotas for what imports have yet to store, so that several of them can't each
-//! take the same. One process runs all imports.
+//! Reserves disk quota for what imports have yet to store, so that concurrent imports can't claim
+//! the same space. One process runs all imports.
 
 use std::sync::{
     Arc, Weak,
@@ -19,7 +19,7 @@ pub(super) struct Reservations(Mutex<Vec<([Scope; 2], Weak<AtomicU64>)>>);
 pub struct DiskReservation(Arc<AtomicU64>);
 
 impl DiskReservation {
-    /// The rest is stored, so measurements find it.
+    /// Reduces the reservation to `bytes`, once the rest is stored and so shows up in measurements.
     pub fn shrink_to(&self, bytes: u64) {
         self.0.store(bytes, Relaxed);
     }
@@ -29,7 +29,7 @@ impl Limiter {
     /// Reserves room for rows in the partition of this name.
     ///
     /// # Errors
-    /// They would exceed a quota.
+    /// The rows would exceed a quota.
     pub async fn reserve_disk(
         self: &Arc<Self>,
         collection: &CollectionMeta,
@@ -41,7 +41,8 @@ impl Limiter {
             Scope::Database(collection.database),
             Scope::Collection(collection.id),
         ];
-        // Before the measurement, so that rows which are stored in between are not missed.
+        // Read the reservations before measuring, so that rows which are stored in between are not
+        // missed.
         let [in_database, in_collection] = {
             let mut all = self.reservations.0.lock();
             all.retain(|(_, bytes)| bytes.strong_count() > 0);

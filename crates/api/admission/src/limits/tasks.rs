@@ -17,9 +17,10 @@ use super::{Limiter, MIB, Tenant, denials};
 /// What a task adds to its database.
 enum Adds<'t> {
     Nothing,
-    /// To the collection of this name.
+    /// Rows, added to the collection of this name.
     Rows(&'t str),
-    /// Also if it replaces one, which is kept under another name.
+    /// One collection. This includes a replacement, because the old collection is kept under
+    /// another name.
     Collection,
     Collections,
 }
@@ -51,11 +52,11 @@ fn adds(task: &BackupTask) -> Adds<'_> {
 }
 
 impl Limiter {
-    /// Has the coordinator start a task of a tenant. Like an insert, one of any size passes while
-    /// there is room.
+    /// Checks a tenant's limits, and has the coordinator start the task. As with an insert, a task
+    /// of any size is admitted while the quota is not exhausted.
     ///
     /// # Errors
-    /// A limit refuses it; any error of the coordinator.
+    /// A limit rejects the task; any error of the coordinator.
     pub async fn start_task(self: &Arc<Self>, mut task: BackupTask) -> Result<BackupJob, Failure> {
         let snapshot = self.snapshot();
         let coordinator = &self.parts.coordinator;
@@ -113,7 +114,8 @@ impl Limiter {
         coordinator.start_backup_task(task).await
     }
 
-    /// Gives a task that writes rows the lowest rate of inserts and upserts. `false` if there is none.
+    /// Caps the speed of a task that writes rows at the tenant's lowest insert or upsert rate.
+    /// Returns false if no such limit applies.
     fn throttle(self: &Arc<Self>, task: &mut BackupTask) -> Result<bool, Failure> {
         let (BackupTask::RestoreRows(RestoreRows {
             database,
@@ -140,7 +142,8 @@ impl Limiter {
         Ok(lowest.is_some())
     }
 
-    /// What a restore adds is known only at its end, so a database with a quota or a rate runs one at a time.
+    /// Rejects a restore while another runs in the same database. The size of a restore is known
+    /// only at its end, so a database with a quota or rate limit runs one at a time.
     async fn check_no_other(
         &self,
         database: &DatabaseMeta,

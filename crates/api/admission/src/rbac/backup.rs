@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{Admission, Caller};
 
-/// Returns everything that was defined.
+/// Returns all user-defined users, roles, grants and privilege groups.
 pub async fn back_up(
     admission: &Admission,
     _: &Caller,

@@ -1,5 +1,5 @@
-//! What roles allow. Clients have two ways to say it: the first names a kind of object, the second a
-//! database and a collection.
+//! Grants, revokes and lists the privileges of roles. Milvus's v1 API names an object type, and its
+//! v2 API a database and a collection.
 
 use holdfast_access::{
     Directory, Privilege,
@@ -112,7 +112,7 @@ fn privilege(grantor: Option<&GrantorEntity>) -> &str {
     privilege.map_or("", |privilege| &privilege.name)
 }
 
-/// A grant of the first kind.
+/// Parses a grant of the v1 API, which names an object type.
 fn on_object(entity: &GrantEntity) -> Result<Grant, Failure> {
     let privilege = privilege(entity.grantor.as_ref());
     let object = entity.object.as_ref().map_or("", |object| &object.name);
@@ -147,7 +147,7 @@ fn on_object(entity: &GrantEntity) -> Result<Grant, Failure> {
     })
 }
 
-/// The kind of object for which a group of the first kind is granted.
+/// The object type for which a built-in group of the v1 API is granted.
 fn group_object_type(group: &str) -> Option<ObjectType> {
     match group {
         "ReadOnly" | "ReadWrite" => Some(ObjectType::Collection),
@@ -168,7 +168,7 @@ fn object_type(name: &str) -> Result<ObjectType, Failure> {
     })
 }
 
-/// A grant of the second kind.
+/// Builds a grant of the v2 API, which names a database and a collection.
 fn scoped(
     directory: &Directory,
     privilege: &str,
@@ -228,7 +228,7 @@ fn check_scope(what: &str, name: &str) -> Result<(), Failure> {
     }
 }
 
-/// What a role allows: everything, or in one database, or for one object.
+/// Lists a role's grants: all of them, or those for one database or one object.
 pub async fn select(
     admission: &Admission,
     _: &Caller,
@@ -260,7 +260,7 @@ pub async fn select(
     })
 }
 
-/// A grant of a role in an answer.
+/// Converts a role's grant into its response message.
 pub(super) fn to_wire(role: &str, grant: &Grant) -> GrantEntity {
     let Grant {
         privilege,
@@ -290,7 +290,7 @@ pub(super) fn to_wire(role: &str, grant: &Grant) -> GrantEntity {
     }
 }
 
-/// A grant as [`to_wire`] made it, with the name of its role.
+/// The inverse of [`to_wire`]. Returns the role's name and the grant.
 pub(super) fn from_wire(entity: GrantEntity) -> Result<(String, Grant), Failure> {
     let object = entity.object.unwrap_or_default().name;
     let grantor = entity.grantor.unwrap_or_default();

@@ -82,7 +82,7 @@ pub async fn list(
     })
 }
 
-/// A group in an answer.
+/// Builds the response message for a privilege group.
 pub(super) fn info<'p>(
     name: &str,
     privileges: impl Iterator<Item = &'p str>,

@@ -107,7 +107,7 @@ fn result(directory: &Directory, role: &Role, with_users: bool) -> milvus::RoleR
     }
 }
 
-/// A role in an answer.
+/// Converts a role into its response message.
 pub(super) fn entity(role: &Role) -> RoleEntity {
     RoleEntity {
         name: role.name.clone(),

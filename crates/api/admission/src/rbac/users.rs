@@ -151,7 +151,7 @@ fn result(directory: &Directory, account: &Account, with_roles: bool) -> milvus:
     }
 }
 
-/// A password as clients send it.
+/// Decodes a password from the base64 in which clients send it.
 fn decode(field: &str, encoded: &str) -> Result<Secret, Failure> {
     let bytes = STANDARD.decode(encoded).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());

@@ -8,7 +8,8 @@ use tokenizers::{EncodeOptions, Override, Tokenizer, TruncationParams};
 
 /// How many tokens of a text are read if the model does not say.
 const TOKENS_DEFAULT: usize = 256;
-/// The memory of a run grows with the square of its tokens, so no model reads more than these.
+/// Maximum number of tokens that any model reads, because memory grows with the square of the token
+/// count.
 const TOKENS_MAX: usize = 512;
 /// Only the start of a text is split into tokens.
 const TEXT_BYTES_MAX: usize = 64 << 10;

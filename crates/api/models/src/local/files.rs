@@ -22,7 +22,7 @@ const FILES: [(&str, bool); 5] = [
     ("modules.json", false),
     (GRAPH, true),
 ];
-/// An ONNX file can't be larger.
+/// The maximum size of an ONNX file.
 const FILE_BYTES_MAX: u64 = 2 << 30;
 
 /// How far the download of the graph is, in bytes. The other files are small.

@@ -30,7 +30,7 @@ use crate::{
     scalar,
 };
 
-/// What a collection gets that is described only by its dimension.
+/// Defaults for a collection that is created from just a dimension.
 const PRIMARY_NAME: &str = "id";
 const VECTOR_NAME: &str = "vector";
 
@@ -238,7 +238,7 @@ pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothi
     }
 }
 
-/// The field with this name, which is `struct[field]` for that of a struct.
+/// Finds a field by name. A field of a struct is named `struct[field]`.
 fn field_named<'s>(schema: &'s CollectionSchema, name: &str) -> Option<&'s FieldSchema> {
     let (fields, name) = match split_struct_field_name(name) {
         Some((parent, name)) => {
@@ -301,7 +301,7 @@ fn vector_type(field: &FieldSchema) -> Result<VectorType, Refusal> {
     })
 }
 
-/// A primary key and a vector field.
+/// Builds the schema for a request that gives only a dimension: a primary key and a vector field.
 fn from_dimension(request: &Create) -> Result<CollectionSchema, Refusal> {
     request.schema.check_built()?;
     if !request.schema.functions.is_empty() {

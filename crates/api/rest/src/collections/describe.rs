@@ -1,4 +1,4 @@
-//! What a collection consists of.
+//! The REST route that describes a collection.
 
 use holdfast_proto::milvus::{
     common::ConsistencyLevel,
@@ -128,7 +128,7 @@ pub(crate) async fn describe(
         collection_name: request.collection_name.clone(),
         ..Default::default()
     });
-    // The past, `name@time`, can be read at once, and only its schema is known.
+    // A past state, `name@time`, needs no loading, and only its schema is known.
     let mut state = "LoadStateLoaded";
     let mut indexes = Vec::new();
     if !request.collection_name.contains('@') {

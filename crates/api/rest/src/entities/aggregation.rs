@@ -19,7 +19,7 @@ use crate::{
     refusal::Refusal,
 };
 
-/// Levels that are read at most. The server allows fewer, and says how many.
+/// Maximum nesting depth that is parsed. The server allows fewer levels, and reports its own limit.
 const LEVELS_MAX: usize = 8;
 
 /// One level of buckets.

@@ -19,7 +19,7 @@ use crate::caller::Int64;
 /// The values of one output field, which are read row by row.
 #[derive(Debug)]
 pub(super) struct Cells {
-    /// `None` for a column that names no type, which has no values either.
+    /// The type of the values. `None` for a column without a type, which has no values either.
     data_type: Option<DataType>,
     values: Field,
     /// Which rows have a value. Empty if all have one.
@@ -44,7 +44,7 @@ impl Cells {
             Field::Scalars(_) | Field::Vectors(_) | Field::StructArrays(_) => 0,
         };
         let valid = match &values {
-            // Each of its fields says the same.
+            // All fields of a struct have the same validity.
             Field::StructArrays(members) => members.fields.first().map(|f| f.valid_data.clone()),
             Field::Scalars(_) | Field::Vectors(_) => None,
         };

@@ -1,4 +1,4 @@
-//! Rows by filter or by key.
+//! The REST routes that fetch rows by filter or by primary key.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! What ranks and marks the hits of a search: function chains and highlighters.
+//! Converts the function chains and highlighters of a search into gRPC form.
 
 use std::collections::HashMap;
 

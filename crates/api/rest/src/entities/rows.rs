@@ -31,11 +31,11 @@ use crate::{
 
 /// The key of the score of a hit.
 const DISTANCE: &str = "distance";
-/// The key of the marked texts of a hit.
+/// The key of a hit's highlighted fragments.
 const HIGHLIGHT: &str = "highlight";
 /// The key of an element's position in its array.
 const OFFSET: &str = "offset";
-/// The primary key of a hit, if the answer does not name it.
+/// The name of the primary key, if the gRPC response does not give it.
 const PRIMARY: &str = "id";
 /// Text is sent in pieces of about this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -60,7 +60,7 @@ impl RowsReply {
     ) -> Result<Self, Refusal> {
         let mut rows = Rows::new(call, found.fields_data, &found.output_fields, memory);
         if !found.element_indices.is_empty() {
-            // The position replaces a field with this name.
+            // The element's offset replaces an output field with the same name.
             let offset = key(OFFSET);
             rows.columns.retain(|(name, _)| *name != offset);
             rows.names.insert(OFFSET.to_owned());
@@ -69,7 +69,8 @@ impl RowsReply {
         Self::new(call, rows).await
     }
 
-    /// The hits of a search: those of all query vectors in one list, and their numbers.
+    /// Builds the reply to a search: the hits of all query vectors in one list, and the number of
+    /// hits per query.
     pub(super) async fn of_search(
         call: &Call,
         found: SearchResultData,
@@ -97,7 +98,7 @@ impl RowsReply {
             rows.columns.retain(|(name, _)| *name != highlight);
             rows.names.insert(HIGHLIGHT.to_owned());
         }
-        // An output field with this name stays.
+        // An output field named `offset` takes precedence over the element's offset.
         if let Some(elements) = found.element_indices
             && rows.names.insert(OFFSET.to_owned())
         {
@@ -201,29 +202,30 @@ struct Rows {
     /// The output fields, each with its key in front of its values.
     columns: Vec<(String, Cells)>,
     dynamic: Option<Dynamic>,
-    /// The keys that are taken, so that no row has one twice.
+    /// The JSON keys in use, so that no row has a duplicate key.
     names: HashSet<String>,
     ids: Option<(String, IDs)>,
     scores: Vec<f32>,
-    /// Of a search by element.
+    /// For an element-level search, the array offset of each hit.
     elements: Vec<i64>,
     by_element: Option<ByElement>,
-    /// One for each field, with a part for each row.
+    /// The highlights of each field, with an entry for each row.
     highlights: Vec<HighlightResult>,
     int64: Int64,
-    /// What follows the rows.
+    /// The JSON text that follows the rows.
     tail: String,
     budget: Arc<MemoryBudget>,
     memory: Reservation,
 }
 
-/// The rows of a query by element. Each is written once for each of its elements.
+/// The state of writing an element-level query, in which a row is repeated for each matching
+/// element.
 struct ByElement {
     /// The elements of the rows after the current one.
     rows: std::vec::IntoIter<milvus::ElementIndices>,
     /// The current row as an object, without its closing brace.
     row: Vec<u8>,
-    /// Its elements that are not written yet.
+    /// The offsets of the current row's elements that are not written yet.
     offsets: std::vec::IntoIter<i64>,
 }
 
@@ -356,7 +358,8 @@ impl Rows {
         out.push(b'}');
     }
 
-    /// Writes the next row with the offset of its next element. Returns whether that was its last.
+    /// Writes the next row with the offset of its next element. Returns whether that was the row's
+    /// last element.
     fn write_element(&mut self, mut elements: ByElement, out: &mut Vec<u8>) -> bool {
         if elements.offsets.len() == 0 {
             let offsets = elements.rows.next().and_then(|row| row.indices);
@@ -429,7 +432,7 @@ fn key(name: &str) -> String {
     format!("{}:", serde_json::Value::from(name))
 }
 
-/// Text that is accounted for until it is sent.
+/// Response text that counts against the memory budget until it is sent.
 struct Accounted {
     text: Vec<u8>,
     _memory: Reservation,

@@ -133,7 +133,8 @@ pub(crate) struct Search {
     highlighter: Option<Highlighter>,
 }
 
-/// Refuses parameters that would change the answer and are not built. The gRPC API has some of them.
+/// Rejects parameters that would change the result but are not implemented for REST. The gRPC API
+/// supports some of them.
 fn check_built(parameters: &[(&str, &Raw)]) -> Result<(), Refusal> {
     match parameters.iter().find(|(_, value)| value.is_some()) {
         Some((name, _)) => Err(Refusal::unbuilt(&format!("{name} in the REST API"))),
@@ -422,7 +423,8 @@ async fn answer<C: Rpc<Answer = milvus::SearchResults>>(
     RowsReply::of_search(call, found.results.unwrap_or_default(), memory).await
 }
 
-/// The parameters of a search. Some clients write them in one object, others have a second one in it.
+/// Converts the parameters of a search. Some clients send a flat object, and others nest a second
+/// object in it.
 fn parameters(name: &str, params: &Raw) -> Result<Vec<KeyValuePair>, Refusal> {
     let mut pairs = json::pairs(name, params)?;
     let known = PARAMETERS.map(|known| (known, keys::squashed(known)));
@@ -442,8 +444,8 @@ fn options(metric: &str, ignore_growing: bool) -> impl Iterator<Item = KeyValueP
     metric.into_iter().chain(growing)
 }
 
-/// Repeats the offset of one search of a hybrid search in the object among its parameters.
-/// Otherwise the server may mistake it for a copy of the offset of the ranked result.
+/// Copies a sub-search's offset into its nested parameter object. Otherwise the server may mistake
+/// it for a copy of the hybrid search's own offset.
 fn mark_offset(params: &mut Vec<KeyValuePair>) {
     let Some(offset) = get(params, "offset").map(serde_json::Value::from) else {
         return;
@@ -470,7 +472,8 @@ fn grouping(field: &str, size: i64, is_strict: bool) -> Vec<KeyValuePair> {
     pairs
 }
 
-/// What the vector field with this name is searched for. Without a name, the only one.
+/// Returns the kind of query that the named vector field accepts. An empty name selects the only
+/// vector field.
 fn queries_of(schema: &CollectionSchema, name: &str) -> Result<Queries, Refusal> {
     let plain = schema.fields.iter();
     let plain = plain.filter(|field| VectorType::from_wire(field.data_type).is_some());
@@ -500,7 +503,7 @@ fn queries_of(schema: &CollectionSchema, name: &str) -> Result<Queries, Refusal>
     }
 }
 
-/// What a field is searched for.
+/// The kind of query that a field accepts.
 #[derive(Clone, Copy)]
 enum Queries {
     Texts,

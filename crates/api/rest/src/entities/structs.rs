@@ -8,8 +8,7 @@ use holdfast_proto::milvus::schema::{
 use super::cell::{Cells, put};
 use crate::caller::Int64;
 
-/// Writes the row at this position of the payload, and takes its values out of that. `None` if there
-/// is no such row.
+/// Writes row `at` as JSON, moving its values out of `payload`. `None` if there is no such row.
 pub(super) fn write(out: &mut Vec<u8>, payload: &mut StructArrayField, at: usize) -> Option<()> {
     let members = payload.fields.iter_mut();
     let members = members.map(|member| Some((Elements::take(member, at)?, &member.field_name)));

@@ -55,7 +55,8 @@ fn template(value: &str) -> Result<Val, Refusal> {
     })
 }
 
-/// A list of integers or of text is sent as such, any other as JSON.
+/// Converts a list for a filter template. Integers and strings become typed lists, and anything
+/// else JSON.
 fn list(value: &str) -> Result<Data, Refusal> {
     let mut others = Vec::new();
     if let Ok(data) = serde_json::from_str(value) {
@@ -86,7 +87,7 @@ pub(super) fn by_key(
     Ok((format!("{} in {{{KEYS}}}", primary.name), values))
 }
 
-/// Primary keys: one, or a list.
+/// Parses one primary key, or a list of them.
 pub(super) fn read_keys(primary: &FieldSchema, keys: &str) -> Result<IDs, Refusal> {
     fn collect<T>(keys: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, Refusal> {
         let mut all = Vec::new();

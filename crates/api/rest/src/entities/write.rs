@@ -207,7 +207,8 @@ async fn write<C: Rpc<Answer = milvus::MutationResult> + 'static>(
     let schema: CollectionSchema = schema(call, &rows.db_name, &rows.collection_name).await?;
     let text = call.text.clone();
     let memory = Arc::clone(&call.memory);
-    // The columns take about as much as their text. If they take more, they don't wait for it.
+    // The columns take about as much memory as their text. Any excess is reserved later, without
+    // waiting.
     memory.reserve(text.len()).await?;
     let encoded = call.compute(text.len(), move || {
         let data = json::member(json::text(&text)?, "data")?.unwrap_or("[]");

@@ -7,9 +7,9 @@ use super::{
     records::{Record, Records},
 };
 
-/// A column without a name is called this and its number from 0, as in pandas.
+/// The name prefix of an unnamed column, followed by its index from 0, as in pandas.
 pub const UNNAMED: &str = "Unnamed: ";
-/// The records that choose the separator.
+/// The number of records that are sampled to detect the separator.
 const SAMPLE_RECORDS: usize = 20;
 
 /// Gives each column a name of its own. The second `a` becomes `a.1`, as in pandas.

@@ -7,23 +7,23 @@ use serde_json::{Value, value::RawValue};
 
 use crate::json::checked;
 
-/// Maximum lists and objects inside each other.
+/// Maximum nesting depth of lists and objects.
 const DEPTH_MAX: usize = 64;
 const NULLS: [&str; 5] = ["None", "NULL", "null", "nan", "NaN"];
 
-/// The JSON of a cell in which all texts have quotes.
+/// Converts a cell's literal to JSON. All strings in it must be quoted.
 ///
 /// # Errors
-/// The end of an error message.
+/// Returns the problem, to be appended to an error message.
 pub fn as_json(text: &str) -> Result<Cow<'_, str>, String> {
     translate(text, None)
 }
 
-/// The JSON of a cell whose values inside `depth` brackets get their types from a field. They become
-/// strings, so a text needs no quotes there.
+/// Converts a cell's literal to JSON, for a field that supplies the type of the values nested
+/// `depth` brackets deep. Those values become strings, so they need no quotes.
 ///
 /// # Errors
-/// The end of an error message.
+/// Returns the problem, to be appended to an error message.
 pub(super) fn as_typed_json(text: &str, depth: usize) -> Result<Cow<'_, str>, String> {
     translate(text, Some(depth))
 }
@@ -72,7 +72,8 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Commas are between all items or between none, so `[0,5 1,5]` is not four numbers.
+    /// Parses a bracketed list. Commas must be between all items or none, so `[0,5 1,5]` is not
+    /// four numbers.
     fn items(
         &mut self,
         [open, close]: [char; 2],
@@ -95,7 +96,8 @@ impl<'t> Reader<'t> {
         Some(())
     }
 
-    /// The keys of a sparse vector have no quotes, and DuckDB's maps have `=`.
+    /// Parses one key-value pair. The keys of a sparse vector have no quotes, and DuckDB's maps use
+    /// `=`.
     fn member(&mut self, depth: usize) -> Option<()> {
         self.rest = self.rest.trim_start();
         if self.rest.starts_with(['\'', '"']) {
@@ -127,7 +129,8 @@ impl<'t> Reader<'t> {
             .then_some(())
     }
 
-    /// DuckDB puts quotes only around a text that has brackets, quotes or separators.
+    /// Parses an unquoted string. DuckDB quotes only strings that contain brackets, quotes or
+    /// separators.
     fn bare_text(&mut self) -> Option<()> {
         let text = self.until(|c| ",]}".contains(c))?.trim_end();
         let is_word = |word: &str| {
@@ -169,7 +172,8 @@ impl<'t> Reader<'t> {
         Some(())
     }
 
-    /// Takes the characters before an end. `None` if there are none, or if they stand for omitted ones.
+    /// Consumes characters until `is_end` matches. `None` if there are none, or if they are an
+    /// ellipsis for omitted values.
     fn until(&mut self, is_end: impl Fn(char) -> bool) -> Option<&'t str> {
         let (taken, rest) = self.rest.split_at(self.rest.find(is_end)?);
         if taken.is_empty() || taken.starts_with("...") {
@@ -196,7 +200,7 @@ fn ends_word(c: char) -> bool {
     c.is_whitespace() || ",]}".contains(c)
 }
 
-/// What follows a backslash, as Python's `repr` writes it.
+/// Decodes the escape sequence after a backslash, as Python's `repr` writes it.
 fn escaped(chars: &mut std::str::Chars<'_>) -> Option<char> {
     let digits = match chars.next()? {
         'n' => return Some('\n'),

@@ -1,7 +1,7 @@
 //! Splits text into records and their values, by RFC 4180.
 //!
-//! Library readers treat whatever follows an unclosed quote as part of its value, and do not report
-//! which values were quoted. This one refuses the first, and reports the second.
+//! CSV libraries treat whatever follows an unclosed quote as part of its value, and do not report
+//! which values were quoted. This reader rejects unclosed quotes, and reports quoting.
 
 use std::io::{self, BufRead};
 
@@ -11,13 +11,13 @@ const VALUES_MAX: usize = 16_384;
 /// a large file is in memory.
 const LINES_BYTES_MAX: usize = 8 << 20;
 
-/// The values of a line, or of several if quotes enclose their ends.
+/// One CSV record: the values of a line, or of several lines if quoted values contain line breaks.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     bytes: Vec<u8>,
     /// Where each value ends, and whether it had quotes.
     ends: Vec<(usize, bool)>,
-    /// The line in which it begins, from 1.
+    /// The line on which the record begins, from 1.
     pub(super) line: u64,
     /// Whether a space after a separator was skipped.
     pub(super) is_spaced: bool,

@@ -15,7 +15,7 @@ use crate::spellings::{postgres_array_as_json, sparsevec_as_json, vector_as_json
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Null<'k> {
     pub(super) key: &'k str,
-    /// Whether the file writes null without quotes. Then quotes around the key say that it is text:
+    /// Whether the file writes nulls without quotes. If so, a quoted null key is ordinary text:
     /// polars, DuckDB and Postgres write an empty string that way.
     pub(super) quotes_make_text: bool,
 }
@@ -30,7 +30,7 @@ impl Null<'_> {
 /// Adds a value to the text of a row.
 ///
 /// # Errors
-/// The end of an error message.
+/// Returns the problem, to be appended to an error message.
 pub(super) fn write(
     row: &mut String,
     target: Target<'_>,

@@ -64,7 +64,8 @@ impl<'de, L: DeserializeSeed<'de, Value = ()>> Visitor<'de> for Collection<L> {
     }
 }
 
-/// The properties of a feature, its `geometry`, and its `id` unless a property has that name.
+/// Builds a row from a feature's properties, its `geometry`, and its `id` unless a property has
+/// that name.
 pub(super) fn row_of(feature: &str) -> Result<String, serde_json::Error> {
     #[derive(Deserialize)]
     struct Feature<'a> {

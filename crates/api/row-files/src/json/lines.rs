@@ -1,11 +1,13 @@
-//! Counts the lines that the JSON reader has taken, which it tells only in its own errors.
+//! Counts the lines that the JSON parser has consumed, because the parser reports them only in its
+//! own errors.
 
 use std::{
     cell::Cell,
     io::{self, Read},
 };
 
-/// A text that counts its line ends. The JSON reader takes no byte beyond the object that it returns.
+/// A reader that counts line ends. The JSON parser consumes no byte beyond the object that it
+/// returns.
 pub(super) struct Counted<'c, R> {
     pub(super) text: R,
     pub(super) ends: &'c Cell<u64>,

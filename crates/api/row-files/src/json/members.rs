@@ -1,4 +1,4 @@
-//! The members of rows as columns: for a survey, and under other names.
+//! Treats the members of JSON rows as columns, to survey or rename them.
 
 use std::borrow::Cow;
 
@@ -56,8 +56,9 @@ pub(crate) fn survey(
     }
 }
 
-/// Whether a value is a list of objects or of lists, or has one at most `depth` objects down. Two objects
-/// beside each other that have lists count too, because rows may be kept by their keys.
+/// Whether a JSON value looks like a container of rows: a list of objects or lists, at most `depth`
+/// objects deep. Two sibling objects that contain lists count too, because rows may be stored by
+/// key.
 fn holds_rows(value: &str, depth: u32) -> bool {
     if let Some(items) = value.strip_prefix('[') {
         return items.trim_start().starts_with(['{', '[']);
@@ -72,7 +73,8 @@ fn holds_rows(value: &str, depth: u32) -> bool {
     depth > 0 && each_member::<serde_json::Error>(value, look).is_ok() && (is_found || objects > 1)
 }
 
-/// A row with the keys of [`Source::with_columns`]. What is no object stays as it is.
+/// Renames a row's keys as [`Source::with_columns`] specifies. Anything but an object is returned
+/// unchanged.
 pub(super) fn for_fields<'r>(
     source: &Source,
     schema: &CollectionSchema,
@@ -107,8 +109,9 @@ pub(super) fn for_fields<'r>(
     read.map_or(row.into(), |()| (text + "}").into())
 }
 
-/// A JSON field reads a string as JSON text, which is how exports and bulk writers mean it. In a column of
-/// mixed values, other strings must stay strings, also `"123"`.
+/// Whether a string must stay a string in a JSON field. Such a field parses strings as JSON text,
+/// as exports and bulk writers intend. In a column of mixed values, other strings must not be
+/// parsed, not even `"123"`.
 fn is_plain_string(value: &str) -> bool {
     let is_encoded = |text: &str| text.starts_with(['"', '[', '{', 'n']) && checked(text).is_ok();
     value.starts_with('"') && plain(value).is_ok_and(|it| !is_encoded(&it))

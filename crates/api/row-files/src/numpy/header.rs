@@ -8,7 +8,7 @@ use bytes::Buf;
 use crate::{names::shown, pieces::ROW_BYTES_MAX, source::Source};
 
 const MARK: &[u8] = b"\x93NUMPY";
-/// The magic string, the version, and the length in its longer form.
+/// The size of the magic string, the version, and the longer form of the header length.
 const BEGIN_BYTES: usize = 12;
 /// Maximum length of the dictionary. It has about a hundred bytes.
 const DICTIONARY_BYTES_MAX: u32 = 1 << 16;
@@ -26,7 +26,8 @@ pub(super) enum Element {
     Text,
 }
 
-/// The array in a file. The file has exactly its bytes, and a row has 1 to [`ROW_BYTES_MAX`].
+/// Describes the array in a NumPy file. The file's size matches the array exactly, and a row has 1
+/// to [`ROW_BYTES_MAX`] bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) element: Element,
@@ -35,9 +36,9 @@ pub(super) struct Header {
     pub(super) rows: u64,
     /// The second dimension, if there is one.
     pub(super) columns: Option<u64>,
-    /// Whether the first elements of all rows come first, then the second ones, and so on.
+    /// Whether the array is in column-major (Fortran) order.
     pub(super) is_by_column: bool,
-    /// Where the elements begin.
+    /// The byte offset of the first element.
     pub(super) start: u64,
 }
 

@@ -12,7 +12,8 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::header::PageHeader;
 
-/// The first bits of a Brotli stream whose window may have a gigabyte. Parquet has none of these.
+/// The first bits of a large-window Brotli stream, whose window may be a gigabyte. Parquet never
+/// uses that variant.
 const LARGE_WINDOW: u8 = 0x11;
 
 /// A codec that is decompressed here.
@@ -21,12 +22,13 @@ pub(super) enum Codec {
     Gzip,
     Brotli,
     Lz4,
-    /// Blocks that each begin with their sizes, or one without them: programs differ.
+    /// LZ4 with Hadoop's size-prefixed blocks, or one block without a prefix: writers differ.
     Lz4OfHadoop,
 }
 
 impl Codec {
-    /// `None` for those that the decoder decompresses, into a buffer of the size in the header.
+    /// Returns `None` for codecs that are left to the decoder, because it limits their output to
+    /// the size in the header.
     pub(super) fn of(compression: Compression) -> Result<Option<Self>, String> {
         Ok(Some(match compression {
             Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD(_) => {
@@ -42,7 +44,7 @@ impl Codec {
         }))
     }
 
-    /// The memory that it needs besides the page.
+    /// The memory that decompression needs besides the page.
     pub(super) fn window_bytes(self) -> u64 {
         match self {
             Self::Brotli => 16 << 20,

@@ -11,7 +11,7 @@ use crate::{memory::Memory, place, source::Source};
 
 /// Maximum size of the footer.
 const DESCRIPTION_BYTES_MAX: u32 = 32 << 20;
-/// The description of a column takes more memory than it has bytes.
+/// The memory reserved per byte of the footer, which is larger once decoded.
 const MEMORY_FACTOR: u64 = 8;
 /// The length of the footer and the magic number are the last bytes of a file.
 const TAIL_BYTES: u32 = 8;

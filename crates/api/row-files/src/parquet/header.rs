@@ -5,26 +5,26 @@
 //! sizes and its checksum, and continues with a message for that type, which begins with the number
 //! of values.
 
-/// Types in the compact protocol.
+/// Type codes of Thrift's compact protocol.
 pub(super) const TRUE: u8 = 1;
 pub(super) const FALSE: u8 = 2;
 pub(super) const INT32: u8 = 5;
 pub(super) const STRUCT: u8 = 12;
-/// Fields of a header.
+/// Thrift field numbers of a page header.
 const UNCOMPRESSED_BYTES: u8 = 2;
 const COMPRESSED_BYTES: u8 = 3;
 const CHECKSUM: u8 = 4;
 const INDEX_PAGE: u8 = 6;
 const DICTIONARY_PAGE: u8 = 7;
 const DATA_PAGE_V2: u8 = 8;
-/// Fields of the message for a page of the second version.
+/// Thrift field numbers of a v2 data page header.
 const DEFINITION_BYTES: u8 = 5;
 const REPETITION_BYTES: u8 = 6;
 const IS_COMPRESSED: u8 = 7;
-/// For a value, the decoder needs a number, or the offset of a text, and its level in lists.
+/// The decoder's memory per value: a number or a string offset, plus its nesting level.
 const VALUE_BYTES: u64 = 16;
 
-/// What a header says.
+/// The parsed header of a Parquet page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PageHeader {
     pub(super) is_dictionary: bool,
@@ -35,12 +35,13 @@ pub(super) struct PageHeader {
     pub(super) values: u64,
     /// Number of bytes at the beginning of the page that are not compressed.
     pub(super) level_bytes: usize,
-    /// Whether the others are, if its column is.
+    /// Whether the bytes after the levels are compressed, provided that the column is.
     pub(super) is_compressed: bool,
 }
 
 impl PageHeader {
-    /// Reads the beginning of a header. `None` if it is not as all programs write it.
+    /// Parses the beginning of a page header. `None` if it deviates from the layout that all
+    /// writers use.
     pub(super) fn read(header: &[u8]) -> Option<Self> {
         let mut rest = header.iter().copied();
         let mut read = Self {
@@ -93,7 +94,8 @@ impl PageHeader {
     }
 }
 
-/// Moves `field` to the number of the next one, and returns its type: 0 at the end of a message.
+/// Reads a Thrift field header. Sets `field` to its number, and returns its type: 0 at the end of a
+/// message.
 fn next_field(rest: &mut impl Iterator<Item = u8>, field: &mut u8) -> Option<u8> {
     let next = rest.next()?;
     let step = next >> 4;

@@ -15,7 +15,7 @@ use holdfast_geometry::check_crs;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// The columns that have values, in the order in which a walk through the types meets them.
+/// The leaf columns of a schema, in depth-first order.
 type Leaves<'d> = Iter<'d, ColumnDescPtr>;
 
 /// The types to decode. Text and bytes are not copied out of their pages, and bytes are text unless
@@ -153,8 +153,8 @@ pub(super) fn has_variant(column: &::parquet::schema::types::Type) -> bool {
     ) || (column.is_group() && column.get_fields().iter().any(|inner| has_variant(inner)))
 }
 
-/// The columns that a file declares as geometries, by their type or in the metadata of GeoParquet. Each
-/// has the reason why a `Geometry` field can't take it, if there is one.
+/// The columns that a file declares as geometries, by their type or in GeoParquet metadata. An
+/// `Err` says why a `Geometry` field can't take the column.
 pub(super) fn geometries(file: &FileMetaData) -> HashMap<String, Result<(), String>> {
     #[derive(Default, Deserialize)]
     struct Geo {

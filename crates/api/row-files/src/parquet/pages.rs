@@ -38,7 +38,7 @@ fn note<T>(first: &FirstFailure, source: &Source, done: io::Result<T>) -> io::Re
 #[derive(Clone)]
 pub(super) struct Pages {
     source: Source,
-    /// In the order of the file.
+    /// The column chunks, in file order.
     chunks: Arc<[Chunk]>,
     needs: Arc<Mutex<Needs>>,
     failure: FirstFailure,
@@ -55,9 +55,9 @@ struct Chunk {
 /// The memory that pages need.
 struct Needs {
     columns: Vec<ColumnNeeds>,
-    /// What decompressing needs.
+    /// The bytes needed for decompression.
     window: u64,
-    /// What the reader of the rows needs.
+    /// The bytes that the row reader needs besides the pages.
     beside: u64,
     memory: Memory,
 }
@@ -70,16 +70,16 @@ impl Needs {
     }
 }
 
-/// What the pages of a column need that are in memory.
+/// The memory needed by one column's loaded pages.
 #[derive(Clone, Copy, Default)]
 struct ColumnNeeds {
     /// The headers that were read last. Pages that are skipped are not read after their headers.
     dictionary_header: Option<Header>,
     page_header: Option<Header>,
     dictionary: u64,
-    /// The page that was begun in an earlier batch.
+    /// The memory of the page that an earlier batch began to decode.
     begun: u64,
-    /// All pages of this batch, and the last of them.
+    /// The memory of all pages of this batch. `last` is that of the last page alone.
     batch: u64,
     last: u64,
 }
@@ -91,8 +91,8 @@ struct Header {
 }
 
 impl ColumnNeeds {
-    /// The page whose header ends at `start` is read. The one of the dictionary may be read later than
-    /// the headers after it.
+    /// Accounts for reading the page whose header ends at `start`, and returns that header. A
+    /// dictionary page may be read after the headers that follow it.
     fn add_page(&mut self, start: u64) -> Option<PageHeader> {
         let headers = [self.dictionary_header, self.page_header].into_iter();
         let before = headers.flatten().filter(|header| header.start < start);
@@ -125,7 +125,7 @@ impl Pages {
         let mut metadata = metadata.into_builder();
         let mut groups = metadata.take_row_groups();
         let mut chunks = Vec::new();
-        // A group without rows has no pages, wherever it says that they are.
+        // A row group without rows has no pages, whatever its offsets say.
         groups.retain(|group| group.num_rows() > 0);
         for group in &mut groups {
             for (number, column) in group.columns_mut().iter_mut().enumerate() {
@@ -167,7 +167,7 @@ impl Pages {
         needs.cover()
     }
 
-    /// The next rows are decoded. What was decoded before them is gone.
+    /// Starts the accounting for the next batch of rows. The previous batch has been freed.
     pub(super) fn begin_batch(&self) {
         for column in &mut self.needs.lock().columns {
             if column.batch > 0 {

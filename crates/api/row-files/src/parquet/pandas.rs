@@ -25,8 +25,8 @@ pub(super) struct RangeIndex {
 }
 
 impl RangeIndex {
-    /// The one of a file, if it has a number for each row. A program that rewrote the file may have
-    /// kept the metadata of other rows.
+    /// Returns a file's range index, if its length equals the row count. A program that rewrote the
+    /// file may have kept stale metadata.
     pub(super) fn of(file: &FileMetaData) -> Option<Self> {
         #[derive(Deserialize)]
         struct Frame<'a> {
@@ -43,7 +43,7 @@ impl RangeIndex {
         fits.then_some(index)
     }
 
-    /// The numbers of these rows.
+    /// The index values of these rows.
     pub(super) fn column(&self, rows: Range<u64>) -> ArrayRef {
         let numbers = rows.map(|row| self.start + row.cast_signed() * self.step);
         Arc::new(Int64Array::from_iter_values(numbers))

@@ -21,7 +21,8 @@ const COLUMNS_MAX: u64 = 4_096;
 const BYTE: u8 = 3;
 const BINARY: u8 = 8;
 const LIST: u8 = 9;
-/// A field's number is the one before it plus the upper bits, and its type is in the lower ones.
+/// A Thrift field header has the difference to the previous field number in its upper bits, and the
+/// type in its lower bits.
 const FIRST_INT32: u8 = (1 << 4) | INT32;
 const NEXT_LIST: u8 = (1 << 4) | LIST;
 /// A list has its length in the upper bits, or after them if they have this value.
@@ -39,7 +40,7 @@ enum Kind {
 /// The number of a field, and what it holds.
 type Known = (u8, Kind);
 
-/// A column or a group.
+/// The Thrift fields of a schema element, which is a column or a group.
 const COLUMN: &[Known] = &[
     (1, Kind::Int32),
     (2, Kind::Int32),
@@ -52,7 +53,7 @@ const COLUMN: &[Known] = &[
     (9, Kind::Int32),
     (10, Kind::Struct(LOGICAL_TYPE)),
 ];
-/// How many columns and groups a group has. They follow it.
+/// The Thrift field with a group's number of children, which follow the group.
 const CHILDREN: u8 = 5;
 const LOGICAL_TYPE: &[Known] = &[
     (1, EMPTY),
@@ -78,7 +79,7 @@ const LOGICAL_TYPE: &[Known] = &[
     (19, EMPTY),
 ];
 const EMPTY: Kind = Kind::Struct(&[]);
-/// Whether it is in UTC, and its unit.
+/// The Thrift fields of a time type: the UTC flag and the unit.
 const TIME: &[Known] = &[
     (1, Kind::Bool),
     (2, Kind::Struct(&[(1, EMPTY), (2, EMPTY), (3, EMPTY)])),
@@ -194,7 +195,7 @@ mod tests {
         bytes
     }
 
-    /// Groups called `a` with one child each, as deep as this, and an integer in the last one.
+    /// Builds a schema of `levels` nested groups named `a`, with an integer in the innermost.
     fn nested(levels: u32) -> Vec<u8> {
         const GROUP: [u8; 8] = [0x35, 0, 0x18, 1, b'a', 0x15, 2, 0];
         const INTEGER: [u8; 8] = [0x15, 4, 0x25, 0, 0x18, 1, b'b', 0];

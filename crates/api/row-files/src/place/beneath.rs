@@ -25,7 +25,7 @@ const LINKS_MAX: usize = 40;
 /// Maximum number of folders on the way, each of which is kept open.
 const DEPTH_MAX: usize = 256;
 
-/// How a folder is opened: that needs no permission to list it.
+/// The flags for opening a folder without needing permission to list it.
 pub(super) const FOLDER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Opens `path` in `root`. Links are followed as long as they are relative and stay in `root`.

@@ -31,7 +31,7 @@ pub(crate) enum Nulls {
 /// column is nested, which the reader of the file has limited.
 ///
 /// # Errors
-/// The end of an error message.
+/// Returns the problem, to be appended to an error message.
 pub(crate) fn write(
     out: &mut Vec<u8>,
     column: &dyn Array,
@@ -111,7 +111,7 @@ pub(super) fn is_null(column: &dyn Array, row: usize) -> bool {
         }
 }
 
-/// A value that is neither a list nor an object.
+/// Writes a scalar value as JSON.
 fn single(out: &mut Vec<u8>, column: &dyn Array, row: usize) -> Result<(), String> {
     macro_rules! value {
         ($kind:ty) => {

@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{Cell, names::Target};
 
-/// One value. It may be written to `json`.
+/// Returns one value of a column, using `json` as the buffer if it must be rendered as JSON.
 ///
 /// # Errors
-/// The end of an error message.
+/// Returns the problem, to be appended to an error message.
 pub(super) fn cell<'a>(
     column: &Column,
     values: &'a dyn Array,

@@ -1,4 +1,4 @@
-//! Columns whose type is that of their field, as those of an insert.
+//! Converts Arrow columns whose type matches their field directly into the columns of an insert.
 
 use arrow_array::{
     Array, ArrayRef, ListArray,
@@ -28,7 +28,7 @@ use crate::names::can_be_null;
 pub(super) struct WrongValue {
     /// The row among those that were converted.
     pub(super) row: usize,
-    /// The end of an error message.
+    /// The problem, to be appended to an error message.
     pub(super) problem: String,
 }
 
@@ -40,10 +40,12 @@ pub(super) fn wrong(row: usize, problem: impl Into<String>) -> WrongValue {
 /// Text that stands for no value in columns that have JSON as text.
 const NULL: &str = "null";
 
-/// The values of a field. Rows without one are left out, and counted. `None` for a column of another
-/// type, and for one without any value, whose type says nothing.
+/// Converts a column into the values of a field. Null rows are omitted, and marked in the validity
+/// list. `None` if the column has another type, or only nulls, in which case its type means
+/// nothing.
 ///
-/// pymilvus writes the text `null` for no value. It is a value if the file `declares_json`.
+/// pymilvus writes the text `null` for a missing value. With `declares_json`, that text is a JSON
+/// value instead.
 pub(super) fn convert(
     field: &FieldSchema,
     column: &ArrayRef,
@@ -79,7 +81,7 @@ pub(super) fn convert(
     Some(copy(field, column, &rows, valid_data))
 }
 
-/// What to do about a column whose numbers may not be what they seem.
+/// Returns advice for the user if the column's numbers are ambiguous for this field.
 fn ambiguity(field: &FieldSchema, found: &Arrow) -> Option<&'static str> {
     let is_half = field.data_type.vector().is_some_and(VectorType::is_half);
     match found {
@@ -158,7 +160,7 @@ fn unfit(column: &dyn Array, expected: impl std::fmt::Display) -> WrongValue {
     )
 }
 
-/// Single values of these rows, all of which have one.
+/// Converts the scalar values of `rows`, none of which is null.
 fn scalars(
     data_type: &DataType,
     column: &dyn Array,
@@ -353,7 +355,8 @@ fn lists(
     }))
 }
 
-/// Vectors, and the number of their type: half-precision ones may be written as 32-bit numbers.
+/// Converts vectors, and returns their wire type too, because half-precision vectors may be given
+/// as 32-bit floats.
 fn vectors(
     field: &FieldSchema,
     mut kind: VectorType,

@@ -1,4 +1,5 @@
-//! Columns of lists of structs whose members have the types of their fields, as those of an insert.
+//! Converts Arrow lists of structs, whose members match their fields' types, directly into the
+//! columns of an insert.
 
 use arrow_array::{Array, ArrayRef, ListArray, cast::AsArray};
 use holdfast_proto::{
@@ -40,7 +41,8 @@ pub(super) fn convert(
     Some(values.map(|values| struct_data(&struct_to_wire(parent, schema), values, &valid)))
 }
 
-/// The elements that each row which is not null has in one member. `None` if they can't be copied.
+/// The elements of one struct member, for each non-null row. `None` if they can't be copied
+/// directly.
 fn elements(field: &FieldSchema, lists: &ListArray) -> Result<Option<Vec<Field>>, WrongValue> {
     let mut rows = Vec::with_capacity(lists.len());
     for row in (0..lists.len()).filter(|row| lists.is_valid(*row)) {

@@ -49,7 +49,8 @@ fn structs(out: &mut Vec<u8>, members: &[Member<'_>], row: usize) -> Result<(), 
     })
 }
 
-/// Most values follow from the type of their column. Texts and bytes depend on their field.
+/// Writes one value as JSON. The column's type decides the format, except for text and bytes, which
+/// depend on the field.
 fn value(
     out: &mut Vec<u8>,
     field: &FieldSchema,

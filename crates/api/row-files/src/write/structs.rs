@@ -11,7 +11,7 @@ use holdfast_types::{FieldSchema, schema::struct_field_name};
 /// A field with its column.
 pub(super) type Member<'a> = (&'a FieldSchema, &'a ArrayRef);
 
-/// The columns of an answer, with the fields of each struct in its place, under their full names.
+/// Flattens the columns of an answer, replacing each struct by its fields under their full names.
 pub(super) fn unnested(answer: Vec<FieldData>) -> Vec<FieldData> {
     let mut columns = Vec::with_capacity(answer.len());
     for data in answer {
@@ -28,7 +28,7 @@ pub(super) fn unnested(answer: Vec<FieldData>) -> Vec<FieldData> {
     columns
 }
 
-/// The fields under each key of a row: a single one, or those of a struct.
+/// Groups columns by their key in a row: one field, or all fields of a struct.
 pub(super) fn by_key<'a>(
     fields: &'a [FieldSchema],
     columns: &'a [ArrayRef],
@@ -55,7 +55,8 @@ pub(super) fn nested(
     keys.collect()
 }
 
-/// The lists of all members have the same offsets and nulls.
+/// Combines the members into one column of lists of structs. All members have the same offsets and
+/// nulls.
 fn lists_of_structs(members: &[Member<'_>]) -> Result<ArrayRef, ArrowError> {
     let mut fields = Vec::new();
     let mut values = Vec::new();

@@ -84,7 +84,7 @@ impl Writer {
         self.shared.is_closing.load(Ordering::Acquire)
     }
 
-    /// A line about those that were lost, if any were.
+    /// Returns an audit line that reports how many lines were lost, if any were.
     fn lost_lines(&self) -> String {
         let lost = self.shared.lost.swap(0, Ordering::Relaxed);
         if lost == 0 {
