@@ -1,4 +1,4 @@
-//! Keeps the [`Directory`] of users and roles in sync with the metadata store, and writes changes.
+//! Keeps the directory of users and roles in sync with the metadata store, and writes changes.
 //!
 //! Any process may change the directory. Each change is one transaction, which is retried if
 //! another process got there first. A change returns once this process's directory reflects it.

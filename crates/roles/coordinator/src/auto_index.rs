@@ -21,10 +21,10 @@ mod plan;
 const REBUILD_PERIODS: u32 = 6;
 /// The memory of a query-node that has left counts for this many periods, because it may be restarting.
 const RESTART_PERIODS: u32 = 60;
-/// The fast layout halves the time of a walk that waits for memory. Smaller graphs mostly stay in the
-/// processor's cache.
+/// Minimum number of vectors for the fast graph layout, which halves the time of a memory-bound
+/// traversal. Smaller graphs mostly stay in the CPU cache.
 const FAST_VECTORS_MIN: u64 = 50_000;
-/// The graphs of `AUTOINDEX`.
+/// The HNSW parameters that `AUTOINDEX` uses.
 const GRAPH: HnswParams = HnswParams {
     m: 16,
     ef_construction: 200,
@@ -34,19 +34,19 @@ const GRAPH: HnswParams = HnswParams {
 #[derive(Default)]
 pub(crate) struct AutoIndex {
     demands: Demands,
-    /// The memory of all query-nodes, and when there last was as much.
+    /// The total index memory of all query-nodes, and when that much was last seen.
     memory: (u64, Duration),
     collections: HashMap<CollectionId, LastPass>,
 }
 
 struct LastPass {
     reason: String,
-    /// Since when another kind has been chosen for these files.
+    /// The index files whose kind differs from the current choice, and since when.
     outdated: HashMap<(SegmentId, IndexId), Duration>,
 }
 
 impl AutoIndex {
-    /// Forgets all other collections.
+    /// Forgets the collections for which `keep` returns false.
     pub(crate) fn retain(&mut self, keep: impl Fn(CollectionId) -> bool) {
         self.collections.retain(|id, _| keep(*id));
         self.demands.retain(keep);
@@ -58,7 +58,7 @@ impl AutoIndex {
     }
 }
 
-/// The choice for one file.
+/// The index kind chosen for one index file.
 struct Choice {
     job: IndexJob,
     file: File,
@@ -110,8 +110,8 @@ impl CoordinatorService {
         collections.insert(meta.id, LastPass { reason, outdated });
     }
 
-    /// The kind for the definition of a new index and its reason, unless that is a compact graph. It
-    /// decides how large segments get.
+    /// Chooses the kind to store in a new index's definition, with the reason. `None` for a compact
+    /// graph. The kind decides how large segments get.
     pub(crate) async fn first_choice(
         &self,
         meta: &CollectionMeta,
@@ -125,7 +125,8 @@ impl CoordinatorService {
         Ok(lowest.map(|tier| (tier.kind(), reason)))
     }
 
-    /// Chooses for all files of a collection as if it were loaded, and says why.
+    /// Chooses the kinds of all index files of a collection as if it were loaded, and returns the
+    /// reason too.
     fn choose(&self, meta: &CollectionMeta, manifests: &[Arc<Manifest>]) -> (Vec<Choice>, String) {
         let (memory, nodes) = self.index_memory();
         let copies = meta
@@ -164,7 +165,7 @@ impl CoordinatorService {
         (choices.collect(), reason)
     }
 
-    /// The memory that all query-nodes have for indexes, and their number.
+    /// Returns the total index memory of all query-nodes in bytes, and the number of nodes.
     fn index_memory(&self) -> (u64, u64) {
         let mut budgets = self.parts.queries.memory_budgets();
         budgets.resize(budgets.len().max(1), 0);
@@ -219,7 +220,7 @@ impl CoordinatorService {
                 let build =
                     |layout| build_bytes(vectors, dim, GRAPH, layout, self.parts.graph_builder);
                 let is_large = all >= FAST_VECTORS_MIN && vectors >= FAST_VECTORS_MIN.min(all / 8);
-                // Only segments that were sized for lists can be too large for a graph.
+                // Only segments that were sized for IVF lists can be too large for a graph.
                 let had_lists =
                     matches!(index.first_kind(), IndexKind::Ivf { .. }) || has == Some(Tier::Lists);
                 let highest = if had_lists && build(HnswLayout::Compact) > budget / 2 {

@@ -58,7 +58,8 @@ impl CoordinatorService {
         let has_run = self
             .once(Box::pin(async { changed.await.map(drop) }))
             .await?;
-        // Also if it is encrypted already: an earlier call or attempt may have ended before it had added the job.
+        // Add the job even if the database is already encrypted: an earlier call or attempt may
+        // have ended before adding it.
         let enables = change
             .set
             .iter()
@@ -278,7 +279,8 @@ impl CoordinatorService {
             .await
     }
 
-    /// Makes a change that takes a name or an alias from its collection.
+    /// Runs a change that takes a name or an alias away from its collection, and announces the lost
+    /// name.
     async fn take_name<T>(
         &self,
         database: &str,
@@ -369,7 +371,7 @@ impl CoordinatorService {
 
     pub(crate) async fn truncate_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         let id = self.resolve(name)?.id;
-        // The rows are gone with the first step, and the later ones need both stores.
+        // Check both stores first: the first step deletes the rows, and the later steps need both.
         self.parts.catalog.confirm(id).await?;
         self.parts.store.check_answers().await?;
         let truncated = self.parts.streams.truncate(id.into()).await?;
@@ -396,8 +398,8 @@ fn is_field_of_collection(key: &str) -> bool {
     [properties::CONSISTENCY, properties::DESCRIPTION, DYNAMIC].contains(&key)
 }
 
-/// Adds a dynamic field to a new schema if `wanted`. Refuses a schema that has one against
-/// `wanted`.
+/// Adds a dynamic field to a new schema if `wanted`. Fails if the schema has one and `wanted` is
+/// false.
 fn apply_dynamic_property(schema: &mut CollectionSchema, wanted: bool) -> Result<(), Failure> {
     match (schema.dynamic().is_some(), wanted) {
         (false, true) => {
@@ -433,7 +435,8 @@ fn check_schema_supports(
     Ok(())
 }
 
-/// Milvus refuses this because its index depends on the mode.
+/// Rejects a change of the query mode where Milvus does, because Milvus's index depends on the
+/// mode.
 fn check_query_mode_change(old: &CollectionMeta, new: &CollectionMeta) -> Result<(), Failure> {
     let has_vector_index = old.indexes.iter().any(|index| index.metric.is_some());
     if has_vector_index && old.has_large_top_k() != new.has_large_top_k() {
@@ -452,8 +455,8 @@ fn check_change(meta: &CollectionMeta, set: &[(String, String)]) -> Result<(), F
         let is_set = meta.properties.get(key).is_some_and(|v| is_on(v));
         !is_set && set.iter().any(|(k, value)| k == key && is_on(value))
     };
-    // Milvus refuses this because its index depends on it. Switching isolation off is always
-    // allowed.
+    // Milvus rejects this because its index depends on the isolation setting. Switching isolation
+    // off is always allowed.
     if becomes_enabled(ISOLATION) && meta.indexes.iter().any(|i| i.metric.is_some()) {
         return Err(Failure::invalid(
             "can not alter partition key isolation mode if the collection already has a vector index. Please drop the index first",
@@ -473,7 +476,8 @@ pub(crate) fn alter(params: &mut Params, change: &AlterParams) {
     }
 }
 
-/// If the collection was dropped during a call, names it as the client did.
+/// Rewrites the failure for a collection that was dropped during the call, to use the name that the
+/// client gave.
 pub(crate) fn with_client_name(failure: Failure, name: &CollectionName) -> Failure {
     if failure.code != Code::CollectionNotFound {
         return failure;

@@ -1,5 +1,5 @@
-//! The queue of merges, by the compactions that they belong to. It is kept in memory: after a restart,
-//! the loop plans again what is still worthwhile, and so does the job of a client's compaction.
+//! The queue of merges, grouped by compaction. It is only in memory: after a restart, the merge
+//! loop and the jobs of client compactions plan their remaining merges again.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -19,7 +19,7 @@ pub(crate) struct Compactions {
     queue: VecDeque<QueuedMerge>,
     /// The merges that are running.
     running: Vec<QueuedMerge>,
-    /// Results of merges, the newest last.
+    /// Each merged segment with its sources, the newest last.
     merged: VecDeque<(SegmentId, Vec<SegmentId>)>,
 }
 
@@ -50,7 +50,8 @@ pub(crate) enum Requester {
     /// The coordinator. Nobody waits, so a failed merge is planned again only when it is
     /// worthwhile.
     Coordinator,
-    /// The same, for a merge of full or large segments. It takes minutes, so it runs beside the others.
+    /// The coordinator, for a merge of full or large segments. Such a merge takes minutes, so it
+    /// runs beside the others.
     LargeMerges,
 }
 
@@ -126,7 +127,7 @@ impl Compactions {
         self.start(|merge| merge.requester != Requester::LargeMerges)
     }
 
-    /// The same for merges of full segments.
+    /// Like [`Self::start_next`], for merges of full segments.
     pub(crate) fn start_large(&mut self) -> Option<QueuedMerge> {
         self.start(|merge| merge.requester == Requester::LargeMerges)
     }
@@ -151,7 +152,7 @@ impl Compactions {
         Some(next)
     }
 
-    /// The running merge is done. `target` is `None` if no row was left.
+    /// Records that a running merge has finished. `target` is `None` if no row was left.
     pub(crate) fn done(&mut self, merge: &QueuedMerge, target: Option<SegmentId>) {
         self.running.retain(|other| other.plan != merge.plan);
         if let Some(target) = target {
@@ -164,19 +165,19 @@ impl Compactions {
         self.set_state(merge, MergeState::Done(Done {}), Some(target));
     }
 
-    /// The running merge did not find its segments: they were merged or dropped before.
+    /// Records that a running merge found its sources already merged or dropped.
     pub(crate) fn obsolete(&mut self, merge: &QueuedMerge) {
         self.running.retain(|other| other.plan != merge.plan);
         self.set_state(merge, MergeState::Done(Done {}), None);
     }
 
-    /// The running merge has failed permanently.
+    /// Records that a running merge has failed permanently.
     pub(crate) fn failed(&mut self, merge: &QueuedMerge, why: &Failure) {
         self.running.retain(|other| other.plan != merge.plan);
         self.set_state(merge, MergeState::Failed(why.message.clone()), None);
     }
 
-    /// The running merge has failed, and goes to the end of the queue.
+    /// Moves a failed merge to the end of the queue.
     pub(crate) fn requeue(&mut self, mut merge: QueuedMerge) {
         self.running.retain(|other| other.plan != merge.plan);
         self.set_state(&merge, MergeState::Waiting(Done {}), None);

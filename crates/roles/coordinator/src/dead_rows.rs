@@ -16,8 +16,8 @@ use holdfast_types::{CollectionId, Failure, Timestamp};
 
 use crate::{CoordinatorService, Options, metrics};
 
-/// Readers do not renew their note at every page. So the note of an iterator in use may be older
-/// than its last page by this much.
+/// How much older an active iterator's protected timestamp record may be than its last page,
+/// because readers do not renew it for every page.
 const RENEWAL_MAX_MS: u64 = 60_000;
 
 /// The dead rows that may be dropped at some moment.
@@ -25,20 +25,21 @@ const RENEWAL_MAX_MS: u64 = 60_000;
 pub(crate) struct DeadRows {
     /// No read is older than this, except those in `read_at`.
     retained_from: Timestamp,
-    /// The moments that were given up, and how far that may count.
+    /// The history that was trimmed, and the latest timestamp up to which a trim may shorten the
+    /// retention.
     trimmed: (Trimmed, Timestamp),
     /// For each collection that is being iterated, the earliest timestamp whose rows are kept.
     read_at: BTreeMap<CollectionId, Timestamp>,
 }
 
 impl DeadRows {
-    /// Rows that were deleted after this are kept in every collection.
+    /// The timestamp after which deleted rows are kept in every collection.
     fn kept_from(&self) -> Timestamp {
         let read_at = self.read_at.values().copied();
         read_at.fold(self.retained_from, Timestamp::min)
     }
 
-    /// Rows of the collection that were deleted at or before this may be dropped.
+    /// The timestamp up to which the collection's deleted rows may be dropped, inclusive.
     pub(crate) fn droppable(&self, collection: CollectionId) -> Timestamp {
         let read_at = self.read_at.get(&collection).copied();
         let trimmed = self.trimmed.0.before(collection).min(self.trimmed.1);
@@ -48,7 +49,8 @@ impl DeadRows {
     }
 }
 
-/// Returns what may be dropped now, and the notes of abandoned iterators.
+/// Returns the dead rows that may be dropped now, and the protected timestamps of abandoned
+/// iterators.
 fn evaluate(
     options: &Options,
     clock: &dyn Clock,

@@ -1,8 +1,8 @@
-//! Has a worker fold the delete logs of a shard into its segments, when they are many or old, or
-//! when it is churning or a client compacts it: only folding shows which segments have lost their rows.
+//! Has a worker fold a shard's delete logs into its segments when the logs are many or old, the
+//! shard is churning, or a client compacts it. Only folding shows which segments have lost rows.
 //!
-//! The loop that schedules merges does this while the shard has none, because a merge is abandoned
-//! if the deletes of its sources are folded meanwhile.
+//! The merge loop folds only while the shard has no running merge, because a merge is abandoned if
+//! the deletes of its sources are folded meanwhile.
 
 use std::sync::Arc;
 
@@ -12,24 +12,24 @@ use holdfast_types::{Code, Failure, Timestamp};
 
 use crate::{CoordinatorService, merge_plans, metrics::Job};
 
-/// A log that is older than this part of `erase_after`, an hour by default, is folded however small it
-/// is, so that its keys go and its rows count as dead.
+/// A delete log older than `erase_after` divided by this, an hour by default, is folded however
+/// small it is. That erases its keys, and makes its rows count as dead.
 const LOG_AGE_DIVISOR: u32 = 24;
 
 /// What became of the delete logs of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Folding {
-    /// They stay. If they are too many, merges have to absorb them.
+    /// The logs were not folded. If there are too many, merges have to absorb them.
     Skipped,
-    /// Some or all were folded, so the manifest has changed.
+    /// Some or all logs were folded, so the manifest has changed.
     Done,
-    /// It failed or has to wait for a merge, and is tried again later.
+    /// Folding failed or has to wait for a merge, and is retried later.
     Postponed,
 }
 
 impl CoordinatorService {
-    /// Has the deletes folded that are too recent for a merge, so that their rows stop counting against
-    /// disk quotas.
+    /// Requests folding of the deletes that are too recent for a merge, so that their rows stop
+    /// counting against disk quotas.
     pub(crate) fn request_folds(&self, manifests: &[Arc<Manifest>], droppable: Timestamp) {
         for manifest in manifests {
             if manifest

@@ -9,14 +9,14 @@ use holdfast_types::Failure;
 use crate::CoordinatorService;
 
 impl CoordinatorService {
-    /// Whether work on a collection would fail for lack of its key. The loops pass over it, and come
-    /// back to it in turn.
+    /// Whether a collection's encryption key is unavailable. The loops skip such a collection until
+    /// its next periodic visit.
     pub(crate) fn is_locked(&self, meta: &CollectionMeta) -> bool {
         self.parts.store.keys().check(meta.database).is_err()
     }
 
-    /// The manifests of a collection, with plain bounds if its rows expire by a field. No commit
-    /// accepts such a manifest.
+    /// A collection's manifests for planning, with segment bounds decrypted if rows expire by a
+    /// field. A decrypted manifest can't be committed.
     pub(crate) async fn manifests_to_plan(
         &self,
         meta: &CollectionMeta,

@@ -1,8 +1,8 @@
 //! Makes sure that dead and expired rows leave their segments, however few they are.
 //!
-//! A segment that has some is rewritten when it is as old as [`crate::Options::erase_after`], so at
-//! most once in that time. Deletes in delete logs count once they are folded into their segments,
-//! because only that shows which segments they concern.
+//! A segment with such rows is rewritten when it is as old as [`crate::Options::erase_after`], so
+//! at most once in that time. Deletes in delete logs count once they are folded, because only that
+//! shows which segments they concern.
 
 use std::collections::HashSet;
 

@@ -15,9 +15,9 @@ pub(crate) struct Failures<K> {
 #[derive(Debug)]
 struct FailureRecord {
     attempts: u32,
-    /// `None` if it must not be retried.
+    /// The time of the next attempt. `None` if the failure is final.
     retry_at: Option<Duration>,
-    /// Whether it stays until somebody acts: it is final, or the workers are too small.
+    /// Whether the failure needs an operator: it is final, or the workers are too small.
     needs_action: bool,
     message: String,
 }
@@ -65,7 +65,7 @@ impl<K: Copy + Eq + Hash> Failures<K> {
             .is_some_and(|f| f.retry_at.is_none_or(|at| at > now))
     }
 
-    /// The message of a failure that stays until somebody acts.
+    /// The message of the key's failure, if it needs an operator.
     pub(crate) fn reportable(&self, key: K) -> Option<&str> {
         let record = self.by_key.get(&key)?;
         record.needs_action.then_some(&*record.message)
@@ -77,7 +77,7 @@ impl<K: Copy + Eq + Hash> Failures<K> {
         times.min().map(|at| at.saturating_sub(now))
     }
 
-    /// Drops the failures of all other keys.
+    /// Forgets the failures of the keys for which `keep` returns false.
     pub(crate) fn retain(&mut self, keep: impl Fn(K) -> bool) {
         self.by_key.retain(|key, _| keep(*key));
     }

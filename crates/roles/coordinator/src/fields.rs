@@ -283,7 +283,8 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
             "already has another clustering key field, field name: {name}"
         ));
     }
-    // Its segments may be mixed, and those are not divided by a clustering key.
+    // With a partition key, segments may mix partitions, and mixed segments are not divided by a
+    // clustering key.
     if field.is_clustering_key && schema.partition_key().is_some() {
         return refuse(format!(
             "not support to add clustering key field to a collection with a partition key, field name = {name}"
@@ -413,7 +414,7 @@ pub(crate) fn remove_by_id(meta: &mut CollectionMeta, id: FieldId) -> Result<(),
     next_version(schema)
 }
 
-/// Counts a change of the schema.
+/// Increments the schema version.
 pub(crate) fn next_version(schema: &mut CollectionSchema) -> Result<(), Failure> {
     let next = schema.version.checked_add(1);
     schema.version = next.ok_or_else(|| Failure::internal("all schema versions are used up"))?;

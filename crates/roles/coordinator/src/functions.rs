@@ -160,7 +160,8 @@ fn next_function(schema: &CollectionSchema) -> FunctionId {
     last.map_or(FIRST_FUNCTION, |last| FunctionId(last + 1))
 }
 
-/// The output as it is added: until a segment is rewritten, its rows have none.
+/// The schema of a function's output field when it is added. Existing rows have no value until
+/// their segment is rewritten.
 fn as_added(output: &FieldSchema) -> FieldSchema {
     FieldSchema {
         nullable: true,
@@ -198,7 +199,7 @@ fn define(
     Ok(())
 }
 
-/// The fields that merges fill.
+/// The function output fields that merges backfill.
 pub(crate) fn outputs(schema: &CollectionSchema) -> Vec<FieldId> {
     schema.local_functions().map(|f| f.output).collect()
 }

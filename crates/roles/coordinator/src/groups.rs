@@ -16,8 +16,8 @@ use holdfast_types::{Code, Failure};
 
 use crate::{CoordinatorService, collections::with_client_name};
 
-/// A query-node is ready as soon as it is in the metadata store. The coordinator looks for it this
-/// many more times, with these pauses, before it says that there are too few.
+/// How many more times to look for query-nodes before reporting too few. A node reports ready as
+/// soon as it is in the metadata store, which the coordinator may not have seen yet.
 const NEW_NODE_LOOKS: u32 = 20;
 const NEW_NODE_PAUSE: Duration = Duration::from_millis(50);
 
@@ -114,7 +114,8 @@ impl CoordinatorService {
         Ok(())
     }
 
-    /// Repeats a change for a moment if it lacks query-nodes, which may just have joined.
+    /// Briefly retries a change that fails for lack of query-nodes, because some may just have
+    /// joined.
     pub(crate) async fn with_new_nodes<T, F>(&self, change: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,

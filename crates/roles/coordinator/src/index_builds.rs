@@ -19,8 +19,8 @@ use crate::{CoordinatorService, index_jobs, metrics::Job};
 /// The missing indexes of each collection that lacks some, as of its last check.
 type MissingIndexes = BTreeMap<CollectionId, Vec<MissingIndex>>;
 
-/// An index over this many rows takes seconds. One such build may run beside the others, so that
-/// it does not wait for one that takes an hour.
+/// Maximum rows of a small index build, which takes seconds. One small build may run beside the
+/// others, so that it does not wait behind an hour-long build.
 const SMALL_ROWS: u64 = 20_000;
 
 struct MissingIndex {
@@ -101,7 +101,8 @@ impl CoordinatorService {
                     // What was found before is out of date.
                     let collection = done.shard.collection;
                     self.index_work.postpone([collection]);
-                    // In a large collection the queue does until the batch of commits is complete.
+                    // In a large collection, the existing queue is used until the batch of commits
+                    // is complete.
                     needs_pass |= !(is_built && self.index_work.is_batched(collection));
                 }
                 () = self.index_work.wait(&self.parts.catalog, idle) => needs_pass = true,

@@ -42,7 +42,7 @@ pub(crate) fn built_kind(index: &IndexMeta, segment: &SegmentEntry) -> Option<In
     index.kind_of_file(&file.kind).ok()
 }
 
-/// Whether the segment has a file for the index, and not one from before that was replaced.
+/// Whether the segment has a current file for the index. A file of a replaced index does not count.
 pub(crate) fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool {
     match index {
         SegmentIndex::Defined(index) => {
@@ -52,8 +52,8 @@ pub(crate) fn has_index(index: SegmentIndex<'_>, segment: &SegmentEntry) -> bool
     }
 }
 
-/// The kinds of an index's files, that with the most rows first. `None` if all are of the kind of the
-/// definition.
+/// Lists the kinds of an index's files, by descending row count. `None` if all files have the kind
+/// in the definition.
 fn served_by(index: &IndexMeta, manifests: &[Arc<Manifest>]) -> Option<String> {
     let mut kinds: Vec<(IndexKind, u64)> = Vec::new();
     for segment in manifests.iter().flat_map(|m| &m.segments) {

@@ -32,9 +32,9 @@ mod tests;
 
 pub(crate) const INDEX_TYPE: &str = "index_type";
 pub(crate) const METRIC_TYPE: &str = "metric_type";
-/// A JSON object with build parameters.
+/// The key of the nested JSON object with build parameters.
 const PARAMS: &str = "params";
-/// Lets a request replace the index that its field has. It is not stored.
+/// The parameter that lets a request replace its field's existing index. It is not stored.
 const REPLACE: &str = "replace";
 const OFFSET_CACHE: &str = "indexoffsetcache.enabled";
 pub(crate) const AUTOINDEX: &str = "AUTOINDEX";
@@ -98,7 +98,7 @@ pub(crate) fn resolve(
     Ok(resolved)
 }
 
-/// Adds the path of an index on JSON if the client left it out: the field, or dynamic key, that it names.
+/// Defaults the path of a JSON index to `name`, the field or dynamic key that the request names.
 pub(crate) fn add_default_path(asked: &mut Vec<(String, String)>, name: &str) {
     if flatten(asked).is_ok_and(|params| !params.contains_key(JSON_PATH)) {
         asked.push((JSON_PATH.to_owned(), name.to_owned()));
@@ -188,13 +188,13 @@ fn flatten(asked: &[(String, String)]) -> Result<ParamMap, Failure> {
     Ok(params)
 }
 
-/// The error that no field supports this index type.
+/// The error for an index type that no field supports.
 fn unknown_type(index_type: &str) -> Failure {
     let shown: String = index_type.chars().take(64).collect();
     Failure::invalid(format!("invalid index type: {shown}"))
 }
 
-/// The error that only other fields support this index type.
+/// The error for an index type that only other field types support.
 fn wrong_field(field: &FieldSchema, index_type: &str) -> Failure {
     Failure::invalid(format!(
         "data type {} can't build with this index {index_type}",

@@ -1,4 +1,4 @@
-//! Changes that are meant for one collection or database, whose name may have passed to another.
+//! Ties a change to the id of a collection or database, in case its name has passed to another.
 
 use holdfast_node_api::{changes, coordinator::ChangeKnownRequest};
 use holdfast_types::{Code, Failure};
@@ -10,7 +10,8 @@ tokio::task_local! {
     static KNOWN: i64;
 }
 
-/// Checks the id that a name was resolved to. Any passes in a call that goes by name alone.
+/// Fails with `not_found` if a name resolved to another id than the running call expects. Always
+/// succeeds if the call expects no id.
 pub(crate) fn check(id: i64, not_found: Code) -> Result<(), Failure> {
     if KNOWN.try_with(|known| *known == id).unwrap_or(true) {
         return Ok(());

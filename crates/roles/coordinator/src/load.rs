@@ -30,7 +30,8 @@ impl CoordinatorService {
         let change = || {
             self.parts.catalog.update_collection(meta.id, None, |old| {
                 let spec = new_spec(old, &with_default_replicas(old, database, load))?;
-                // Replicas that exist go on with fewer nodes, so they can take more partitions too.
+                // Existing replicas keep running with too few nodes, so they may load more
+                // partitions too.
                 let is_same =
                     |it: &LoadSpec| it.replicas == spec.replicas && it.groups == spec.groups;
                 if !old.load.as_ref().is_some_and(is_same) {
@@ -148,7 +149,7 @@ impl CoordinatorService {
                 let percent = u8::try_from(loaded.saturating_mul(100) / total).unwrap_or(99);
                 Ok(LoadState::Loading(percent.min(99)))
             }
-            // It has to be loaded, but the query-nodes do not know it yet.
+            // The collection should be loaded, but the query-nodes do not know that yet.
             Err(e) if e.code == Code::CollectionNotLoaded => {
                 self.reconcile_work.announce(meta.id);
                 Ok(LoadState::Loading(0))
@@ -173,9 +174,9 @@ fn with_default_replicas(
     load
 }
 
-/// What is loaded after this call.
+/// Computes the collection's load specification after this request.
 fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failure> {
-    // The lists of a refresh may be older than a release, which they would undo.
+    // A refresh's lists may predate a release, and applying them would undo it.
     let loaded = || {
         meta.load
             .as_ref()

@@ -1,4 +1,5 @@
-//! Lets a bulk load that fits into one segment end as one, although it was flushed in steps.
+//! Merges a bulk load that fits into one segment back into one, although it was flushed in several
+//! steps.
 //!
 //! Only the first step gets indexes by itself. Later ones are merged into it, which adds their rows
 //! to its graph. That is little more work than one build of all rows, and begins earlier.
@@ -12,14 +13,15 @@ use holdfast_types::SegmentId;
 
 use crate::{CoordinatorService, index_jobs, merge_plans::Limits, properties};
 
-/// About the first step of a load, with the default settings of the stream-node.
+/// Minimum rows of the first segment of a bulk load: roughly its first flush, with the
+/// stream-node's default settings.
 const FIRST_ROWS_MIN: u64 = 20_000;
 const FIRST_BYTES_MIN: u64 = 24 << 20;
-/// A load that fits into one segment has no more steps.
+/// Maximum number of flushes of a bulk load that fits into one segment.
 const STEPS_MAX: usize = 4;
 
 impl CoordinatorService {
-    /// The merge of a shard's steps, once the first has its indexes.
+    /// Plans the merge of the segments of a bulk load, once the first segment has its indexes.
     pub(crate) fn merge_of_steps(
         &self,
         meta: &CollectionMeta,
@@ -77,7 +79,7 @@ impl CoordinatorService {
         );
         let is_load = first.rows >= FIRST_ROWS_MIN
             && first.bytes >= FIRST_BYTES_MIN
-            // The first is not rewritten for a few rows.
+            // The first segment is not rewritten to add just a few rows.
             && rows - first.rows >= first.rows / 4
             && rows <= size_max.rows
             && bytes <= size_max.bytes.min(self.options.segment_bytes)

@@ -9,8 +9,8 @@
 //! each several times. Its segments then wait until half of their rows are dead, so a merge copies at
 //! most one row for each that was replaced. The dead rows stay behind in retired segments.
 //!
-//! [`large`] merges the segments that are not small. [`mixed`] says which partitions of a partition
-//! key count as one.
+//! [`large`] merges the segments that are not small. [`mixed`] decides which partitions of a
+//! partition key are merged together.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -29,10 +29,10 @@ const SOURCES_MAX: usize = 256;
 /// Segments up to this size are merged regardless of the size of the others. Every few flushes of
 /// a single row rewrite this much.
 const TINY_BYTES: u64 = 1 << 20;
-/// The same if a client asks for merges.
+/// Replaces [`TINY_BYTES`] if a client asks for merges.
 const TINY_BYTES_REQUESTED: u64 = 16 << 20;
-/// Maximum delete logs of a shard. Every load reads the logs whose deletes are not in the segments
-/// yet. More are folded into the segments; only where that is not possible are these rewritten.
+/// Maximum number of delete logs of a shard, because every load reads all unfolded logs. Beyond it,
+/// logs are folded into the segments. The segments are rewritten only if folding is impossible.
 const DELETE_LOGS_MAX: usize = 64;
 /// Maximum bytes of sparse vectors of one field that segments are merged to. Building an index over more takes
 /// too much memory for most workers, and earlier releases cannot read such a file.
@@ -44,13 +44,14 @@ const OUTPUT_PER_TEXT: u64 = 4;
 /// [`CHURN_DIVISOR`] rows.
 const CHURN_DELETES_MIN: u64 = 4_096;
 const CHURN_DIVISOR: u64 = 10;
-/// Small segments stop waiting for their rows to die at this many times the usual number.
+/// In a churning collection, small segments are merged anyway once there are this many times the
+/// usual number.
 const CHURN_SEGMENTS_FACTOR: usize = 3;
 
 /// Why a plan is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// By the loop, when a merge is worthwhile.
+    /// The merge loop looks for worthwhile merges.
     Automatic,
     /// For a client that wants worthwhile merges. Two small segments are enough.
     Requested,
@@ -63,12 +64,12 @@ pub(crate) enum Mode {
 pub(crate) struct Limits {
     /// Rows deleted at or before this are dropped for good.
     pub(crate) drop_deleted_before: Timestamp,
-    /// The rows that have expired.
+    /// The cutoff for expired rows, if rows expire.
     pub(crate) expired_before: Option<TtlCutoff>,
-    /// Whether that includes those that are older than the field with their time to live. They have its
-    /// default.
+    /// Whether the TTL field's default value has expired. Rows that predate the field have that
+    /// value.
     pub(crate) has_default_expired: bool,
-    /// What the memory of workers allows for a merged segment.
+    /// The largest merged segment that the workers' memory allows.
     pub(crate) size_max: SegmentSize,
     /// Whether the merges are planned for a churning collection.
     pub(crate) is_churning: bool,
@@ -78,7 +79,7 @@ impl Limits {
     /// How many whole tenths of a segment's rows have expired by their field. `None` if no row has.
     pub(crate) fn expired_tenths(&self, entry: &SegmentEntry) -> Option<usize> {
         let (field, now) = self.expired_before?.field?;
-        // `manifests_to_plan` has decrypted them.
+        // `manifests_to_plan` has decrypted the bounds.
         let StoredBounds::Plain(bounds) = &entry.bounds else {
             return None;
         };
@@ -92,9 +93,9 @@ impl Limits {
 /// The fields of a collection that matter for its merges.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fields {
-    /// Those that BM25 functions fill. A segment that lacks one is rewritten, which adds it.
+    /// The fields that BM25 functions fill. A segment that lacks one is rewritten, which adds it.
     pub(crate) outputs: Vec<FieldId>,
-    /// Sparse vectors, the outputs among them.
+    /// The sparse vector fields, including function outputs.
     pub(crate) sparse: Vec<FieldId>,
     /// The partitions of the partition key.
     pub(crate) key: mixed::Key,
@@ -105,10 +106,10 @@ struct Candidate<'a> {
     entry: &'a SegmentEntry,
     /// Bytes of each of [`Fields::sparse`].
     sparse_bytes: Vec<u64>,
-    /// Estimated bytes of its live rows.
+    /// The estimated size of the segment's live rows.
     live_bytes: u64,
     live_rows: u64,
-    /// Whether it is worth rewriting alone.
+    /// Whether the segment is worth rewriting by itself.
     must_rewrite: bool,
 }
 
@@ -152,12 +153,13 @@ pub(crate) fn plan(
                 }
             };
         let is_half_dead = limits.is_churning && are_half_dead([entry], options);
-        // Merged with live rows, these would be indexed. They wait until they can be dropped.
+        // If these dead rows were merged with live ones, they would be indexed. So they wait until
+        // they can be dropped.
         if entry.live_rows() == 0 && entry.rows >= DEAD_ROWS_MIN as u64 {
             jobs.extend((must_rewrite || is_half_dead).then(|| job(vec![entry.id])));
             continue;
         }
-        // A merge with others would widen its range of the clustering key.
+        // Merging a clustered segment with others would widen its range of the clustering key.
         let divisor = if entry.clustering_run.is_some() { 4 } else { 2 };
         let small = mode == Mode::Forced || live_bytes < bytes_max / divisor;
         if must_rewrite || is_half_dead || small {
@@ -187,7 +189,8 @@ pub(crate) fn plan(
                 if limits.is_churning && dead_fraction(entries()) > options.dead_fraction_max {
                     group_size_min.saturating_mul(CHURN_SEGMENTS_FACTOR)
                 } else if is_complete {
-                    // Of segments above a quarter of the maximum, enough would never fit into one.
+                    // With segments above a quarter of the maximum size, the usual minimum number
+                    // would never fit into one.
                     2
                 } else {
                     group_size_min
@@ -217,7 +220,8 @@ pub(crate) fn needs_folding(manifest: &Manifest, old: Timestamp) -> bool {
     logs.len() > DELETE_LOGS_MAX || logs.first().is_some_and(|log| log.min_ts <= old)
 }
 
-/// The timestamp of a shard's last delete, if so many are later than `droppable` that it is churning.
+/// If a shard is churning, returns the timestamp of its last delete. Only deletes after `droppable`
+/// count.
 pub(crate) fn churn(manifest: &Manifest, droppable: Timestamp) -> Option<Timestamp> {
     let last = manifest.delete_logs.last()?.max_ts;
     let recent = manifest
@@ -257,9 +261,10 @@ fn are_half_dead<'e>(
 /// Segments that are merged together.
 struct Group<'a> {
     group: Vec<Candidate<'a>>,
-    /// Whether more would belong to it but for their sparse vectors.
+    /// Whether the limit on sparse vectors kept further segments out of the group.
     is_cut: bool,
-    /// Whether the next would make it too many bytes, so its result is never merged again.
+    /// Whether the next segment would exceed the size limit, so that the group's result is never
+    /// merged again.
     is_complete: bool,
 }
 
@@ -290,8 +295,8 @@ fn pack(
         let is_full = is_complete
             || rows.saturating_add(candidate.live_rows) > rows_max
             || group.len() >= SOURCES_MAX;
-        // It is much larger than all previous ones together, so rewriting it for them is not
-        // worthwhile.
+        // This segment is much larger than all previous ones together, so rewriting it to absorb
+        // them is not worthwhile.
         let outgrows = candidate.live_bytes > tiny.max(bytes.saturating_mul(2));
         if !group.is_empty() && (is_full || is_cut || outgrows) {
             groups.push(Group {
@@ -356,8 +361,8 @@ fn has_pending_deletes(entry: &SegmentEntry, manifest: &Manifest) -> bool {
     newest.is_some_and(|log| log.last_lsn > entry.deletes_lsn)
 }
 
-/// Whether a forced compaction rewrites the segment, also alone. It merges every flushed segment once,
-/// so that a client can tell when all are done.
+/// Whether a forced compaction rewrites this segment even by itself. It merges every flushed
+/// segment once, so that a client can tell when all are done.
 fn is_unfinished(
     entry: &SegmentEntry,
     manifest: &Manifest,

@@ -37,18 +37,18 @@ use crate::{
 
 /// Maximum attempts of a merge that a client waits for.
 const ATTEMPTS_MAX: u32 = 5;
-/// How often the job of a compaction looks at its merges.
+/// How often a compaction's job polls its merges.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 /// Bytes of the memory budget for each row that is divided by the clustering key. The merge takes about a
 /// quarter of that.
 const BUDGET_PER_DIVIDED_ROW: u64 = 512;
-/// In a shard with this many segments, merges do not wait for the end of a load: each commit writes
-/// the entries of all.
+/// In a shard with this many segments, merges do not wait for a bulk load to end, because each
+/// commit rewrites the entries of all segments.
 const LONG_MANIFEST_SEGMENTS: usize = 128;
 
 impl CoordinatorService {
-    /// Has workers merge segments until `shutdown`: for each worker one group of full segments at a
-    /// time, and one of others.
+    /// Schedules merges until `shutdown`. Each worker gets one merge of full segments and one other
+    /// merge at a time.
     pub(crate) async fn merge_segments(&self, shutdown: &Shutdown) {
         let (start, started) = mpsc::unbounded();
         let small = &AtomicUsize::new(0);
@@ -71,8 +71,8 @@ impl CoordinatorService {
         }
     }
 
-    /// Plans merges and starts them. None starts while this folds delete logs. `small` counts those
-    /// that are not of full segments, while they run or pause after a failure.
+    /// Plans and starts merges. No merge starts while this function folds delete logs. `small`
+    /// counts the merges of non-full segments that are running, or pausing after a failure.
     async fn start_merges(&self, start: &mpsc::UnboundedSender<QueuedMerge>, small: &AtomicUsize) {
         loop {
             let has_room = small.load(Ordering::Relaxed) < (self.parts.workers)();
@@ -158,7 +158,7 @@ impl CoordinatorService {
                 return true;
             }
             if let Some((requester, merge)) = self.next_merge(&meta, &ready, &dead_rows) {
-                // There may be more to merge, here and in the others.
+                // There may be more to merge, in this collection and in the remaining ones.
                 let rest = metas.map(|meta| meta.id);
                 self.merge_work.postpone(rest.chain([meta.id]));
                 match self.add_compaction(&meta, requester, vec![merge]).await {
@@ -187,8 +187,8 @@ impl CoordinatorService {
         false
     }
 
-    /// The merge that the loop should queue next for a collection. Those that take long come last, and
-    /// one for each worker.
+    /// The next merge to queue for a collection. Long merges come last, and are limited to one per
+    /// worker.
     fn next_merge(
         &self,
         meta: &CollectionMeta,
@@ -362,7 +362,7 @@ impl CoordinatorService {
         placed(meta, manifests, jobs)
     }
 
-    /// What merges make of the full segments of a collection, if anything.
+    /// The goal of merging a collection's full segments. `None` if they are left alone.
     fn goal(&self, meta: &CollectionMeta) -> Option<Goal> {
         let budget = self.parts.budget.total();
         if meta.schema.fields.iter().any(|f| f.is_clustering_key) {
@@ -386,8 +386,8 @@ impl CoordinatorService {
         let clock = &*self.parts.clock;
         let expired_before = match meta.ttl_field() {
             None => properties::expired_before(&meta.properties, clock).map(Into::into),
-            // Rows name dates, so a clock that was wrong from the start would delete live ones. Only
-            // a client's request goes by a clock that is not proven yet.
+            // Rows have absolute expiry dates, so a clock that was wrong from the start would
+            // delete live rows. Only a client's request may rely on an unproven clock.
             Some(_) if mode == Mode::Automatic && !clock.is_proven(Duration::MAX) => None,
             Some(_) => meta.expired(|age| clock.unix_ms_ago(age)),
         };
@@ -410,7 +410,8 @@ impl CoordinatorService {
         }
     }
 
-    /// The segments that are being merged, and for the loop also those of which a merge failed recently.
+    /// The segments that are being merged. In automatic mode, also those whose merge failed
+    /// recently.
     fn busy_segments(
         &self,
         meta: &CollectionMeta,
@@ -542,7 +543,7 @@ impl CoordinatorService {
             } else if self.compactions.lock().unfinished(meta.id).is_none() {
                 return Ok(());
             } else {
-                // The loop has taken its segments first.
+                // The merge loop has taken the compaction's segments first.
                 tokio::time::sleep(LOOK_PERIOD).await;
             }
         }
@@ -590,7 +591,7 @@ impl CoordinatorService {
     }
 }
 
-/// The jobs with their partitions.
+/// Pairs each job with its partition.
 fn placed(
     meta: &CollectionMeta,
     manifests: &[Arc<Manifest>],

@@ -81,7 +81,8 @@ impl CoordinatorService {
                 }
                 let mut new = old.clone();
                 new.partitions.retain(|p| p.id != id);
-                // Salvages rely on the order, and another clock may have dated the creation.
+                // The drop must be dated after the creation, which another clock may have dated.
+                // Salvages rely on that order.
                 if let Some(dropped) = old.partition_by_id(id) {
                     self.hlc.observe(dropped.created);
                 }

@@ -28,15 +28,16 @@ pub(crate) const AUTO_MERGE: &str = "collection.autocompaction.enabled";
 pub(crate) const MMAP: &str = "mmap.enabled";
 /// When query-nodes load a field or an index.
 pub(crate) const WARMUP: &str = "warmup";
-/// Of a database: number of replicas of a collection, if a load does not say.
+/// Database property: the number of replicas of a collection, if a load does not specify it.
 pub(crate) const DATABASE_REPLICAS: &str = "database.replica.number";
-/// Of a database: the resource groups of those replicas.
+/// Database property: the default resource groups for replicas.
 pub(crate) const DATABASE_RESOURCE_GROUPS: &str = "database.resource_groups";
-/// The same two for one collection. They take precedence over those of its database.
+/// Collection properties for the replica count and the resource groups. They override the
+/// database's.
 pub(crate) const COLLECTION_REPLICAS: &str = LoadSpec::REPLICAS_PROPERTY;
 pub(crate) const COLLECTION_RESOURCE_GROUPS: &str = "collection.resource_groups";
 
-/// A hundred years, the same limit as in Milvus.
+/// The maximum time to live: a hundred years, as in Milvus.
 const TTL_SECONDS_MAX: i64 = 3_155_760_000;
 
 fn check_ttl(value: &str) -> Result<(), Failure> {
@@ -53,8 +54,8 @@ fn check_ttl(value: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a time to live that does not fit the schema, or the properties that stay. `set` are the new
-/// ones.
+/// Rejects new TTL properties in `set` that conflict with the schema, with each other, or with the
+/// `staying` properties.
 pub(crate) fn check_ttl_field(
     schema: &CollectionSchema,
     staying: &BTreeMap<String, String>,
@@ -156,8 +157,8 @@ pub(crate) fn check_bool(key: &str, value: &str) -> Result<(), Failure> {
     }
 }
 
-/// Rows written at or before this have exceeded the collection's time to live and may be deleted.
-/// `None` if it has none, or while the clock can't be trusted with that.
+/// The timestamp at or before which rows have exceeded the collection's time to live, and may be
+/// deleted. `None` without a TTL, or while the clock can't be trusted.
 pub(crate) fn expired_before(
     properties: &BTreeMap<String, String>,
     clock: &dyn Clock,

@@ -7,7 +7,7 @@ use holdfast_types::Failure;
 
 use crate::CoordinatorService;
 
-/// A receipt is kept for one or two of these periods. Callers repeat a request for 15 seconds.
+/// A receipt is kept for one to two times this period. Callers repeat a request for 15 seconds.
 const RECEIPT_PERIOD: Duration = Duration::from_secs(120);
 
 impl CoordinatorService {

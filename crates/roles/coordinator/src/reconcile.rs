@@ -156,8 +156,9 @@ impl CoordinatorService {
         if dropped.is_empty() && !manifests.iter().any(|m| names_unknown_index(m, &meta)) {
             return Ok(());
         }
-        // What the snapshot lacks may be new: another coordinator may have replaced this one. The
-        // store is asked after the manifests, because everything that they name was in it before.
+        // Data that the snapshot lacks may be new, if another coordinator has replaced this one. So
+        // read the metadata store after the manifests: everything that they name was stored there
+        // earlier.
         let Some(meta) = Box::pin(self.parts.catalog.latest(id)).await? else {
             return Ok(());
         };

@@ -194,7 +194,7 @@ fn plan(
     let mut placed = PinnedSegments::new();
     for segment in wanted {
         let id = segment.id;
-        // A node does not report its segments.
+        // Some node has not reported its segments.
         if segment.nodes.len() < copies {
             return Err(not_fully_loaded());
         }

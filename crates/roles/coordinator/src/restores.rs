@@ -23,7 +23,7 @@ use holdfast_types::{
 
 use crate::{Components, CoordinatorService, Options};
 
-/// The service that runs beside `coordinator`.
+/// Creates the restore service that runs beside `coordinator`.
 pub(crate) fn service(
     options: &Options,
     parts: &Components,

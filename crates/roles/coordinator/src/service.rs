@@ -54,7 +54,7 @@ pub struct Components {
     pub clock: Arc<dyn Clock>,
     /// The channels among which shards are distributed; at least one.
     pub channels: Channels,
-    /// Finds the places of backups.
+    /// Opens backup locations.
     pub locations: Arc<dyn OpenLocation>,
     /// Users and roles, for backups.
     pub access: Arc<Access>,
@@ -74,11 +74,11 @@ pub struct CoordinatorService {
     pub(crate) load_lock: tokio::sync::Mutex<()>,
     /// Allows only one clean-up of a dropped collection at a time.
     pub(crate) cleanup_lock: tokio::sync::Mutex<()>,
-    /// Where there may be indexes to build.
+    /// The collections that may have indexes to build.
     pub(crate) index_work: Worklist,
-    /// Where there may be segments to merge.
+    /// The collections that may have segments to merge.
     pub(crate) merge_work: Worklist,
-    /// Where something may have been left undone.
+    /// The collections that may have unfinished work.
     pub(crate) reconcile_work: Worklist,
     pub(crate) index_failures: Mutex<Failures<(SegmentId, IndexId)>>,
     pub(crate) merge_failures: Mutex<Failures<(CollectionId, SegmentId)>>,

@@ -9,8 +9,8 @@ use holdfast_runtime::Shutdown;
 use crate::CoordinatorService;
 
 impl CoordinatorService {
-    /// Runs jobs whenever this site is the primary of a group, and schedules whenever that is the first,
-    /// until `shutdown`. Imports that are stopped resume at the next primary.
+    /// Runs jobs while this site is the primary of any group, and schedules while it is the primary
+    /// of the default group, until `shutdown`. Interrupted imports resume at the next primary.
     pub(crate) async fn run_jobs_while_primary(
         &self,
         executors: &[Arc<dyn Executor>],
@@ -52,7 +52,8 @@ impl CoordinatorService {
         }
     }
 
-    /// Looks at everything again whenever a group has a new primary. Ends with the catalog.
+    /// Rechecks all collections whenever a group gets a new primary. Returns when the catalog
+    /// closes.
     pub(crate) async fn follow_terms(&self) {
         let catalog = &self.parts.catalog;
         let mut seen = terms(catalog.snapshot().topology().map(|it| &**it));
@@ -63,7 +64,7 @@ impl CoordinatorService {
         {
             let snapshot = catalog.snapshot();
             seen = terms(snapshot.topology().map(|it| &**it));
-            // Definitions continue after those of the last primary.
+            // DDL timestamps must continue after those of the previous primary.
             for group in snapshot.topology().iter().flat_map(|it| &it.groups) {
                 self.hlc.observe(group.since);
             }
@@ -72,7 +73,8 @@ impl CoordinatorService {
                 work.add_all();
                 work.wake();
             }
-            // Its put could land after the seeding, and bring a base of the lost history back.
+            // Write no base: it could land after the seeding, and bring back a base of the
+            // discarded history.
             if snapshot.topology().is_some_and(|it| awaits_seeding(it)) {
                 continue;
             }

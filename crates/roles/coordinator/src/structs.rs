@@ -1,4 +1,4 @@
-//! DDL of arrays of structs. The fields of one are added and dropped together.
+//! DDL of arrays of structs. A struct's fields are added and dropped together.
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ pub(crate) fn remove(meta: &mut CollectionMeta, parent: &StructSchema) -> Result
     }
     let schema = Arc::make_mut(&mut meta.schema);
     schema.structs.retain(|s| s.id != id);
-    // It is one change, however many fields there were.
+    // This counts as one schema change, however many fields were removed.
     schema.version = version;
     next_version(schema)
 }
@@ -99,7 +99,7 @@ pub(crate) fn alter_struct(
             alter_params(field, &capacity)?;
         }
     }
-    // Its other parameters are those that a field without limits has.
+    // The struct's other parameters are handled like those of a field without limits.
     let mut like_field = FieldSchema {
         description: parent.description.clone(),
         type_params: parent.type_params.clone(),

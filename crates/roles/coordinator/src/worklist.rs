@@ -1,4 +1,5 @@
-//! Which collections a loop of the coordinator looks at: those that changed, and all others in turn.
+//! Tracks which collections a coordinator loop must visit: those that changed, and all others
+//! round-robin.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -12,11 +13,11 @@ use holdfast_types::CollectionId;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-/// Maximum number of collections that are looked at in turn, once per scheduling
-/// period. Work can appear without a change, for example when rows expire.
+/// Maximum number of collections visited round-robin per scheduling period. Work can appear without
+/// a change, for example when rows expire.
 const IN_TURN_MAX: usize = 1_000;
-/// A pass over a collection looks at all its segments. For each this many, one more commit is
-/// collected before the next pass, so the planning for a commit does not grow with the collection.
+/// One more commit is batched between passes for every this many segments. A pass examines all
+/// segments, so this keeps the planning cost per commit constant.
 const SEGMENTS_PER_COMMIT: usize = 512;
 
 /// Collections that a loop has yet to look at.
@@ -31,16 +32,16 @@ struct Waiting {
     changed: BTreeSet<CollectionId>,
     /// For each collection with many segments, how many more commits do not wake the loop.
     batches: HashMap<CollectionId, usize>,
-    /// Whether all have to be looked at, as after a start.
+    /// Whether all collections must be visited, as after a start.
     all: bool,
-    /// The last one that was looked at in turn.
+    /// The last collection that was visited round-robin.
     turn: Option<CollectionId>,
     /// When the wait for the next turn began.
     since: Option<Instant>,
 }
 
 impl Worklist {
-    /// A list of all collections.
+    /// Creates a worklist that contains every collection.
     pub(crate) fn new() -> Self {
         Self {
             waiting: Mutex::new(Waiting {
@@ -83,7 +84,7 @@ impl Worklist {
         self.waiting.lock().batches.contains_key(&collection)
     }
 
-    /// Adds collections that are looked at together with the next ones.
+    /// Adds collections for the next pass, without waking the loop.
     pub(crate) fn postpone(&self, collections: impl IntoIterator<Item = CollectionId>) {
         self.waiting.lock().changed.extend(collections);
     }

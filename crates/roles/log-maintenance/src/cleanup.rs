@@ -162,8 +162,8 @@ impl Maintenance {
             let since = before.get(folder).copied().unwrap_or(now);
             memory.garbage.insert(folder.clone(), since);
         }
-        // Leaves the lists that can be deleted: they are not the current list and can no longer
-        // replace it. The current list must be known.
+        // Keep only the lists that can be deleted: those that are not current, and can no longer
+        // become current. The current list must be known for that.
         lists.retain(|name, list| {
             let view = state.logs.get(&list.log);
             let known = view.is_some_and(|view| view.list_ref.is_none());

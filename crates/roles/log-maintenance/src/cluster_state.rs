@@ -60,7 +60,8 @@ impl ClusterState {
         })
     }
 
-    /// Derives the state of the copies. `silent` is kept from one pass to the next.
+    /// Derives the health of the log-nodes and their copies. `silent` records since when each disk
+    /// has not answered, and persists between passes.
     pub(crate) fn health(
         &self,
         silent: &mut BTreeMap<StorageId, Duration>,
@@ -109,8 +110,8 @@ impl ClusterState {
         short
     }
 
-    /// Number of segments that object storage lacks and that have fewer than `copies` copies on
-    /// working disks.
+    /// The number of segments that are not in object storage, and have fewer than `copies` copies
+    /// on working disks.
     pub(crate) fn under_replicated(&self, health: &Health, copies: usize, now: Duration) -> usize {
         let all = self.logs.iter().flat_map(|(log, view)| {
             let unsettled = view.segments.iter().filter(|(_, d)| !d.is_settled());

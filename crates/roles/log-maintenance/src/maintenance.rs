@@ -34,13 +34,13 @@ pub struct Dependencies {
     pub meta: Arc<dyn MetaStore>,
     /// Connects to log-nodes.
     pub connect: Arc<dyn Connect>,
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: ClusterId,
     /// Name of the log-node that this runs next to.
     pub node: Arc<str>,
     /// The log-node itself.
     pub log_node: LogNode,
-    /// Its disk.
+    /// The log-node's disk.
     pub device: Arc<dyn Device>,
     /// Object storage for sealed log segments, if there is any.
     pub objects: Option<LogStore>,
@@ -67,7 +67,7 @@ pub struct Maintenance {
 pub(crate) struct Memory {
     silent: BTreeMap<StorageId, Duration>,
     turns: TaskAssignment,
-    /// Segments without a readable copy, as far as that was reported.
+    /// The segments that were already reported as having no readable copy.
     unreadable: BTreeSet<(ChannelId, LogSegment)>,
     /// When object storage failed last.
     store_failed: Option<Duration>,
@@ -81,7 +81,7 @@ pub(crate) struct Memory {
 }
 
 impl Maintenance {
-    /// For a running log-node.
+    /// Creates the maintenance for a running log-node.
     #[must_use]
     pub fn new(options: Options, dependencies: Dependencies) -> Self {
         let identity = dependencies.device.identity();

@@ -54,7 +54,7 @@ struct ReadDone {
     result: Result<Vec<Entry>, ReadError>,
 }
 
-/// A request that repeats entries, and what the disk has in their place.
+/// A request that resends entries, with the entries that the disk has at the same positions.
 struct ComparisonDone {
     caller: Caller,
     request: Box<Request>,
@@ -64,9 +64,9 @@ struct ComparisonDone {
 /// The state of a log-node.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
-    /// Its names and limits.
+    /// The node's names and limits.
     pub options: NodeOptions,
-    /// What its disk holds, without the entries.
+    /// What the node's disk holds, without the entries.
     pub image: NodeImage,
     /// How full the disk is.
     pub free_space: FreeSpace,
@@ -74,7 +74,7 @@ pub struct NodeStatus {
     pub read_only: bool,
 }
 
-/// A running log-node. Clones are the same one.
+/// A handle to a running log-node. Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct LogNode {
     inputs: mpsc::Sender<Input>,
@@ -237,7 +237,7 @@ impl Task {
                 _ = space_checks.tick() => self.check_space(),
                 Some(read) = self.reading.join_next(), if !self.reading.is_empty() => match read {
                     Ok(done) => self.answer(done.caller, answer_of(done)),
-                    // The peer sends its request again.
+                    // The peer will resend its request.
                     Err(error) => tracing::error!(%error, "a task that read the disk has panicked"),
                 },
                 Some(Ok(again)) = self.comparing.join_next(), if !self.comparing.is_empty() => {
@@ -247,7 +247,8 @@ impl Task {
                     Some(input) => self.handle(input),
                     None => break,
                 },
-                // After the queue, which may hold the heartbeats that seem to be missing.
+                // The timer is polled after the queue, which may hold the heartbeats that seem to
+                // be missing.
                 () = &mut timer, if wake_at.is_some() => self.step(NodeEvent::Tick),
             }
         }
@@ -316,7 +317,7 @@ impl Task {
                         }
                     });
                 }
-                // The peer sends its request again.
+                // Drop the request. The peer will resend it.
                 NodeAction::Compare { .. } if self.comparing.len() >= READS_MAX => {}
                 NodeAction::Compare {
                     caller,

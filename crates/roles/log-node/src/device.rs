@@ -46,7 +46,7 @@ pub trait Device: Send + Sync + fmt::Debug {
     /// The disk's size and free space.
     ///
     /// # Errors
-    /// The disk's.
+    /// Any I/O error of the disk.
     fn space(&self) -> io::Result<Space>;
 
     /// Called with each answer before it is sent, in the node's order. A simulation compares the

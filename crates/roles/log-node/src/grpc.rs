@@ -136,7 +136,7 @@ impl log_node_server::LogNode for Service {
                 .await
                 .err()?;
             let status = service.status(tonic::Request::new(request)).await;
-            // At whole seconds, so that the process wakes once for all its peers.
+            // Align to whole seconds, so that the process wakes once for all its peers.
             let due = service.began + Duration::from_secs(service.began.elapsed().as_secs() + 1);
             Some((status.map(Response::into_inner), (service, due)))
         };

@@ -33,15 +33,15 @@ const SPACE_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// What a node registers about itself.
 #[derive(Clone, Debug)]
 pub struct Registration {
-    /// Its name.
+    /// The node's name.
     pub node: Arc<str>,
-    /// The address it listens on.
+    /// The address that the node listens on.
     pub address: Arc<str>,
-    /// Its zone.
+    /// The node's zone.
     pub zone: Zone,
-    /// Free bytes on its disk.
+    /// Free bytes on the node's disk.
     pub free_bytes: u64,
-    /// Size of its disk in bytes.
+    /// The size of the node's disk in bytes.
     pub total_bytes: u64,
 }
 
@@ -57,15 +57,15 @@ pub enum RegisterError {
          with an empty directory"
     )]
     Taken {
-        /// The disk.
+        /// The id of the disk.
         storage: StorageId,
-        /// The node it is registered as.
+        /// The node under which the disk is registered.
         node: Arc<str>,
     },
     /// An operator gave the disk up. Logs were then opened as if it had never held anything.
     #[error("disk {storage} was given up as lost: start this node with an empty directory")]
     GivenUp {
-        /// The disk.
+        /// The id of the disk.
         storage: StorageId,
     },
 }
@@ -308,7 +308,8 @@ async fn update(
     Ok(TxnOutcome::Done { revision: 0 })
 }
 
-/// Adds the note of the format level that this release knows. It counts for this generation only.
+/// Adds a record of the format level that this release supports to `txn`. The record is valid for
+/// this generation only.
 fn with_level(txn: Txn, registration: &NodeRegistration) -> Txn {
     let run = LogNodeRun {
         node: &registration.node,

@@ -271,7 +271,7 @@ impl Simulation {
     }
 }
 
-/// The rest of the input.
+/// The unread fuzz input, from which values are drawn.
 struct Draw<'a>(&'a [u8]);
 
 impl Draw<'_> {
@@ -291,7 +291,8 @@ impl Draw<'_> {
         }
     }
 
-    /// Small, so that requests concern the same objects, or close to the limits of arithmetic.
+    /// Draws a number that is either small, so that requests concern the same objects, or close to
+    /// overflow.
     fn number(&mut self) -> u64 {
         match self.byte() {
             byte @ 0..240 => u64::from(byte) % 6,

@@ -83,7 +83,8 @@ impl Histogram {
         self.0[bucket.min(BUCKETS - 1)].fetch_add(1, Relaxed);
     }
 
-    /// Empties it. Quantiles are interpolated within their bucket, as Prometheus does.
+    /// Returns the latency quantiles, and resets the histogram. Quantiles are interpolated within
+    /// their bucket, as Prometheus does.
     fn take(&self) -> Option<Latency> {
         let counts = self.0.each_ref().map(|count| count.swap(0, Relaxed) as f64);
         let quantile = |share: f64| {

@@ -28,13 +28,13 @@ use crate::{
 
 /// The request of any public call.
 pub(crate) trait AnyRequest: Any + Send + Sync {
-    /// What it does, and the privilege that it needs.
+    /// The request's audit class, and the privilege that it needs.
     fn kind(&self) -> (Class, Option<Privilege>);
-    /// What it is about.
+    /// The object that the request acts on.
     fn subject(&self) -> Target<'_>;
-    /// What the audit log records of it.
+    /// The names that the audit log records for the request.
     fn names(&self, caller: &Caller) -> audit::Names;
-    /// Its bytes, and the function that decodes them.
+    /// The encoded request, and the function that decodes it.
     fn encoded(&self) -> (Bytes, Decode);
 }
 
@@ -62,17 +62,17 @@ impl<Q: Needs + Message + Default + 'static> AnyRequest for Q {
     }
 }
 
-/// Answers a request, which it takes back to its type with [`typed`].
+/// Answers a type-erased request, which it downcasts with [`typed`].
 pub(crate) type Handler = for<'a> fn(&'a Proxy, &'a Caller, Box<dyn AnyRequest>) -> Replying<'a>;
 pub(crate) type Replying<'a> = BoxFuture<'a, Result<AnyReply, Failure>>;
 
-/// Gives a request its type back.
+/// Downcasts a request to its concrete type.
 pub(crate) fn typed<Q: AnyRequest>(request: Box<dyn AnyRequest>) -> Q {
     let request: Box<dyn Any> = request;
     *request.downcast().expect("a handler gets its own request")
 }
 
-/// The bytes of an answer, or a failure for its message. A caller who is not
+/// An encoded answer, or a failure to report inside the response message. A caller who is not
 /// admitted gets a gRPC status.
 type Outcome = Result<Response<Result<Pieces, Failure>>, Status>;
 
@@ -105,7 +105,7 @@ pub(crate) fn run<'p>(
                 None => forward::run(proxy, name, &caller, origin, request, &handler).await,
             }
         };
-        // By value, its state would be in this future three times.
+        // If `call` were passed by value, this future would hold its state three times.
         let call = pin!(call);
         Ok(record(proxy, name, event, counted, call).await)
     })
@@ -127,7 +127,7 @@ pub(crate) async fn admit(
     let caller = caller.await?;
     let request = request.into_inner();
     if !cut_off {
-        // Before the privilege is checked, because that depends on which collection has a name.
+        // Catch up before checking the privilege, which depends on which collection has the name.
         catch_up::before(proxy, call, &*request).await;
     }
     let (class, privilege) = request.kind();

@@ -13,16 +13,16 @@ use crate::{Proxy, call::AnyRequest};
 
 /// How long a call waits for the latest changes.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long no call waits for the catalog after one has waited in vain.
+/// After a wait for the catalog has timed out, calls skip waiting for this long.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Reads that do not wait.
+/// The read calls that do not wait for the latest catalog.
 const AT_ONCE: [&str; 12] = [
-    // Their nodes tell them of changes.
+    // These calls learn of changes from the nodes that they ask.
     "Search",
     "HybridSearch",
     "Query",
-    // They show nothing that the coordinator changes, or must be quick in an outage.
+    // These calls show nothing that the coordinator changes, or must be quick in an outage.
     "GetVersion",
     "CheckHealth",
     "AllocTimestamp",
@@ -55,14 +55,16 @@ pub(crate) async fn before(proxy: &Proxy, call: &str, request: &dyn AnyRequest) 
     }
 }
 
-/// In Milvus's protocol, only the timestamp 0 asks for the latest definition.
+/// Whether the request accepts a stale definition. In Milvus's `DescribeCollection`, only the
+/// timestamp 0 asks for the latest.
 fn takes_any_age(request: &dyn AnyRequest) -> bool {
     let request: &dyn Any = request;
     let describe = request.downcast_ref::<DescribeCollectionRequest>();
     describe.is_some_and(|it| it.time_stamp != 0)
 }
 
-/// Any answer of the coordinator is held until this catalog has all that the coordinator's has.
+/// Brings this proxy's catalog up to date by calling the coordinator, whose every answer is held
+/// until the catalog has caught up.
 async fn definitions(proxy: &Proxy) {
     let given_up = *proxy.given_up.0.lock();
     if given_up.is_some_and(|at| at.elapsed() < PAUSE) {

@@ -1,8 +1,8 @@
 //! Metrics by collection.
 //!
-//! They are kept apart from the recorder of the process, which never forgets a series. Here series
-//! are stored by the id of their collection and get its name when they are shown, so they follow a
-//! rename and end with a drop.
+//! These metrics are kept apart from the process's recorder, which never forgets a series. They are
+//! stored by collection id, and get the name when scraped, so they follow a rename and end with a
+//! drop.
 //!
 //! | module   | what it knows                                 |
 //! |----------|-----------------------------------------------|
@@ -38,7 +38,7 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The metrics of a limited number of collections, and those of all others together.
 pub(crate) struct CollectionMetrics {
     collections_max: usize,
-    /// Each with the time at which a scrape last found that it was used.
+    /// The metrics of each collection, with the time at which a scrape last found them in use.
     named: RwLock<HashMap<CollectionId, (Arc<Slot>, Duration)>>,
     others: Arc<Slot>,
 }
@@ -114,7 +114,8 @@ impl Proxy {
         is_visible: &dyn Fn(&str, &str) -> bool,
     ) -> BTreeMap<String, String> {
         let metrics = &self.collection_metrics;
-        // Not from one snapshot, which would lack a collection that was created in between.
+        // Take a new snapshot each time, because an older one would lack a collection created in
+        // between.
         let exists = |id| names(&self.snapshot(), id).is_some();
         let named = metrics.prune(exists, self.clock.monotonic());
         let snapshot = self.snapshot();
@@ -125,7 +126,7 @@ impl Proxy {
                 slot.series.write_gauges(names, &mut samples);
             }
         }
-        // A gauge that several collections set would say nothing.
+        // Gauges are omitted, because one that several collections set would be meaningless.
         metrics
             .others
             .series

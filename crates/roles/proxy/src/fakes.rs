@@ -79,7 +79,7 @@ pub(crate) async fn proxy() -> (Proxy, FakeComponents) {
     proxy_of("").await
 }
 
-/// The same in a cluster, in the process of this name.
+/// Like [`proxy`], in the cluster process named `node`.
 pub(crate) async fn proxy_of(node: &str) -> (Proxy, FakeComponents) {
     let parts = FakeComponents::default();
     let created = Timestamp::from_unix_ms(NOW_MS - 2_000);

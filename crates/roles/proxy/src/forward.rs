@@ -44,7 +44,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long an answer may still take after its site has been replaced as the primary.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// What a proxy needs of its site to deal with the others.
+/// The operations on other sites that a proxy needs for forwarding calls.
 #[async_trait]
 pub trait Sites: Send + Sync {
     /// The URL of this site.
@@ -56,11 +56,12 @@ pub trait Sites: Send + Sync {
     /// The URL is invalid, or a certificate can't be read.
     fn channel(&self, address: &str) -> Result<Channel, Failure>;
 
-    /// Whether a channel may have a later primary than the one whose records this site has.
+    /// Whether a failover may have happened for this channel whose new primary's records this site
+    /// does not have yet.
     fn may_miss_failover(&self, channel: ChannelId) -> bool;
 
-    /// A revision of this site's metadata after all changes so far, which standby sites reach
-    /// without delay.
+    /// A revision of this site's metadata that includes all changes so far, and that standby sites
+    /// reach without delay.
     ///
     /// # Errors
     /// The metadata store fails.
@@ -80,21 +81,22 @@ pub trait Sites: Send + Sync {
     async fn promote(&self, group: &str, is_forced: bool) -> Result<(), Failure>;
 }
 
-/// The changes that run in this process. Each holds a receiver of the current sender.
+/// Tracks the mutating calls that are running in this process. Each holds a receiver of the current
+/// sender.
 #[derive(Debug, Default)]
 pub(crate) struct Running(Mutex<watch::Sender<()>>);
 
 /// The answer of a call.
 pub(crate) struct Answered {
     pub(crate) reply: AnyReply,
-    /// Whether another site has made it. It may then contain a failure.
+    /// Whether another site produced the answer. The answer may then contain a failure.
     pub(crate) is_forwarded: bool,
-    /// For the site that has forwarded the call: the term and the revision that have its change.
+    /// The term and revision that contain the call's change, for the forwarding site to wait for.
     pub(crate) change: Option<Change>,
 }
 
 impl Proxy {
-    /// The same proxy, which forwards calls to the other sites.
+    /// Enables forwarding of calls to the other sites.
     #[must_use]
     pub fn with_sites(mut self, sites: Arc<dyn Sites>) -> Self {
         self.sites = Some(sites);
@@ -182,7 +184,7 @@ fn forwarded(proxy: &Proxy, bytes: Bytes) -> Answered {
     Answered {
         reply: Reply {
             message: Box::new(()),
-            // The primary counts them.
+            // The primary counts the rows.
             rows: 0,
             encoded: Some((vec![bytes], memory)),
         },
@@ -193,9 +195,9 @@ fn forwarded(proxy: &Proxy, bytes: Bytes) -> Answered {
 
 /// What becomes of a call.
 enum Next {
-    /// It runs in this process, and counts as [`Running`] until the receiver is dropped.
+    /// The call runs in this process, and counts as [`Running`] until the receiver is dropped.
     RunHere(watch::Receiver<()>),
-    /// Another site has answered it.
+    /// Another site has answered the call.
     Answer(Bytes),
 }
 
@@ -203,11 +205,11 @@ enum Next {
 #[derive(Debug, PartialEq, Eq)]
 enum Destination<'t> {
     Here,
-    /// Nowhere until the primary has changed.
+    /// The call is held until the primary has changed.
     Held,
-    /// To the site at this URL.
+    /// The call goes to the site at this URL.
     Primary(&'t str),
-    /// Nowhere: this site was the primary, and does not know its successor.
+    /// This site was the primary, and does not know its successor.
     Unknown,
 }
 
@@ -271,7 +273,8 @@ impl<'p> Attempts<'p> {
             if let Some(refusal) = self.refusal.take() {
                 self.pause(refusal).await?;
             }
-            // Before the topology is read: a switchover then either waits for this call or holds it.
+            // Subscribe before reading the topology, so that a switchover either waits for this
+            // call or holds it.
             let running = self.proxy.running.0.lock().subscribe();
             self.seen = self.proxy.snapshot().topology().cloned();
             let Some(topology) = self.seen.clone() else {
@@ -316,7 +319,8 @@ impl<'p> Attempts<'p> {
         Ok(())
     }
 
-    /// What the site that has forwarded this call must wait for, once it has run here.
+    /// After a forwarded DDL call has run here, the term and revision that the forwarding site must
+    /// wait for.
     async fn change(&self) -> Option<Change> {
         if !self.origin.is_forwarded || !self.route.changes_definitions {
             return None;
@@ -355,7 +359,7 @@ impl<'p> Attempts<'p> {
             () = replaced => return Err(send::outcome_unknown(address, "it was replaced")),
         };
         if let Some(Change { term, revision }) = change {
-            // So that the caller's next call finds the change here.
+            // Wait for the change to arrive, so that the caller's next call finds it here.
             let catching_up = async {
                 sites.catch_up(group, term, revision).await?;
                 proxy.admission.gate.access().refresh().await

@@ -22,9 +22,9 @@ macro_rules! service {
         built { $($call:ident $method:ident($request:ty) -> $answer:ty = $function:path $(, $part:ident)?;)* }
         unbuilt { $($not:ident $none:ident($asked:ty) -> $nothing:ty;)* }
     ) => {
-        /// The calls that are built.
+        /// The calls that are implemented.
         pub const BUILT: &[&str] = &[$(stringify!($call),)* "GetReplicateInfo"];
-        /// The calls that only report that they are not built.
+        /// The calls that only report that they are not implemented.
         pub const UNBUILT: &[&str] = &[
             $(stringify!($not),)*
             "DumpMessages",

@@ -47,8 +47,8 @@ use crate::{Proxy, write::embedding::Paid};
 const MODEL_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 impl Proxy {
-    /// What runs the jobs of imports beside the active coordinator. Without `workers`, this process
-    /// does all the work.
+    /// Returns the executor that runs import jobs beside the active coordinator. Without `workers`,
+    /// this process does all the work.
     #[must_use]
     pub fn import_executor(
         &self,
@@ -62,7 +62,7 @@ impl Proxy {
         })
     }
 
-    /// What runs the tasks of imports in a worker.
+    /// Returns the service that runs import tasks in a worker.
     #[must_use]
     pub fn importer(&self) -> Arc<dyn Importer> {
         self.importer_until(None)
@@ -77,7 +77,7 @@ impl Proxy {
     }
 }
 
-/// Sets so many bytes aside on the disk of the store, until the result is dropped.
+/// Reserves the given number of bytes on the store's disk, until the result is dropped.
 pub type ReserveSpace =
     Arc<dyn Fn(u64) -> BoxFuture<'static, Result<Box<dyn Send + Sync>, Failure>> + Send + Sync>;
 
@@ -107,8 +107,8 @@ impl Executor for Imports {
         let deadline = deadline_ms.and_then(|end| Instant::now().checked_add(left(end)));
         let local = &self.proxy.importer_until(deadline);
         let import = |job: Job| async move {
-            // A model server sets the pace of its imports. They stay in this process, which has its
-            // key, and keeps its answers from one attempt to the next.
+            // An import that calls a model server is limited by that server. It stays in this
+            // process, which has the server's key and keeps its answers between attempts.
             let list = self
                 .workers
                 .clone()
@@ -130,7 +130,7 @@ impl Executor for Imports {
         );
         let reason = status::from_failure(failure).reason;
         let reason = match import_of(&job.work) {
-            // It was stopped between two saves.
+            // The import was cancelled between two checkpoints, so more rows may be stored.
             Some(Import {
                 rows,
                 is_checked: true,
@@ -145,7 +145,8 @@ impl Executor for Imports {
             }
             _ => reason,
         };
-        // It may quote a row. The message of a lock does not, and can't be encrypted.
+        // Encrypt the reason, because it may quote a row. A `Locked` message quotes none, and can't
+        // be encrypted.
         let Some(import) = import_of(&job.work).filter(|_| failure.code != Code::Locked) else {
             return reason;
         };

@@ -98,7 +98,7 @@ impl Drop for Call {
     }
 }
 
-/// A bounded read was answered by a standby site that has lost its primary.
+/// Counts a bounded read that a standby site answered without contact to its primary.
 pub(crate) fn stale_read() {
     counter!("holdfast_region_stale_reads_total").increment(1);
 }

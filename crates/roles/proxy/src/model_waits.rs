@@ -1,7 +1,7 @@
 //! Limits the memory of calls that wait for a model server.
 //!
-//! They keep their memory while they wait. If the server is slow or silent, they would take all of
-//! it, and calls that need no model would be refused. So they get only half of it.
+//! Such calls keep their memory while they wait. With a slow or silent model server they would take
+//! all of it, and calls that need no model would be refused. So they get only half.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -15,7 +15,7 @@ pub(crate) struct ModelWaits {
     reads: AtomicUsize,
 }
 
-/// A call that waits, until this is dropped.
+/// Counts a call as waiting until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Waiting<'w>(&'w AtomicUsize);
 

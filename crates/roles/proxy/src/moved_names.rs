@@ -1,4 +1,4 @@
-//! Starts a read or a write over if its name turns out to have gone to another collection.
+//! Restarts a read or a write if its collection name turns out to have moved to another collection.
 //!
 //! A proxy of a cluster or of a standby site may hear late of a rename, a moved alias or a restore in
 //! place. Each answer of a channel's owner brings the proxy's catalog up to date, and an owner refuses
@@ -37,7 +37,7 @@ pub(crate) struct Original {
 }
 
 impl Original {
-    /// Returns `None` if the call never starts over.
+    /// Keeps a request's bytes for retries. Returns `None` if the call is never restarted.
     pub(crate) fn keep(
         proxy: &Proxy,
         call: &str,
@@ -51,7 +51,8 @@ impl Original {
         })
     }
 
-    /// Answers the request, again for the new collection if its name has moved and nothing was stored.
+    /// Runs the request, and repeats it on the new collection if the name has moved and nothing was
+    /// stored.
     pub(crate) async fn run(
         &self,
         proxy: &Proxy,

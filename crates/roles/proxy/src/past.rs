@@ -1,8 +1,8 @@
 //! Names of a collection as it was at a moment, such as `books@2027-01-05T10:31:07.250Z`.
 //!
-//! They let any client search and query the past. Privileges are those for the collection itself, and
-//! for the database that it was in then.
-//! The coordinator says which collection answers: the named one, or a hidden branch of it.
+//! Such names let any client search and query the past. They need privileges on the collection
+//! itself, and on the database that it was in then. The coordinator says which collection answers:
+//! the named one, or a hidden branch of it.
 
 use std::sync::Arc;
 
@@ -71,8 +71,8 @@ async fn open(proxy: &Proxy, request: &OpenMomentRequest) -> Result<Arc<Collecti
 
 /// Runs a read on what [`collection`] finds for the database, name and `travel_timestamp` of a request.
 ///
-/// A collection that answers for a moment itself may lose rows or fields of it during the read. A
-/// hidden branch, which never changes, then answers instead.
+/// A live collection that serves a past moment may lose rows or fields of that moment during the
+/// read. A hidden branch, which never changes, then answers instead.
 pub(crate) async fn read<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
     proxy: &Proxy,
     caller: &Caller,
@@ -129,7 +129,7 @@ async fn check_privileges(
 ) -> Result<(), Failure> {
     let admission = &proxy.admission;
     admission.check_history(caller, meta)?;
-    // A move raises `updated`.
+    // Moving a collection to another database raises `updated`.
     if at >= meta.updated || admission.allows_any_history(caller) {
         return Ok(());
     }
@@ -148,8 +148,8 @@ async fn check_privileges(
     admission.check_earlier(caller, meta, &then)
 }
 
-/// What a later page of an iterator reads. Its timestamp comes from the client, so it can be any
-/// moment. An iterator of a caller who may not read that moment continues at a later one.
+/// The guarantee for a later page of an iterator. The timestamp comes from the client, so it can be
+/// any moment. If the caller may not read that moment, the iterator continues at a later one.
 pub(crate) async fn of_iterator(
     proxy: &Proxy,
     caller: &Caller,

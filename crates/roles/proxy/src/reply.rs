@@ -31,7 +31,7 @@ const JOINED_BYTES_MAX: usize = 64 << 10;
 /// The HTTP/2 library buffers frames up to this size. It writes a larger one at once, so that the status
 /// after it takes another system call, and wakes the client again.
 const BUFFERED_FRAME_BYTES: usize = 255;
-/// Up to this size, it is cheaper to send an answer in such frames.
+/// Up to this size, it is cheaper to send an answer in frames of [`BUFFERED_FRAME_BYTES`].
 const BUFFERED_BYTES_MAX: usize = 4 << 10;
 
 /// The answer of a call.
@@ -48,7 +48,7 @@ pub(crate) struct Reply<T> {
 impl<T: Any> From<T> for Reply<T> {
     fn from(message: T) -> Self {
         let written = (&message as &dyn Any).downcast_ref::<MutationResult>();
-        // An upsert counts its rows in all three.
+        // An upsert reports its rows in all three counters.
         let rows = written.map_or(0, |it| it.insert_cnt.max(it.upsert_cnt).max(it.delete_cnt));
         Self {
             rows: rows.unsigned_abs(),
@@ -61,7 +61,7 @@ impl<T: Any> From<T> for Reply<T> {
 /// The answer of any call.
 pub(crate) type AnyReply = Reply<Box<dyn AnyMessage>>;
 
-/// A message whose type is hidden.
+/// A type-erased protobuf message.
 pub(crate) trait AnyMessage: Message {
     fn append_to(&self, bytes: &mut Vec<u8>);
 }
@@ -92,7 +92,7 @@ impl<T: Message + Default> Reply<T> {
     }
 }
 
-/// Bytes that are accounted for.
+/// Bytes that hold a reservation of the memory budget.
 struct Accounted {
     bytes: Bytes,
     _memory: Reservation,
@@ -109,7 +109,7 @@ impl AsRef<[u8]> for Accounted {
 pub(crate) struct Pieces(VecDeque<Bytes>);
 
 impl Pieces {
-    /// A message that is too small to be accounted for.
+    /// Encodes a message that is too small to need a memory reservation.
     pub(crate) fn of(message: &dyn AnyMessage) -> Self {
         let bytes = message.encoded_len();
         Self([framed(message, bytes as u32, bytes).into()].into())
@@ -131,7 +131,8 @@ impl Pieces {
     }
 }
 
-/// The head of an answer of this `length` and then `message`, with room for `capacity` bytes after the head.
+/// Encodes the gRPC frame header for an answer of `length` bytes, followed by `message`. The buffer
+/// has room for `capacity` bytes after the header.
 fn framed(message: &dyn AnyMessage, length: u32, capacity: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEAD_BYTES + capacity);
     bytes.push(0);
@@ -249,7 +250,7 @@ mod tests {
         let reply = Reply {
             message: "a".to_owned(),
             rows: 0,
-            // The field that the message has, again: the last one counts.
+            // This repeats the message's own field. The last occurrence wins.
             encoded: Some((vec![Bytes::from_static(b"\x0a\x02"), "bc".into()], reserved)),
         };
         let response = encode(&budget, 100, reply.erase()).unwrap();

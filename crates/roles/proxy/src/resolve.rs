@@ -114,7 +114,8 @@ pub(crate) fn no_partition(name: &str) -> Failure {
     )
 }
 
-/// Turns a refusal into one that the schema forbids, if the schema `is_why`.
+/// Changes an `InvalidArgument` failure to `SchemaForbids` if `is_why` returns true for the
+/// collection's schema.
 pub(crate) fn as_schema_failure(
     proxy: &Proxy,
     name: &CollectionName,
@@ -136,7 +137,8 @@ pub(crate) fn field<'a>(meta: &'a CollectionMeta, name: &str) -> Result<&'a Fiel
         .ok_or_else(|| Failure::invalid(format!("field {name} not exist")))
 }
 
-/// The rows that have outlived their time to live. In a hidden branch, time stands still.
+/// The cutoff for rows that have outlived their time to live. In a hidden branch, time stands
+/// still.
 pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<TtlCutoff> {
     match meta.moment {
         Some(moment) => expired_at(proxy, moment.at, meta),
@@ -144,8 +146,8 @@ pub(crate) fn expired_before(proxy: &Proxy, meta: &CollectionMeta) -> Option<Ttl
     }
 }
 
-/// The same at the timestamp of a view, so that it is the same for every read of that view. `None`
-/// also if the timestamp is ahead of the time, because live rows would count as expired.
+/// Like [`expired_before`], at the timestamp of a view, so that all reads of the view agree. Also
+/// `None` if the timestamp is ahead of the clock, because live rows would count as expired.
 pub(crate) fn expired_at(proxy: &Proxy, ts: Timestamp, meta: &CollectionMeta) -> Option<TtlCutoff> {
     /// Timestamps can be this far ahead even when all clocks are correct.
     const LEAD_MS: u64 = 10_000;

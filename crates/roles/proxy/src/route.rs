@@ -31,9 +31,10 @@ pub(crate) enum Route {
     Unbuilt {
         failed: fn(&Failure) -> Pieces,
     },
-    /// Its answer has no field for a failure.
+    /// `GetReplicateInfo`, whose answer has no field for a failure.
     GetReplicateInfo,
-    /// Its request never ends, and its answer has no field for a failure.
+    /// An unimplemented streaming call. Its request never ends, and its answer has no field for a
+    /// failure.
     UnbuiltStream,
 }
 
@@ -101,7 +102,7 @@ async fn replicate_info(
     Ok(Pieces::of(&answer).into_response(MetadataMap::new()))
 }
 
-/// The failure of a call that is not built.
+/// The failure of a call that is not implemented.
 fn unbuilt(rpc: &str) -> Failure {
     Failure::new(
         Code::Unsupported,

@@ -38,28 +38,28 @@ use crate::{
     slow::SlowLog,
 };
 
-/// What a proxy is built on.
+/// The dependencies of a [`Proxy`].
 #[derive(Clone)]
 pub struct Components {
     /// Name of this process in its cluster; empty for a standalone server.
     pub node: Arc<str>,
     /// Databases, collections and their schemas.
     pub catalog: Arc<Catalog>,
-    /// Definitions, load, flush, compaction.
+    /// Handles DDL, load, flush and compaction.
     pub coordinator: Arc<dyn Coordinator>,
-    /// Writes and fresh rows.
+    /// Handles writes, and reads of unflushed rows.
     pub streams: Arc<dyn StreamNode>,
-    /// Flushed rows.
+    /// Handles reads of flushed rows.
     pub queries: Arc<dyn QueryNode>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Threads that compute.
+    /// The thread pool for CPU work.
     pub pool: Arc<CpuPool>,
     /// The memory budget.
     pub budget: Arc<MemoryBudget>,
     /// Users, roles, and whether clients must log in.
     pub gate: Arc<Gate>,
-    /// Where calls are recorded.
+    /// The audit log.
     pub audit: AuditLog,
     /// Servers that rank texts, or turn them into vectors.
     pub models: Arc<ModelServers>,
@@ -67,7 +67,7 @@ pub struct Components {
     pub files: Files,
 }
 
-/// The public API.
+/// The proxy role, which serves the public API.
 #[derive(Clone)]
 pub struct Proxy {
     node: Arc<str>,
@@ -76,20 +76,22 @@ pub struct Proxy {
     pub(crate) coordinator: Arc<dyn Coordinator>,
     pub(crate) streams: Arc<dyn StreamNode>,
     pub(crate) queries: Arc<dyn QueryNode>,
-    /// Absent in a standalone server, where a call to a node costs nothing.
+    /// Routes reads to replicas. `None` in a standalone server, where a call to a node costs
+    /// nothing.
     pub(crate) replicas: Option<Arc<dyn Replicas>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pool: Arc<CpuPool>,
     pub(crate) budget: Arc<MemoryBudget>,
-    /// What every call passes, also those of the other services of the public port.
+    /// Checks the login, privileges and limits of every call, including those of the public port's
+    /// other services.
     pub admission: Admission,
     pub(crate) models: Arc<ModelServers>,
     pub(crate) model_waits: Arc<ModelWaits>,
     pub(crate) files: Files,
-    /// Only the role `admin` may shorten the recovery window of a collection to less.
+    /// The shortest recovery window that a user without the role `admin` may set.
     pub(crate) window_min: Duration,
     pub(crate) keys: Keys,
-    /// Absent if every call runs here.
+    /// Access to the other sites. `None` if calls are never forwarded.
     pub(crate) sites: Option<Arc<dyn Sites>>,
     pub(crate) running: Arc<Running>,
     pub(crate) given_up: Arc<GivenUp>,
@@ -191,7 +193,8 @@ impl Proxy {
         Self { window_min, ..self }
     }
 
-    /// Lets it encrypt and read why the imports of encrypted databases have failed.
+    /// Sets the keys that encrypt and decrypt the failure reasons of imports into encrypted
+    /// databases.
     #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
@@ -222,7 +225,7 @@ impl Proxy {
         &self.options
     }
 
-    /// Threads that compute.
+    /// The thread pool for CPU work.
     #[must_use]
     pub fn pool(&self) -> &Arc<CpuPool> {
         &self.pool
@@ -239,7 +242,7 @@ impl Proxy {
         &self.node
     }
 
-    /// Whether this is a cluster, as clients call it.
+    /// The deployment mode that clients see: `STANDALONE` or `DISTRIBUTED`.
     pub(crate) fn deploy_mode(&self) -> &'static str {
         if self.node.is_empty() {
             "STANDALONE"
@@ -253,7 +256,7 @@ impl Proxy {
         self.catalog.snapshot()
     }
 
-    /// Identifies a write, so that it can be sent again.
+    /// Returns a new request id, with which a write can be retried safely.
     pub(crate) fn next_request(&self) -> (u64, u64) {
         (self.writer, self.next_write.fetch_add(1, Ordering::Relaxed))
     }

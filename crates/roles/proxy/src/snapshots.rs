@@ -106,7 +106,8 @@ pub(crate) async fn create(
     }
 }
 
-/// The failure for a change of a snapshot that may have reached only a replaced collection.
+/// The `OutcomeUnknown` failure for a snapshot change that may have been applied to a collection
+/// that was replaced meanwhile.
 fn unconfirmed(meta: &CollectionMeta) -> Failure {
     Failure::new(
         Code::OutcomeUnknown,
@@ -184,7 +185,7 @@ pub(crate) async fn list(
     })
 }
 
-/// What a client may know of a snapshot.
+/// Answers `DescribeSnapshot`.
 pub(crate) async fn describe(
     proxy: &Proxy,
     caller: &Caller,
@@ -377,7 +378,7 @@ pub(crate) async fn unpin(
     Ok(status::ok())
 }
 
-/// The collection of a request about a snapshot, whose name is checked.
+/// Validates a snapshot's name, and returns the collection that the request names.
 async fn owner(
     proxy: &Proxy,
     caller: &Caller,
@@ -396,8 +397,9 @@ async fn owner(
     Ok(meta)
 }
 
-/// Refuses while a restore in place or an undo has given the collection its name, but not yet all
-/// snapshots. Both note the restored collection in their checkpoint before the exchange.
+/// Fails while an in-place restore or an undo has moved the name to this collection, but not yet
+/// all snapshots. Both jobs record the restored collection in their checkpoint before swapping
+/// names.
 async fn check_all_arrived(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), Failure> {
     let catalog = &proxy.catalog;
     for job in catalog.jobs().await? {
@@ -435,7 +437,8 @@ async fn check_all_arrived(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), F
     Ok(())
 }
 
-/// Refuses if snapshots may have followed the name to another collection before they were read.
+/// Fails if the collection has lost its name, because its snapshots may have moved with the name
+/// before they were read.
 async fn check_none_left(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), Failure> {
     if proxy.catalog.keeps_name(meta).await? {
         Ok(())

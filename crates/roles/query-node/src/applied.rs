@@ -10,12 +10,12 @@ use tokio::sync::watch;
 pub(crate) struct AppliedLog(watch::Sender<Option<watch::Receiver<Lsn>>>);
 
 impl AppliedLog {
-    /// From now on the shard has every delete up to this position.
+    /// Marks the shard as caught up: it has every delete up to the watched position.
     pub(crate) fn follow(&self, position: watch::Receiver<Lsn>) {
         self.0.send_replace(Some(position));
     }
 
-    /// From now on deletes are missing.
+    /// Marks the shard as missing deletes, until it has caught up again.
     pub(crate) fn lost(&self) {
         self.0.send_replace(None);
     }

@@ -37,7 +37,7 @@ impl Assignment {
         };
         let mut all = members.now().to_vec();
         match all.iter_mut().find(|member| member.node == me.node) {
-            // The list has this role only once the node is ready for it.
+            // The member list shows the query-node role only once the node is ready.
             Some(listed) => listed.roles.clone_from(&me.roles),
             None => all.push(me.clone()),
         }

@@ -1,4 +1,4 @@
-//! What shards missed of a channel's log, read once for all that wait for it.
+//! Reads the log records that shards have missed, once for all waiting shards.
 //!
 //! When a node starts, all shards lack about the same records, and most records belong to other
 //! collections. Reading them separately for each shard would multiply the time by the number of
@@ -28,9 +28,9 @@ pub(crate) enum ReadOutcome {
 /// A shard that lacks records.
 pub(crate) struct Missing {
     pub(crate) shard: Arc<ServedShard>,
-    /// The first record that it lacks.
+    /// The first record that the shard lacks.
     pub(crate) next: Lsn,
-    /// The last record that it lacks.
+    /// The last record that the shard lacks.
     pub(crate) upto: Lsn,
     done: oneshot::Sender<Result<ReadOutcome, Failure>>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Missing {
 #[derive(Default)]
 pub(crate) struct Backlog {
     waiting: Mutex<Vec<Missing>>,
-    /// Held by the one that reads for all.
+    /// Held by the waiter that reads the log for all.
     reading: tokio::sync::Mutex<()>,
     /// Number of shards that may wait soon.
     arriving: watch::Sender<usize>,
@@ -56,14 +56,14 @@ impl Drop for Arrival<'_> {
 
 /// What happens next to a shard that waits.
 pub(crate) enum Turn<'b> {
-    /// Another one has read the records.
+    /// Another waiter has read the records.
     Done(Result<ReadOutcome, Failure>),
     /// The caller must read for all waiters, and [report](Reader::finish) the outcome. Then it
     /// waits again, and gets the outcome as well.
     Read(Reader<'b>),
 }
 
-/// The right to read for all waiters. When dropped, it passes to another one.
+/// The right to read the log for all waiters. When dropped, it passes to another waiter.
 pub(crate) struct Reader<'b> {
     pub(crate) missing: Vec<Missing>,
     _reading: tokio::sync::MutexGuard<'b, ()>,
@@ -75,7 +75,7 @@ pub(crate) struct Waiting<'b> {
     shard: Arc<ServedShard>,
     next: Lsn,
     upto: Lsn,
-    /// Ends when this shard is among the waiters.
+    /// The shard's announcement, which is dropped once the shard is among the waiters.
     arrival: Option<Arrival<'b>>,
     outcome: Option<oneshot::Receiver<Result<ReadOutcome, Failure>>>,
 }

@@ -9,7 +9,8 @@ use holdfast_types::Failure;
 use crate::node::Node;
 
 impl Node {
-    /// Begins with the segments of a search that need it, unless others are being calibrated.
+    /// Starts calibrating those of a search's segments that need it, unless a calibration is
+    /// already running.
     pub(crate) fn calibrate_later(
         self: &Arc<Self>,
         segments: &[Arc<SealedSegment>],

@@ -32,8 +32,8 @@ impl Node {
         }
     }
 
-    /// One of several nodes serves exactly the collections that are loaded according to the catalog.
-    /// So does the node of a standby site, whose coordinator gets no calls.
+    /// Serves exactly the collections that the catalog lists as loaded. This applies to a node in a
+    /// cluster, and to the node of a standby site, whose coordinator gets no calls.
     async fn follow_catalog(self: &Arc<Self>, mut seen: Arc<CatalogSnapshot>) {
         // An error means that the catalog has stopped, which it reports itself.
         while let Ok(newer) = self
@@ -101,7 +101,7 @@ impl Node {
                     shard.reload.notify_one();
                 }
             }
-            // `keys` has the sender.
+            // This can't fail: `keys` holds the sender.
             changes.changed().await.unwrap_or_default();
         }
     }
@@ -151,7 +151,7 @@ impl Node {
                     .collect()
             };
             for shard in shards {
-                // Until then it may still get older versions.
+                // Until the shard has caught up, it may still get older versions.
                 if !shard.applied.has_caught_up() {
                     self.unsettled.add(shard.id);
                     continue;

@@ -6,7 +6,8 @@ use holdfast_types::{Lsn, Pk, PkList, Timestamp};
 /// The deletes of one log record.
 #[derive(Debug)]
 pub(crate) struct Deletes {
-    /// Counts what is applied to this shard, because the log may deliver out of order.
+    /// The record's number in the order of application to this shard, which may differ from log
+    /// order.
     pub(crate) number: u64,
     pub(crate) lsn: Lsn,
     pub(crate) ts: Timestamp,

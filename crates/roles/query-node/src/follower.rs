@@ -64,16 +64,16 @@ struct State {
     shards: BTreeMap<ShardId, Weak<ServedShard>>,
     /// The attached shards that have missed a record for lack of its key, and why.
     locked: BTreeMap<ShardId, Failure>,
-    /// Reaches up to `taken`.
+    /// The positions of each shard's records, up to `taken`.
     index: LogIndex,
 }
 
 /// The shards that get records.
 #[derive(Clone)]
 enum Receivers {
-    /// All attached ones.
+    /// All attached shards.
     Attached,
-    /// Those that lack some of the records, by id.
+    /// The shards that lack some of the records, by id.
     Lagging(Arc<BTreeMap<ShardId, LaggingShard>>),
 }
 
@@ -86,10 +86,10 @@ struct LaggingShard {
 
 /// How a shard caught up with the log.
 pub(crate) enum CaughtUp {
-    /// It has every delete after this position.
+    /// The shard has every delete after this position.
     From(Lsn),
-    /// It does not. The log no longer has some records that it lacks, and a newer manifest covers
-    /// them.
+    /// The shard could not catch up: the log no longer has some records that it lacks, and a newer
+    /// manifest covers them.
     NewerManifest,
 }
 
@@ -160,8 +160,8 @@ impl Follower {
         })
     }
 
-    /// Delivers to a shard that has caught up what it lacks for the segments of a view, up to
-    /// `upto`. Returns whether it has all of that: the log may not have it any more.
+    /// Delivers the earlier deletes, up to `upto`, that a caught-up shard needs for the segments of
+    /// `view`. Returns false if the log no longer has them.
     pub(crate) async fn deliver_earlier(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,
@@ -192,8 +192,8 @@ impl Follower {
             match self.deliver(shard, start, end, arrival.take()).await? {
                 ReadOutcome::All => break,
                 ReadOutcome::Trimmed { first } => {
-                    // Manifests cover what was trimmed. If this manifest is still the newest,
-                    // only its parked records were trimmed of this shard.
+                    // Manifests cover what was trimmed. If this manifest is still the newest, the
+                    // only trimmed records of this shard are those that it has parked.
                     if first > covers.next() {
                         let newest = self.manifests.current(shard.id).await?;
                         if let Some(newest) = newest {
@@ -454,7 +454,7 @@ impl State {
         }
     }
 
-    /// Leaves out a record whose key is not available. Its shard has to be loaded again.
+    /// Skips a record whose encryption key is unavailable. Its shard has to be loaded again.
     fn skip_locked(&mut self, id: ShardId, lsn: Lsn, why: Failure) {
         self.index.add_position(id, lsn);
         if let Some(shard) = self.shards.get(&id).and_then(Weak::upgrade) {
@@ -479,7 +479,7 @@ impl State {
         records::named(records, &self.shards, Weak::upgrade)
     }
 
-    /// Takes records up to `last` if no shard is attached. Returns whether it did.
+    /// Skips the records up to `last` if no shard is attached. Returns whether it did.
     fn take_for_nobody(&mut self, last: Lsn) -> bool {
         let is_empty = self.shards.is_empty();
         if is_empty {
@@ -489,8 +489,8 @@ impl State {
         is_empty
     }
 
-    /// Reports that a shard has every delete after `from` up to the position, if that is so. It was
-    /// given the records up to `upto`, and should have got those after that as they came. The caller
+    /// Marks a shard as having every delete after `from`, and returns whether that is so. The shard
+    /// was given the records up to `upto`, and should have received later ones live. The caller
     /// holds the lock, so that the position can't change meanwhile.
     fn caught_up(&self, shard: &ServedShard, from: Lsn, upto: Lsn) -> bool {
         let has_all = self.skipped <= upto;
@@ -509,7 +509,7 @@ impl State {
             shard.applied.lost();
             shard.reload.notify_one();
         }
-        // After the shards were notified, because reads wait for it.
+        // Publish the position only after notifying the shards, because reads wait for it.
         self.position.send_replace(position);
     }
 }

@@ -9,7 +9,8 @@ use metrics::gauge;
 use crate::{node::Node, policy::is_kept_warm, shard::ServedShard};
 
 impl Node {
-    /// Of the collections that are loaded at a start, all but the newest begin as idle ones.
+    /// At startup, marks the loaded collections as idle, except for the newest
+    /// `active_collections_max` and those that are kept warm.
     pub(crate) fn begin_idle(&self, catalog: &CatalogSnapshot) {
         let loaded = catalog.collections().filter(|meta| meta.load.is_some());
         let loaded = loaded.filter(|meta| !is_kept_warm(meta));
@@ -52,12 +53,12 @@ impl Node {
     /// Wakes a collection whose properties ask for loading in advance.
     pub(crate) fn wake_if_kept_warm(self: &Arc<Self>, collection: CollectionId) {
         if self.is_idle(collection) && self.meta(collection).is_ok_and(|m| is_kept_warm(&m)) {
-            // It may have been released meanwhile.
+            // The collection may have been released meanwhile.
             drop(self.shards_to_read(collection));
         }
     }
 
-    /// While too many collections are active, those that were not read for longest become idle.
+    /// Makes the least recently read collections idle while too many are active.
     pub(crate) fn retire_idle(&self) {
         let now = self.components.clock.monotonic();
         let unread_for = |shards: &[Arc<ServedShard>]| -> Duration {

@@ -19,7 +19,8 @@ use crate::{
 
 /// Number of segments whose files are fetched concurrently.
 pub(crate) const AT_ONCE: usize = 16;
-/// The same for a read that opens them by ranges, which mostly waits for small requests.
+/// Replaces [`AT_ONCE`] for a read that opens segments by ranges, which mostly waits for small
+/// requests.
 const AT_ONCE_BY_RANGES: usize = 128;
 
 /// Opens segments.
@@ -33,9 +34,9 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    /// Opening hashes a file, and then checks the numbers in it, unless it has only vectors. That needs
-    /// no disk if the files that are being opened fit into the page cache. It is about as large as
-    /// the memory budget, and they get half of it.
+    /// Creates a loader that opens at most half of `memory_budget` in files at a time. Opening
+    /// hashes a file, and then validates it unless it has only vectors. The second pass needs no
+    /// disk if the files fit into the page cache, which is about as large as the budget.
     pub(crate) fn new(store: Arc<Store>, pool: Arc<CpuPool>, memory_budget: u64) -> Self {
         let room_mib = u32::try_from((memory_budget / 2) >> 20).unwrap_or(u32::MAX);
         Self {
@@ -51,7 +52,7 @@ impl Loader {
         self.store.cache_bytes_max().is_some()
     }
 
-    /// The room that [`Self::open`] needs for a segment.
+    /// The cache space that [`Self::open`] needs for a segment.
     pub(crate) fn bytes_to_open(
         &self,
         entry: &SegmentEntry,
@@ -82,8 +83,8 @@ impl Loader {
         Some(smaller)
     }
 
-    /// Opens segments of a manifest, and applies the deletes that it covers. `pin` has the room for
-    /// all of them.
+    /// Opens segments of a manifest, and applies the deletes that it covers. `pin` holds the cache
+    /// space for all of them.
     pub(crate) async fn open(
         &self,
         manifest: &Manifest,
@@ -124,8 +125,8 @@ impl Loader {
         Ok(opened)
     }
 
-    /// A whole segment with the indexes that `entry` lists. It shares rows and deletes with the one it
-    /// replaces. `pin` has the room for the [new ones](with_new_indexes).
+    /// Reopens a whole segment with the indexes that `entry` lists, sharing rows and deletes with
+    /// `open`. `pin` holds the cache space for the [new indexes](with_new_indexes).
     pub(crate) async fn reopen(
         &self,
         open: &Arc<OpenSegment>,
@@ -251,7 +252,7 @@ impl Loader {
     }
 }
 
-/// Takes the room of each index file out of `pin`, so that it is freed when that file is replaced.
+/// Splits each index file's cache space off `pin`, so that it is freed when that file is replaced.
 fn pins_of_indexes(entry: &SegmentEntry, pin: &mut Share) -> Vec<FilePin> {
     let indexes = entry.indexes.iter();
     indexes
@@ -295,7 +296,8 @@ pub(crate) fn cached_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: 
     pinned.max(objects.map(|object| object.size).sum())
 }
 
-/// These fields, and all scalar ones: a filter may need any of their indexes.
+/// The fields whose indexes are opened: `vectors`, and all scalar fields, because a filter may need
+/// any of those.
 fn indexed_fields(meta: &CollectionMeta, vectors: &BTreeSet<FieldId>) -> Vec<FieldId> {
     let fields = meta.schema.fields.iter();
     let fields = fields.filter(|f| !f.data_type.has_vectors() || vectors.contains(&f.id));

@@ -9,9 +9,10 @@ use holdfast_history::Change;
 use holdfast_types::{CollectionId, Lsn, ShardId};
 use holdfast_wal::record::Record;
 
-/// With this many shards, the half whose records are oldest is forgotten. They take 12 MiB.
+/// Maximum number of indexed shards, which take 12 MiB. At the limit, the half with the oldest
+/// records is evicted.
 const SHARDS_MAX: usize = 200_000;
-/// The index of the entry for records that concern all shards of a collection.
+/// The pseudo shard index for records that concern all shards of a collection.
 const ALL_SHARDS: u32 = u32::MAX;
 
 /// The positions of the records of one channel.
@@ -20,7 +21,7 @@ pub(crate) struct LogIndex {
     /// Every record after this one is indexed, up to the follower's position.
     after: Lsn,
     shards: HashMap<ShardId, Positions>,
-    /// How often shards were forgotten.
+    /// The number of evictions so far.
     generation: u64,
 }
 

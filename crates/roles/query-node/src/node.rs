@@ -41,7 +41,7 @@ pub(crate) struct Collections {
 pub(crate) struct Node {
     pub(crate) components: Components,
     pub(crate) options: Options,
-    /// Absent if this is the only query-node.
+    /// This node's cluster membership. `None` if it is the only query-node.
     pub(crate) membership: Option<Membership>,
     pub(crate) loader: Loader,
     pub(crate) shutdown: Shutdown,

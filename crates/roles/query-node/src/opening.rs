@@ -47,10 +47,10 @@ pub(crate) type OpeningKey = (SegmentId, bool);
 #[derive(Default)]
 pub(crate) struct Openings(HashMap<OpeningKey, Opening>);
 
-/// What to wait for.
+/// The result of requesting segments: the opening to wait for, and possibly work for the caller.
 pub(crate) struct Requested {
     opening: Opening,
-    /// Set if no task opens the segments yet. The receiver of this must do it.
+    /// The segments that no task is opening yet. The caller must open them.
     to_open: Option<ToOpen>,
 }
 
@@ -62,7 +62,8 @@ struct ToOpen {
 }
 
 impl Openings {
-    /// An opening of the segments that no task is opening yet; if there are none, that of the first.
+    /// Registers an opening for the segments that no task is opening yet. If all are being opened,
+    /// returns the first one's opening.
     pub(crate) fn request(&mut self, mut keys: Vec<OpeningKey>) -> Requested {
         if keys.iter().all(|key| self.0.contains_key(key))
             && let Some(opening) = keys.first().and_then(|key| self.0.get(key))
@@ -141,8 +142,8 @@ impl Node {
         Ok(())
     }
 
-    /// Gives whole segments the indexes and the fields of a view. Those for which that takes
-    /// more room than is free are closed instead.
+    /// Updates wholly local segments to the indexes and fields of a view. A segment is closed
+    /// instead if that needs more cache space than is free.
     pub(crate) async fn update_whole(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,
@@ -258,7 +259,7 @@ impl Node {
                     if !opened.is_empty() {
                         return Ok(opened);
                     }
-                    // Another read opened them for another field.
+                    // Another read opened the segments for a different field.
                     attempts += u32::from(is_own);
                 }
                 Err(failure) if is_own && failure.code == Code::Corrupt => return Err(failure),
@@ -331,7 +332,7 @@ impl Node {
                 }
             }
             drop(guard);
-            // No read may be waiting any more.
+            // It is fine if no read is waiting any more.
             drop(done.send(opened));
         });
     }

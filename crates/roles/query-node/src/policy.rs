@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::view::Extent;
 
 const WARMUP: &str = "warmup";
-/// An older way to say `warmup=disable` of a collection.
+/// The legacy collection property that means `warmup=disable`.
 const LAZY_LOAD: &str = "lazyload.enabled";
 
 /// When a field or an index is loaded.
@@ -28,7 +28,7 @@ pub enum Warmup {
 }
 
 impl Warmup {
-    /// A value that makes no sense counts as not set.
+    /// Parses a `warmup` value. An invalid value counts as not set.
     fn parse(value: &str) -> Option<Self> {
         match value {
             "disable" => Some(Self::Disable),
@@ -43,13 +43,13 @@ impl Warmup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     pub(crate) extent: Extent,
-    /// Whether a load, and a new manifest version, wait for it.
+    /// Whether a load, and a new manifest version, wait for the warm-up.
     pub(crate) is_sync: bool,
 }
 
 impl Policy {
-    /// `None` if nothing is loaded in advance. `prewarmed` fields are loaded with their indexes,
-    /// whatever the properties say.
+    /// The warm-up policy of a collection, or `None` if nothing is loaded in advance. `prewarmed`
+    /// fields are loaded with their indexes, whatever the properties say.
     pub(crate) fn of(
         meta: &CollectionMeta,
         default: Warmup,
@@ -105,7 +105,8 @@ pub(crate) fn is_kept_warm(meta: &CollectionMeta) -> bool {
     })
 }
 
-/// A list of fields takes precedence over [`SKIP_LOAD`]. Clients do not list the dynamic field.
+/// Whether a field is loaded. The load's list of fields overrides [`SKIP_LOAD`]. Clients do not
+/// list the dynamic field.
 fn is_loaded(meta: &CollectionMeta, field: &FieldSchema) -> bool {
     let listed = meta.load.as_ref().map_or(&[][..], |load| &load.fields);
     if listed.is_empty() {
@@ -122,7 +123,7 @@ fn of_collection(meta: &CollectionMeta, key: &str) -> Option<Warmup> {
     stated.or(is_lazy.then_some(Warmup::Disable))
 }
 
-/// A parameter outside `params` takes precedence over one inside.
+/// The `warmup` setting of an index. A parameter outside `params` overrides one inside.
 fn of_index(index: &IndexMeta) -> Option<Warmup> {
     among(&index.asked).or_else(|| {
         let (_, params) = index.asked.iter().find(|(key, _)| key == "params")?;

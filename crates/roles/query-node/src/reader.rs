@@ -23,7 +23,7 @@ fn later(ttl_before: Option<TtlCutoff>, truncated: Option<Timestamp>) -> Option<
 }
 
 impl QueryNodeService {
-    /// What `result` makes of the summary of the rows that match a query.
+    /// Accumulates the rows that match a query into `summary`, and converts it with `result`.
     async fn summarize<T: Summary, R: Send + 'static>(
         &self,
         query: NodeQuery,

@@ -1,4 +1,4 @@
-//! The segments of one read. If they do not all fit into the cache, it gets them batch by batch.
+//! The segments of one read, which come in batches if they do not all fit into the cache.
 
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ impl Reading {
         let entries = closed.iter().flat_map(|part| part.entries());
         let sizes = entries.map(|entry| node.loader.bytes_to_open(entry, meta, extent));
         let bytes: u64 = sizes.sum();
-        // A read that waited for room while it holds segments could wait for itself.
+        // A read that waited for cache space while holding segments could deadlock with itself.
         if !closed.is_empty() && bytes <= node.room.free() {
             let opened = closed.into_iter().map(|part| async move {
                 let shard = &part.shard;

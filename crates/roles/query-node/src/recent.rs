@@ -5,7 +5,7 @@ use std::time::Duration;
 const SLOTS: usize = 6;
 const SLOT_SECONDS: u64 = 10;
 
-/// A ring of counts, each with the number of the ten seconds that it covers.
+/// A ring buffer of counts, each tagged with the number of its ten-second interval.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCount([(u32, u32); SLOTS]);
 

@@ -97,7 +97,7 @@ pub(crate) fn apply(
         let lists = keys.entry(part.shard).or_default();
         match primary(collection) {
             Some(primary) => lists.extend(part.keys(primary)?),
-            // The collection was dropped, and only its schema tells the keys of rows.
+            // The collection was dropped, and without its schema the rows' keys can't be extracted.
             None => lists.extend(part.deletes.cloned()),
         }
     }

@@ -14,14 +14,15 @@ use crate::{QueryNodeService, node::Node};
 
 #[derive(Default)]
 pub(crate) struct Replica {
-    /// Has the rows that are not flushed, in this process.
+    /// The stream-node in this process that has the unflushed rows.
     fresh: OnceLock<Arc<dyn StreamNode>>,
-    /// Each running search holds a clone.
+    /// Counts running searches, each of which holds a clone.
     searches: Arc<()>,
 }
 
 impl QueryNodeService {
-    /// Sets who follows channels in this process. Only the first call counts.
+    /// Sets the in-process stream-node that serves unflushed rows. Only the first call has an
+    /// effect.
     pub fn set_fresh_rows(&self, follower: Arc<dyn StreamNode>) {
         self.0.replica.fresh.get_or_init(|| follower);
     }
@@ -42,7 +43,7 @@ impl QueryNodeService {
             let Some(follower) = follower.filter(|_| with_fresh) else {
                 return Ok(None);
             };
-            // If the request is at fault, the owner says so too.
+            // Errors can be ignored here: if the request is invalid, the owner reports that too.
             let found = follower.search(search.clone()).await.inspect_err(|error| {
                 tracing::debug!(%error, "leaving the fresh rows of a search to the stream-nodes");
             });

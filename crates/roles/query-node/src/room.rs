@@ -1,4 +1,4 @@
-//! Room in the local cache, and closing segments to make some.
+//! Accounts for space in the local cache, and closes segments to free some.
 //!
 //! The cache can't evict the files of an open segment, so the node keeps two sums within the cache's
 //! size. Shards *claim* room for what they load in advance; one that gets none loads on demand. Open
@@ -26,14 +26,15 @@ pub(crate) struct CacheBudget {
     queue: tokio::sync::Mutex<()>,
 }
 
-/// Bytes that count towards one of the sums until this is dropped.
+/// Claimed or pinned cache bytes, which are released when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Share {
     sum: watch::Sender<u64>,
     bytes: u64,
 }
 
-/// The size of the room in a cache. Without one, files are mapped where they are, and everything fits.
+/// The cache space available to open segments. Without a cache, files are mapped in place, and
+/// everything fits.
 pub(crate) fn room_bytes(cache_bytes_max: Option<u64>) -> u64 {
     cache_bytes_max.map_or(u64::MAX, |bytes| bytes / 10 * 9)
 }
@@ -48,7 +49,8 @@ impl CacheBudget {
         }
     }
 
-    /// Replaces a claim by one of `bytes`. If they do not fit, the old one is given up.
+    /// Replaces the claim `old` by one of `bytes`. If that does not fit, releases `old` and returns
+    /// `None`.
     pub(crate) fn claim(&self, old: Option<Share>, bytes: u64) -> Option<Share> {
         let claim = old.unwrap_or_else(|| Share::empty(&self.claimed));
         claim.resized(bytes, self.bytes_max)
@@ -64,12 +66,13 @@ impl CacheBudget {
         self.target().saturating_sub(*self.pinned.borrow())
     }
 
-    /// Maximum bytes that a read opens at a time. Others need room meanwhile.
+    /// Maximum bytes that one read opens at a time, to leave space for other reads.
     pub(crate) fn batch_bytes_max(&self) -> u64 {
         self.free().max(self.unclaimed() / 2)
     }
 
-    /// Segments that were opened on demand are closed beyond this, to leave room for blocks.
+    /// The pinned size beyond which on-demand segments are closed, to leave space for cached
+    /// blocks.
     fn target(&self) -> u64 {
         self.bytes_max - self.unclaimed() / 4
     }
@@ -93,7 +96,7 @@ impl Share {
         }
     }
 
-    /// `None` if it would grow, and the sum would exceed `limit`.
+    /// Resizes the share to `bytes`. `None` if growing it would take the total beyond `limit`.
     fn resized(mut self, bytes: u64, limit: u64) -> Option<Self> {
         let old = self.bytes;
         let fits = self.sum.send_if_modified(|sum| {
@@ -132,7 +135,7 @@ impl Drop for Share {
 }
 
 impl Node {
-    /// Room for files of this size. Closes segments, and waits for their reads to end.
+    /// Pins `bytes` of cache space. If necessary, closes segments and waits for their reads to end.
     ///
     /// # Errors
     /// `QuotaExceeded` if the cache is too small; `Unavailable` if reads hold it for too long.

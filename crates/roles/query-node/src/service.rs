@@ -27,19 +27,19 @@ use crate::{
 /// What a query-node is built from.
 #[derive(Clone)]
 pub struct Components {
-    /// Knows the collections.
+    /// The catalog of collections.
     pub catalog: Arc<Catalog>,
     /// The logs that this node follows.
     pub wal: Arc<dyn Wal>,
     /// Holds segment files.
     pub store: Arc<Store>,
-    /// List the segments of each shard.
+    /// The manifests, which list the segments of each shard.
     pub manifests: Arc<Manifests>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The CPU pool.
     pub pool: Arc<CpuPool>,
-    /// Limits memory.
+    /// The memory budget.
     pub budget: Arc<MemoryBudget>,
 }
 
@@ -47,8 +47,8 @@ pub struct Components {
 pub struct QueryNodeService(pub(crate) Arc<Node>);
 
 impl QueryNodeService {
-    /// The only query-node. It serves what it is told to [load](QueryNode::load), and nothing at
-    /// first.
+    /// Creates a server's only query-node. It serves nothing until it is told to
+    /// [load](QueryNode::load).
     ///
     /// # Panics
     /// Outside a tokio runtime.

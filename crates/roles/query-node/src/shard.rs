@@ -34,14 +34,14 @@ use crate::{
 
 struct Slot {
     open: Arc<OpenSegment>,
-    /// When a read last used it.
+    /// When a read last used the segment.
     used: Duration,
 }
 
 struct State {
     generation: u64,
-    /// Oldest first, so the last one is the newest. The others have the time at which they were
-    /// replaced or last read.
+    /// The served views, oldest first. All but the newest have the time at which they were replaced
+    /// or last read.
     views: VecDeque<(Arc<View>, Option<Duration>)>,
     /// Newer versions that other nodes serve already and that a read asked for, with the time of
     /// the last such read.
@@ -57,8 +57,8 @@ struct State {
     recent: VecDeque<Arc<Deletes>>,
     /// Number of records applied so far.
     applied: u64,
-    /// Reads at or after one of these timestamps do not see rows up to it. The last is not enough:
-    /// a read between two may use a version from before both.
+    /// The timestamps of truncations. A read at or after one does not see the rows up to it.
+    /// Keeping only the last is not enough: a read between two may use a version from before both.
     truncations: BTreeSet<Timestamp>,
     /// Bytes of `recent`.
     recent_bytes: u64,
@@ -133,19 +133,19 @@ pub(crate) struct ServedShard {
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) applied: AppliedLog,
     pub(crate) warm_up: Mutex<WarmUp>,
-    /// When it was last read, in milliseconds of the monotonic clock.
+    /// When the shard was last read, in milliseconds of the monotonic clock.
     last_read: AtomicU64,
-    /// A collection's first shard counts the searches of all.
+    /// The collection's recent searches. Only its first shard counts them.
     pub(crate) searches: Mutex<RecentCount>,
-    /// Raised when its manifest or its collection's definition has changed.
+    /// Notified when the shard's manifest or its collection's definition changes.
     pub(crate) changed: Notify,
     /// When to look for assigned segments that are not open. Not needed while nothing changes.
     check_at: Mutex<Option<Duration>>,
     unsettled: Unsettled,
-    /// Raised when the log no longer has what this shard still had to read: everything is loaded
-    /// again.
+    /// Notified when the log no longer has records that the shard needs, so that it must be
+    /// reloaded.
     pub(crate) reload: Notify,
-    /// Raised when the collection is released.
+    /// Cancelled when the collection is released.
     pub(crate) released: tokio_util::sync::CancellationToken,
 }
 
@@ -245,8 +245,8 @@ impl ServedShard {
         after.is_some()
     }
 
-    /// The last record whose deletes this shard lacks for the segments of a view. It gets only the
-    /// deletes that its first views need.
+    /// The last record whose deletes this shard lacks for the segments of a view, if any. A shard
+    /// initially gets only the deletes that its first views need.
     pub(crate) fn lacks_deletes_of(&self, view: &View) -> Option<Lsn> {
         let after = self.state.lock().deletes_after?;
         (!view.entries().is_empty() && view.covers() < after).then_some(after)
@@ -335,7 +335,8 @@ impl ServedShard {
         Ok(view)
     }
 
-    /// Looks for assigned segments that are not open at this time, or earlier if that was planned.
+    /// Schedules a check for assigned segments that are not open, unless an earlier check is
+    /// scheduled.
     pub(crate) fn check_at(&self, at: Duration) {
         let mut check_at = self.check_at.lock();
         *check_at = Some(check_at.map_or(at, |planned| planned.min(at)));
@@ -343,7 +344,8 @@ impl ServedShard {
         self.unsettled.add(self.id);
     }
 
-    /// Whether the time to look for assigned segments has come. It is true once for each time.
+    /// Whether the scheduled check for assigned segments is due. Returns true once per scheduled
+    /// check.
     pub(crate) fn take_check(&self, now: Duration) -> bool {
         self.check_at.lock().take_if(|at| *at <= now).is_some()
     }
@@ -460,8 +462,8 @@ impl ServedShard {
         self.state.lock().warm = warm;
     }
 
-    /// The open segments that are loaded in advance if `warm`, or else the others: the time of the
-    /// last read, the id and the pinned bytes of each.
+    /// Returns the last read time, id and pinned bytes of open segments: the warmed-up ones if
+    /// `warm`, and otherwise the on-demand ones.
     pub(crate) fn pins(&self, warm: bool) -> Vec<(Duration, SegmentId, u64)> {
         let state = self.state.lock();
         let is_warm = |open: &OpenSegment| {
@@ -492,7 +494,7 @@ impl ServedShard {
         (open.extent == Extent::Whole && !is_current).then(|| Arc::clone(open))
     }
 
-    /// `extent`, and what the segment has already.
+    /// The union of `extent` and what the segment has already loaded.
     pub(crate) fn extent_with(&self, id: SegmentId, extent: &Extent) -> Extent {
         let mut extent = extent.clone();
         if let Some(slot) = self.state.lock().open.get(&id) {

@@ -15,7 +15,7 @@ use crate::{
 /// A log that delivers nothing for this long is not waited for any more: other nodes can't read it
 /// either.
 const SILENT_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of shards that are named.
+/// Maximum number of shards that the status message names.
 const NAMED_MAX: usize = 3;
 
 /// The shards that were to be served when the node started.
@@ -31,8 +31,8 @@ struct Remaining {
 
 struct StartingShard {
     shard: Arc<ServedShard>,
-    /// How many batches its log had delivered at the last check, and since when that has not
-    /// changed.
+    /// The number of batches that the shard's log had delivered at the last check, and since when
+    /// it is unchanged.
     last_progress: Option<(u64, Duration)>,
 }
 
@@ -41,7 +41,7 @@ enum WaitsFor {
     Nothing,
     Segments,
     Log,
-    /// It can answer, but from the bucket.
+    /// The shard can answer, but only from the bucket until its warm-up ends.
     WarmUp,
 }
 
@@ -51,7 +51,8 @@ impl StartingShard {
             return WaitsFor::Nothing;
         }
         match &*self.shard.phase.borrow() {
-            // It stays in this state until an operator repairs it, and it is reported as damage.
+            // The shard stays in this state until an operator repairs it, and is reported as
+            // damaged.
             Phase::Failed(failure) if failure.code == Code::Corrupt => WaitsFor::Nothing,
             Phase::Failed(failure) if failure.code == Code::Locked => WaitsFor::Nothing,
             Phase::Loading | Phase::Failed(_) => WaitsFor::Segments,
@@ -71,7 +72,7 @@ impl StartingShard {
         }
     }
 
-    /// Whether its log has delivered nothing for too long.
+    /// Whether the shard's log has delivered nothing for too long.
     fn is_silent(&mut self, batches_delivered: u64, now: Duration) -> bool {
         match self.last_progress {
             Some((before, since)) if before == batches_delivered => {
@@ -102,7 +103,7 @@ impl Node {
         let mut left = self.startup.0.lock();
         let Remaining { shards, silent } = &mut *left;
         let mut waiting = Vec::new();
-        // Slow answers are better than none.
+        // Without peers, do not wait for the warm-up: slow answers are better than none.
         let has_peers = self.membership.as_ref().is_some_and(|membership| {
             let nodes = membership.members.of(MemberRole::QueryNode);
             nodes.iter().any(|other| other.node != membership.me.node)

@@ -31,7 +31,7 @@ impl Node {
                 () = self.shutdown.triggered() => break,
                 outcome = self.serve_until_failure(&shard) => outcome,
             };
-            // It worked for a while, so this is a new problem.
+            // Serving worked for a while, so this is a new problem.
             if self.components.clock.monotonic().saturating_sub(began) > self.options.retry_max {
                 backoff.reset();
             }
@@ -68,7 +68,7 @@ impl Node {
         shard: &Arc<ServedShard>,
     ) -> Result<(), Failure> {
         let follower = self.follower(shard.channel).await?;
-        // The futures of the rare work are boxed: most shards only wait, and there are many.
+        // Box the futures of rare work, because there are many shards and most only wait.
         if shard.applied.has_caught_up() {
             drop(Box::pin(self.refresh(shard)).await?);
         } else {

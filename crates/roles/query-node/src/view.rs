@@ -40,7 +40,7 @@ impl Extent {
         }
     }
 
-    /// Adds what a segment has that is opened by ranges again.
+    /// Adds the columns and indexes of `other`, if both extents are `Ranges`.
     pub(crate) fn add_ranges(&mut self, other: &Self) {
         if let (
             Self::Ranges { columns, indexes },
@@ -56,7 +56,7 @@ impl Extent {
     }
 }
 
-/// Room in the cache: for one build of an index, or else for the other files of a segment.
+/// Pinned cache space for one build of an index or, with `None`, for a segment's other files.
 pub(crate) type FilePin = (Option<(IndexId, u64)>, Arc<Share>);
 
 /// One open segment.
@@ -65,17 +65,18 @@ pub(crate) struct OpenSegment {
     pub(crate) entry: SegmentEntry,
     /// The manifest version that `entry` is from.
     pub(crate) version: ManifestVersion,
-    /// Version of the schema with which it was opened.
+    /// The schema version with which the segment was opened.
     pub(crate) schema_version: i32,
     pub(crate) segment: Arc<SealedSegment>,
     pub(crate) extent: Extent,
-    /// The room of its files in the cache.
+    /// The cache space pinned for the segment's files.
     pub(crate) pins: Vec<FilePin>,
 }
 
 impl OpenSegment {
-    /// Whether it will do for an entry of a view. A whole segment gets new indexes and fields before
-    /// a version is served; one that is read by ranges is opened again when they are needed.
+    /// Whether this open segment can serve an entry of a view. A whole segment gets new indexes and
+    /// fields before a version is served; one that is read by ranges is reopened when they are
+    /// needed.
     pub(crate) fn serves(&self, entry: &SegmentEntry, view: &View, extent: &Extent) -> bool {
         let has = |build: u64| self.entry.indexes.iter().any(|i| i.build == build);
         self.extent == Extent::Whole
@@ -89,7 +90,7 @@ impl OpenSegment {
         self.pins.iter().map(|(_, pin)| pin.bytes()).sum()
     }
 
-    /// Whether it has the index files that `entry` lists.
+    /// Whether the segment has the index files that `entry` lists.
     pub(crate) fn has_indexes_of(&self, entry: &SegmentEntry) -> bool {
         let builds = |entry: &SegmentEntry| -> Vec<(IndexId, u64)> {
             entry.indexes.iter().map(|i| (i.index, i.build)).collect()
@@ -102,9 +103,9 @@ impl OpenSegment {
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) version: ManifestVersion,
-    /// Absent before the first manifest of the shard.
+    /// The manifest, or `None` if the shard has none yet.
     pub(crate) manifest: Option<Arc<Manifest>>,
-    /// Version of the schema with which its segments are opened.
+    /// The schema version with which the view's segments are opened.
     pub(crate) schema_version: i32,
     /// See [`ServedShard::reset`].
     pub(crate) generation: u64,
@@ -141,8 +142,8 @@ impl View {
         ))
     }
 
-    /// The places of the segments of these partitions that a node answers for. `partitions` must be
-    /// sorted.
+    /// The positions in the manifest of the segments that `share` selects in these partitions.
+    /// `partitions` must be sorted.
     pub(crate) fn share(&self, share: &SegmentFilter, partitions: &[PartitionId]) -> Vec<usize> {
         let entries = self.entries();
         let is_wanted = |place: &usize| entries[*place].has_any_of(partitions);

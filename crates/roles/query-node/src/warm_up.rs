@@ -28,7 +28,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct WarmUp {
     claim: Option<Share>,
-    /// Set while the segments do not fit.
+    /// Set while the segments do not fit into the cache.
     overflow: Option<Overflow>,
     /// Fields that `Prewarm` asked for, and until when, in Unix milliseconds.
     prewarmed: BTreeMap<FieldId, u64>,
@@ -39,7 +39,7 @@ pub(crate) struct WarmUp {
     /// How many attempts have failed in a row.
     failures: u32,
     is_running: bool,
-    /// Whether something changed while it was running.
+    /// Whether something changed while the warm-up was running.
     is_due: bool,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Wanted<'v> {
 }
 
 impl<'v> Wanted<'v> {
-    /// Those that are not open, or not with everything that is wanted.
+    /// The wanted segments that are not open, or lack wanted fields or indexes.
     pub(crate) fn missing(&self, shard: &ServedShard, view: &View) -> Vec<&'v SegmentEntry> {
         let open = shard.open();
         let is_missing = |entry: &&SegmentEntry| {
@@ -173,7 +173,7 @@ impl Node {
             tracing::warn!("{why}");
             state.overflow = Some(Overflow::new(why));
         }
-        // Room may become free, and a prewarm ends.
+        // Check again later if cache space may become free, or a prewarm will expire.
         let is_provisional = !fits || state.is_prewarmed();
         drop(state);
         if is_provisional {
@@ -217,7 +217,7 @@ impl Node {
                     return;
                 }
             }
-            // A shard that is being loaded again starts this again.
+            // A shard that is being reloaded restarts the warm-up itself.
             let Some(view) = shard.newest().filter(|_| shard.applied.has_caught_up()) else {
                 continue;
             };
@@ -268,11 +268,11 @@ impl Node {
         Ok(true)
     }
 
-    /// Loads fields of a shard, with their indexes, and keeps them until `until_ms`. Returns how far
-    /// that is.
+    /// Loads fields of a shard with their indexes, and keeps them until `until_ms`. Returns the
+    /// progress.
     ///
     /// # Errors
-    /// They do not fit, or a segment could not be opened.
+    /// The fields do not fit into the cache, or a segment could not be opened.
     pub(crate) fn prewarm(
         self: &Arc<Self>,
         shard: &Arc<ServedShard>,

@@ -57,7 +57,7 @@ pub(crate) struct Archiver {
 }
 
 impl Archiver {
-    /// `None` if the archive is turned off.
+    /// Creates a channel's archiver. `None` if the archive is turned off.
     pub(crate) fn new(channel: &Arc<Channel>) -> Option<Arc<Self>> {
         Some(Arc::new(Self {
             backlog: channel.backlog.clone()?,
@@ -108,7 +108,7 @@ impl Archiver {
             let interval = tokio::time::sleep(channel.node.options.archive_interval);
             if let Err(failure) = self.catch_up().await {
                 metrics::archive_failed();
-                // Its successor archives the rest.
+                // After `NotOwner`, the next owner archives the rest.
                 if failing.is_none() && failure.code != Code::NotOwner {
                     tracing::warn!(
                         channel = %channel.id, error = %failure,
@@ -199,8 +199,8 @@ impl Archiver {
         Ok(archive)
     }
 
-    /// The next file's records, from the log. Records that it no longer has are skipped, and then
-    /// there may be none.
+    /// Reads the next archive file's records from the log. Trimmed records are skipped, so the
+    /// result may be empty.
     async fn read_log(&self) -> Result<Vec<ArchivedRecord>, Failure> {
         let from = self.backlog.archived().next();
         let upto = self.backlog.last();
@@ -208,7 +208,7 @@ impl Archiver {
         let mut bytes = 0;
         let reading = async {
             let wal = &self.channel.node.components.wal;
-            // Closed before the put: an open reader reads ahead.
+            // This reader is closed before the upload, because an open reader reads ahead.
             let mut entries = wal.tail(self.channel.id, from).await?;
             loop {
                 let entry = entries.next().await.ok_or(WalError::Closed)??;

@@ -43,7 +43,7 @@ impl LostChannel {
             lsn: before,
             ts: closed,
         };
-        // A channel that was never opened has none yet.
+        // A channel that was never opened has no epoch yet.
         let claimed = claim_value(&claim, epoch.max(Epoch(1)), "bootstrap")?;
         let replayed = envelope::seal(&checkpoint, &position.to_bytes());
         let read = envelope::seal(&ceiling, &now.max(closed).0.to_le_bytes());

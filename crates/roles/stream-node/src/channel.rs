@@ -62,18 +62,18 @@ pub(crate) struct Applied {
     pub(crate) lsn: Lsn,
     /// Every record with this timestamp or a lower one is applied.
     pub(crate) ts: Timestamp,
-    /// How many records of this process have an outcome.
+    /// The number of records from this process that were applied or refused.
     sequence: u64,
 }
 
 /// Why a channel takes no more writes.
 #[derive(Clone, Debug)]
 pub(crate) enum StopReason {
-    /// Another owner took it over.
+    /// Another owner took the channel over.
     Fenced,
     /// The log failed. Records that were in flight may or may not be in it.
     LogFailed(Failure),
-    /// This site has another role for the channel.
+    /// This site's role for the channel has changed.
     Outdated,
     /// A record in the log could not be applied, so the state in memory can't be used.
     Broken(Failure),
@@ -84,7 +84,7 @@ pub(crate) struct Channel {
     pub(crate) id: ChannelId,
     pub(crate) epoch: Epoch,
     role: SiteRole,
-    /// `None` if this site is the primary.
+    /// The state of following the primary site. `None` if this site is the primary.
     following: Option<Following>,
     pub(crate) node: Arc<Node>,
     pub(crate) state: Arc<ChannelState>,
@@ -145,8 +145,8 @@ impl Channel {
             .unwrap_or(Semaphore::MAX_PERMITS)
             .min(Semaphore::MAX_PERMITS);
         // Track keys from the start. Otherwise the first delete by filter would be refused as a
-        // possible conflict, and again while writes with earlier timestamps are in flight.
-        // Eventually it would be split.
+        // possible conflict, repeatedly while writes with earlier timestamps are in flight, and
+        // would eventually be split.
         let mut recent = RecentKeys::idle(&node.components.budget);
         recent.track_after(ts);
         let channel = Arc::new(Self {
@@ -227,7 +227,7 @@ impl Channel {
         found.expect("`self` holds the sender, and the wait was for `Some`")
     }
 
-    /// Takes no more writes from now on. An earlier reason stays.
+    /// Stops accepting writes. If the channel is already stopped, the earlier reason is kept.
     pub(crate) fn stop_writes(&self, reason: StopReason) {
         let failure = match &reason {
             StopReason::Fenced => Failure::new(
@@ -268,7 +268,7 @@ impl Channel {
         budget.used(MemoryKind::Growing) > room / 10 * 7
     }
 
-    /// A number for the name of an object, different each time.
+    /// Returns a new attempt number, which makes an object's name unique.
     pub(crate) fn next_attempt(&self) -> u32 {
         self.attempts.fetch_add(1, Ordering::Relaxed)
     }
@@ -289,7 +289,8 @@ impl Channel {
             .is_ok_and(|r| r.is_ok())
     }
 
-    /// The state in memory once every pending write has an outcome, if it can still be used.
+    /// Waits until every pending write has an outcome, and returns the state in memory if it is
+    /// still usable.
     pub(crate) async fn retire(&self, deadline: Duration) -> Option<StateAt> {
         let mut decided = self.close(deadline).await;
         if let Some(following) = &self.following {

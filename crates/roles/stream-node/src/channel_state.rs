@@ -58,7 +58,7 @@ pub(crate) struct ChannelState {
     upkeep: parking_lot::Mutex<Upkeep>,
     log_bytes: Mutex<LogBytes>,
     requests: Mutex<RecentRequests>,
-    /// Those with an idempotency key.
+    /// Recent writes with an idempotency key, and their receipts.
     receipts: parking_lot::Mutex<RecentRequests<(Timestamp, KeptReceipt)>>,
     /// The highest timestamp in the log so far.
     last_ts: AtomicU64,
@@ -137,7 +137,7 @@ impl ChannelState {
         self.requests().release(upto);
     }
 
-    /// The same for writes with an idempotency key.
+    /// Like [`Self::release_retries`], for writes with an idempotency key.
     pub(crate) fn release_receipts(&self, upto: Lsn) {
         self.receipts.lock().release(upto);
     }
@@ -162,7 +162,7 @@ impl ChannelState {
         self.shards.read().get(&id).cloned()
     }
 
-    /// The shard. It is created if the collection exists and has it on this channel.
+    /// Returns a shard, creating it if the collection exists and has it on this channel.
     pub(crate) fn shard_of(
         &self,
         meta: &CollectionMeta,
@@ -184,7 +184,8 @@ impl ChannelState {
         Ok(self.shard_or_empty(id))
     }
 
-    /// The shard, which is created if it is not here. The caller has checked that it should be.
+    /// Returns a shard, creating an empty one if needed. The caller has checked that it belongs on
+    /// this channel.
     pub(crate) fn shard_or_empty(&self, id: ShardId) -> Arc<Shard> {
         let mut shards = self.shards.write();
         let shard = shards

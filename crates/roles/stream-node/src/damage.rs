@@ -12,7 +12,7 @@ use holdfast_storage::{Manifests, ObjectInfo};
 use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use parking_lot::RwLock;
 
-/// Shortest and longest pause between two looks at whether a file is back.
+/// The shortest pause between checks of whether a lost file is back. [`LOOK_MAX`] is the longest.
 const LOOK_MIN: Duration = Duration::from_secs(1);
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
@@ -21,7 +21,7 @@ const LOOK_MAX: Duration = Duration::from_secs(10);
 pub(crate) enum Lost {
     Manifest,
     Imported(ObjectInfo),
-    /// Its files have the right hashes, so no repair helps.
+    /// No file is known to be lost: all have the right hashes, so no repair helps.
     Unknown,
 }
 

@@ -20,7 +20,8 @@ use crate::{
     shard::{Shard, Unflushed},
 };
 
-/// Attempts in the names of new Deletes files begin here, above those of the segment's own writer.
+/// The first attempt number in the names of an export's Deletes files. It is above those of the
+/// segment's own writer.
 const FIRST_ATTEMPT: u32 = 1 << 30;
 
 /// Deletes with their timestamps, and the memory that they take.
@@ -34,8 +35,8 @@ struct Deletes {
 }
 
 impl Deletes {
-    /// Whether the segment may have changed since then, or lack deletes. If not, its files need not
-    /// be read, so an export takes about as long as there are recent writes.
+    /// Whether the segment may have changed since the export's timestamp, or lack deletes. If not,
+    /// its files need not be read, so an export's cost depends only on recent writes.
     fn may_change(&self, entry: &SegmentEntry, bounds: &Bounds) -> bool {
         let overlaps =
             |(least, greatest): &(Pk, Pk)| *least <= bounds.pk_max && *greatest >= bounds.pk_min;
@@ -144,7 +145,7 @@ impl Flusher {
         })
     }
 
-    /// A flushed segment as it was then; `None` if it had no visible rows.
+    /// A flushed segment as it was at the export's timestamp; `None` if it had no visible rows.
     async fn past_segment(
         &self,
         attempt: &Uncommitted,

@@ -39,7 +39,8 @@ use crate::{
 /// Pause after the first failed flush.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 
-/// Shards that are flushed for their age in one round, so that full ones do not wait for thousands.
+/// Maximum number of shards flushed for their age in one round, so that full shards do not wait
+/// behind thousands.
 const AGED_MAX: usize = 4;
 
 /// Writes new rows to the object store.
@@ -90,7 +91,8 @@ impl Flusher {
         self.flush_without(shard, Timestamp::ZERO).await
     }
 
-    /// The same, without the rows that died up to `dead_before` and that no iterator reads.
+    /// Like [`Self::flush`], but omits rows that were deleted up to `dead_before` and that no
+    /// iterator reads.
     pub(crate) async fn flush_without(
         &self,
         shard: &Shard,
@@ -137,7 +139,8 @@ impl Flusher {
             oldest_read,
             up_to: cut.ts,
         };
-        // First, because a damaged file of an earlier segment fails it.
+        // Write the deletes first, because a damaged file of an earlier segment makes that step
+        // fail.
         let mut key_files = self.recent.take_key_files(shard.id);
         let log = self
             .store_deletes(shard.id, before.as_deref(), &cut, &mut key_files)
@@ -212,8 +215,8 @@ impl Flusher {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut backoff = Backoff::new(RETRY_MIN, self.channel.node.options.flush_retry_max);
         let mut not_before = Duration::ZERO;
-        // The end of the log is noted twice within the age, so records up to the note before the last
-        // are old enough.
+        // The end of the log is sampled twice per maximum age, so records up to the second-to-last
+        // sample are old enough.
         let half_age = self.channel.node.options.unflushed_age_max / 2;
         let mut noted_at = self.clock().monotonic();
         let mut noted = self.channel.applied().lsn;
@@ -248,7 +251,8 @@ impl Flusher {
                 let Some(shard) = self.channel.state.shard(id) else {
                     continue;
                 };
-                // An import may hold it while its files travel, and flushes it afterwards.
+                // An import may hold the lock while its files are transferred, and flushes the
+                // shard afterwards.
                 if shard.flushing.try_lock().is_err() {
                     continue;
                 }
@@ -357,7 +361,7 @@ impl Flusher {
         };
         self.recent.expire(self.clock().monotonic(), exists);
         if channel.is_followed() {
-            // No flush does it here.
+            // A followed channel never flushes, so nothing else advances its checkpoint.
             self.checkpoint().await;
         }
         let mut upto = channel.state.run_maintenance(channel.applied().lsn);

@@ -47,7 +47,7 @@ pub(crate) async fn follow(
         mut entries,
         end,
     } = started;
-    // Dropped after an error, unless it is put back.
+    // The state is dropped after an error, unless it is put back into `held`.
     let StateAt {
         state,
         mut position,
@@ -55,7 +55,8 @@ pub(crate) async fn follow(
     } = state_at;
     let put_back = |position| Some(StateAt::upto(Arc::clone(&state), position));
     let mut is_behind = true;
-    // Up to this one, the state's highest timestamp may be that of a manifest or of a read.
+    // Up to `known_ts`, the state's highest timestamp may come from a manifest or a read instead of
+    // a record.
     let known_ts = state.last_ts();
     let mut applied_ts = Timestamp::ZERO;
     let mut manifests = match node.components.manifests.watch(None).await {
@@ -234,8 +235,8 @@ fn is_temporary(failure: &Failure) -> bool {
     failure.code == Code::Unavailable
 }
 
-/// Memory is freed by the owner's flushes. Until one comes, the log can wait, so that this node
-/// keeps memory for its own writes.
+/// Whether there is enough memory to keep applying the log. If not, the standby waits for the
+/// owner's next flush to free some, so that this node keeps memory for its own writes.
 fn has_free_memory(node: &Node) -> bool {
     let budget = &node.components.budget;
     budget.used(MemoryKind::Growing) < budget.available(MemoryKind::Growing) / 20 * 17

@@ -40,7 +40,8 @@ pub trait WriteGuard: Send + Sync {
     /// `OutcomeUnknown`.
     async fn acknowledge(&self, channel: ChannelId, term: u64, lsn: Lsn) -> Result<(), Failure>;
 
-    /// Whether acknowledgements on this channel wait for a standby site, unless that is away.
+    /// Whether acknowledgements on this channel wait for a standby site, as long as that site is
+    /// reachable.
     fn is_synchronous(&self, channel: ChannelId) -> bool;
 
     /// Waits while standby sites copy the files of these segments, which a record is about to name.
@@ -53,10 +54,11 @@ pub trait WriteGuard: Send + Sync {
     /// `Unavailable`.
     async fn check_current(&self, channel: ChannelId) -> Result<(), Failure>;
 
-    /// Whether this process has no lease for a channel, and does not reach the site that gives them.
+    /// Whether this process has no lease for a channel, and can't reach the site that grants
+    /// leases.
     fn is_cut_off(&self, channel: ChannelId) -> bool;
 
-    /// Acknowledges nothing more in a term before this one.
+    /// Stops acknowledging writes of terms before `later`.
     fn fence(&self, later: &LaterTerm);
 }
 
@@ -68,7 +70,8 @@ impl Channel {
         snapshot.topology().is_some().then_some(guard)
     }
 
-    /// The term for [`Self::acknowledge`], once a client's write may begin.
+    /// Waits until a client's write may begin, and returns the term to pass to
+    /// [`Self::acknowledge`].
     pub(crate) async fn admit(&self) -> Result<Option<u64>, Failure> {
         match self.guard() {
             Some(guard) => guard.admit(self.id).await.map(Some),
@@ -94,8 +97,9 @@ impl Channel {
         Ok(ack)
     }
 
-    /// Whether a read of a shard at `ts` may see a write that a synchronous standby site lacks. Writes
-    /// are applied before that site confirms them, and a failover would take such a one back.
+    /// Whether a read of a shard at `ts` may see a write that a synchronous standby site lacks.
+    /// Writes are applied before that site confirms them, and a failover would lose an unconfirmed
+    /// write.
     pub(crate) fn may_show_unconfirmed(&self, shard: ShardId, ts: Timestamp) -> bool {
         if self.synchronous_guard().is_none() {
             return false;

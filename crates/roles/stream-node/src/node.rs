@@ -28,12 +28,12 @@ pub(crate) struct Node {
     pub(crate) owner: String,
     pub(crate) options: Options,
     pub(crate) components: Components,
-    /// Shared by all channels, so that a timestamp given on one channel is above every read of
-    /// another.
+    /// The hybrid logical clock. All channels share it, so that a timestamp issued on one is above
+    /// every read of another.
     pub(crate) hlc: Hlc,
     pub(crate) segment_ids: Arc<SegmentIds>,
     pub(crate) store_probe: Arc<StoreProbe>,
-    /// Answers for the channels that this site follows.
+    /// Provides the primary site's read points for the channels that this site follows.
     pub(crate) primary: OnceLock<Arc<dyn PrimarySite>>,
     pub(crate) guard: OnceLock<Arc<dyn WriteGuard>>,
 }
@@ -68,16 +68,15 @@ impl Node {
         self.components.store.keys()
     }
 
-    /// What this site is for a channel at present.
+    /// This site's current role for a channel.
     pub(crate) fn site_role(&self, channel: ChannelId) -> SiteRole {
         let catalog = self.components.catalog.snapshot();
         SiteRole::of(catalog.topology().map(|topology| &**topology), channel)
     }
 }
 
-/// Tells whether the object store and the pointers to its manifests can be read. Flushed rows are
-/// read from there after they have left memory. While either does not answer, query-nodes may not
-/// have opened them yet, so they stay.
+/// Checks whether the object store and the manifest pointers are readable. While either is not,
+/// flushed rows stay in memory, because query-nodes may not have opened them yet.
 pub(crate) struct StoreProbe {
     store: Arc<Store>,
     meta: Arc<dyn MetaStore>,
@@ -88,7 +87,7 @@ pub(crate) struct StoreProbe {
 }
 
 impl StoreProbe {
-    /// How long an answer counts.
+    /// How long a successful probe stays valid.
     const FRESH: Duration = Duration::from_secs(2);
     /// How long to wait for an answer.
     const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -204,7 +203,7 @@ impl SegmentIds {
         self.is_refilling.store(false, Ordering::Relaxed);
     }
 
-    /// Asks the catalog for more, unless `wanted` ids are free by then.
+    /// Gets more ids from the catalog, unless `wanted` are free by then.
     async fn more(&self, wanted: usize) -> Result<(), Failure> {
         let _one_at_a_time = self.requesting.lock().await;
         if self.free.lock().len() >= wanted {

@@ -82,7 +82,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks what the types can't express.
+    /// Validates the settings.
     ///
     /// # Errors
     /// The key, and what is wrong with its value.

@@ -10,13 +10,13 @@ use holdfast_types::ChannelId;
 /// What this node should do with a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assignment {
-    /// Own it. This node is the first choice and there is no live owner, or it is the owner
-    /// already.
+    /// Own the channel. This node is the first choice and there is no live owner, or it is the
+    /// owner already.
     Own,
-    /// Take it over from another owner, once that is instantaneous. This node is the first choice.
-    /// `is_urgent` if the owner is leaving.
+    /// Take the channel over from its owner, once that can be done without delay. This node is the
+    /// first choice. `is_urgent` is set if the owner is leaving.
     TakeOver { is_urgent: bool },
-    /// Be its standby: this node is the second choice.
+    /// Be the channel's standby: this node is the second choice.
     StandBy,
     /// Nothing. If this node owns the channel, it continues until another takes over.
     Nothing,

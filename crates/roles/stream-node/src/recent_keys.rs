@@ -46,7 +46,7 @@ struct Notes {
 }
 
 impl RecentKeys {
-    /// Tracks nothing yet.
+    /// Creates a tracker that is not tracking writes yet.
     pub(crate) fn idle(budget: &Arc<MemoryBudget>) -> Self {
         Self {
             notes: None,

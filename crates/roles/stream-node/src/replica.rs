@@ -87,7 +87,8 @@ impl ChannelSupervisor {
     }
 }
 
-/// A replica gives way before an owner in the same process has to flush, or a standby to wait.
+/// Whether a replica may keep its state. It gives up its memory before an owner in the same process
+/// would have to flush, or a standby to wait.
 fn has_spare_memory(node: &Node) -> bool {
     let budget = &node.components.budget;
     budget.used(MemoryKind::Growing) < budget.available(MemoryKind::Growing) / 2

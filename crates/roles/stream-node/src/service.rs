@@ -30,7 +30,8 @@ use crate::{
 /// How long a call waits while channels are opened for another role of this site.
 const ROLE_CHANGE_MAX: Duration = Duration::from_secs(10);
 
-/// How long a call waits while a shard is replayed whose key is back, and how often it looks.
+/// How long a call waits for a shard to be replayed after its key has returned. It polls every
+/// [`UNLOCK_POLL`].
 const UNLOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 const UNLOCK_POLL: Duration = Duration::from_millis(50);
 
@@ -39,19 +40,19 @@ const UNLOCK_POLL: Duration = Duration::from_millis(50);
 pub struct Components {
     /// Stores the epochs of channels.
     pub meta: Arc<dyn MetaStore>,
-    /// Knows the collections.
+    /// The catalog of collections.
     pub catalog: Arc<Catalog>,
-    /// The logs.
+    /// The write-ahead logs of the channels.
     pub wal: Arc<dyn Wal>,
     /// Holds segment files and delete logs.
     pub store: Arc<Store>,
-    /// List the segments of each shard.
+    /// The manifests, which list the segments of each shard.
     pub manifests: Arc<Manifests>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The CPU pool.
     pub pool: Arc<CpuPool>,
-    /// Limits memory.
+    /// The memory budget.
     pub budget: Arc<MemoryBudget>,
     /// How long the coordinator keeps dead rows, if this process has its settings. Flushes leave
     /// out older ones.
@@ -63,9 +64,9 @@ pub struct StreamNodeService {
     node: Arc<Node>,
     supervisors: RwLock<BTreeMap<ChannelId, Arc<ChannelSupervisor>>>,
     replayed: u64,
-    /// Whether it is part of a standalone server.
+    /// Whether this node is part of a standalone server.
     is_alone: bool,
-    /// Whether it follows any channel that it is asked to read.
+    /// Whether this node follows any channel that it is asked to read.
     is_replica: bool,
     shutdown: Shutdown,
 }
@@ -122,7 +123,8 @@ impl StreamNodeService {
         Ok(service)
     }
 
-    /// Sets who is asked for the channels that this site follows. Only the first call counts.
+    /// Sets the source of read points for the channels that this site follows. Only the first call
+    /// has an effect.
     pub fn set_primary_site(&self, primary: Arc<dyn PrimarySite>) {
         self.node.primary.get_or_init(|| primary);
     }
@@ -142,7 +144,8 @@ impl StreamNodeService {
                 supervisor.site_role_settled().await;
             }
         };
-        // A channel that is still outdated then refuses what it must.
+        // A timeout is harmless: a channel that is still outdated refuses the calls that it can't
+        // serve.
         drop(tokio::time::timeout(ROLE_CHANGE_MAX, settled).await);
     }
 
@@ -305,7 +308,8 @@ impl StreamNodeService {
         Ok(meta)
     }
 
-    /// Refuses a locked shard: at once without its key, and otherwise if its replay fails or is long.
+    /// Waits until a shard is unlocked. Fails at once if its key is unavailable, and otherwise if
+    /// its replay fails or takes too long.
     async fn until_unlocked(&self, shard: &Shard) -> Result<(), Failure> {
         let deadline = tokio::time::Instant::now() + UNLOCK_WAIT_MAX;
         while let Err(why) = shard.check_unlocked() {

@@ -46,10 +46,11 @@ use crate::{channel_state::ChangedShards, export::LastCount};
 #[derive(Clone, Debug)]
 struct Frozen {
     segment: Arc<MemorySegment>,
-    /// The first manifest version that contains its rows, and when this node learned of it.
+    /// The first manifest version that contains the segment's rows, and when this node learned of
+    /// it.
     flushed_in: Option<(ManifestVersion, Duration)>,
-    /// The truncation that removed its rows, and when it was applied. Reads before it still see
-    /// them.
+    /// The truncation that removed the segment's rows, and when it was applied. Earlier reads still
+    /// see them.
     truncated_at: Option<(Timestamp, Duration)>,
 }
 
@@ -80,7 +81,7 @@ pub(crate) struct Cut {
     pub(crate) truncated: Option<Timestamp>,
 }
 
-/// What complements the newest manifest for a read at some timestamp.
+/// The rows and deletes in memory that a read at some timestamp needs besides the newest manifest.
 #[derive(Debug)]
 pub(crate) struct Unflushed {
     /// The newest manifest version that is known; 0 if there is none.
@@ -99,7 +100,7 @@ pub(crate) struct Unflushed {
 struct State {
     covers: Lsn,
     last_lsn: Lsn,
-    /// No later record has changed a row.
+    /// A position after which no record has changed a row.
     last_change: Lsn,
     last_ts: Timestamp,
     first_unflushed: Option<Lsn>,
@@ -118,9 +119,9 @@ struct State {
     /// Positions that commits covered, and when this node learned of them. The log is kept for the
     /// linger time after each.
     commits: VecDeque<(Duration, Lsn)>,
-    /// Up to here the log has been unnecessary for the linger time.
+    /// The position up to which the log has been unnecessary for at least the linger time.
     unneeded: Lsn,
-    /// Why memory lacks the records after `covers`, if it does.
+    /// Why the shard is locked, if it is. Memory then lacks the records after `covers`.
     locked: Option<Failure>,
     /// Records up to here were parked in a manifest.
     parked: Lsn,
@@ -178,7 +179,7 @@ pub(crate) enum TooOld {
     Version(ManifestVersion),
     /// Rows from before this truncation were dropped.
     Truncated(Timestamp),
-    /// All rows were dropped with the key of their database.
+    /// All rows were dropped from memory because their database's key is unavailable.
     Locked,
 }
 
@@ -227,10 +228,10 @@ impl Shard {
         }
     }
 
-    /// Access for a change that maintenance has to look at.
+    /// Locks the state for writing, and marks the shard for the next round of maintenance.
     fn change(&self) -> RwLockWriteGuard<'_, State> {
         let state = self.state.write();
-        // With the lock held, so that the next check of the shard sees the change.
+        // Mark the shard while holding the lock, so that its next check sees the change.
         self.changed.add(self.id);
         state
     }
@@ -390,7 +391,7 @@ impl Shard {
             .sum()
     }
 
-    /// About how many of these bytes belong to rows that were replaced or deleted.
+    /// The approximate bytes of unflushed rows that were replaced or deleted.
     pub(crate) fn dead_bytes(&self) -> u64 {
         let state = self.state.read();
         state.growing.values().map(|s| s.dead_bytes()).sum()
@@ -468,7 +469,8 @@ impl Shard {
     /// What a read at `at` needs besides the newest manifest.
     ///
     /// # Errors
-    /// It is locked; or `Conflict` after a later truncation, before which deletes are not kept.
+    /// The shard is locked; or `Conflict` if it was truncated after `at`, because earlier deletes
+    /// are not kept.
     pub(crate) fn unflushed_at(&self, at: Timestamp) -> Result<Unflushed, Failure> {
         let state = self.state.read();
         state.check_unlocked()?;
@@ -518,7 +520,7 @@ impl Shard {
     }
 
     /// What must be flushed: everything up to where segments were last ended. `None` if there is
-    /// nothing, or if it is locked.
+    /// nothing, or if the shard is locked.
     pub(crate) fn cut(&self) -> Option<Cut> {
         let state = self.state.read();
         state.check_unlocked().ok()?;
@@ -621,7 +623,7 @@ impl Shard {
         self.state.read().covers
     }
 
-    /// The last record that has changed or flushed it.
+    /// The last record that has changed or flushed the shard.
     pub(crate) fn last_lsn(&self) -> Lsn {
         self.state.read().last_lsn
     }
@@ -686,7 +688,7 @@ impl Shard {
 /// The state of a segment in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lifecycle {
-    /// Takes rows.
+    /// The segment accepts new rows.
     Growing,
     /// Takes no more rows; not in a manifest yet.
     Sealed,

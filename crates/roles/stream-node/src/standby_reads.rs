@@ -15,7 +15,7 @@ use crate::{channel_state::ChannelState, flush, supervisor::ChannelSupervisor};
 /// How long a read waits for a record that the owner has applied.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// The state of a channel, and how far it reaches at least.
+/// The state of a channel, with a lower bound on how far its log is applied.
 #[derive(Clone)]
 pub(crate) struct Followed {
     pub(crate) state: Arc<ChannelState>,
@@ -55,7 +55,7 @@ impl ChannelSupervisor {
             let reached = readable.wait_for(|f| f.as_ref().is_none_or(|f| f.lsn >= part.lsn));
             reached.await.is_ok()
         };
-        // What it has by then is checked below.
+        // A timeout is fine: the position that was reached is checked below.
         let _in_time = timeout(WAIT_MAX, reached).await;
         let Followed { state, lsn, .. } = self.applied(collection)?;
         if lsn < part.lsn {
@@ -71,8 +71,9 @@ impl ChannelSupervisor {
                 .map_or(ManifestVersion(0), |shard| shard.versions().1)
         };
         if newest() < part.version && self.demand.is_recent() {
-            // The query-node of this process has read it. The first manifest of a restored collection
-            // is learnt in no other way: it was committed before the collection existed.
+            // This process's query-node has already read the manifest. A restored collection's
+            // first manifest is learnt only this way, because it was committed before the
+            // collection existed.
             let shard = state.shard_or_empty(id);
             let parts = &state.node.components;
             let learning = flush::learn(&parts.manifests, &shard, part.version, &*parts.clock);

@@ -56,7 +56,7 @@ pub(crate) enum Target {
     Owner,
 }
 
-/// What has been achieved so far.
+/// How far a node has got towards its target role for a channel.
 #[derive(Clone, Debug)]
 pub(crate) enum Status {
     /// Nothing is in memory, or not enough to take over quickly.
@@ -137,11 +137,11 @@ pub struct ChannelStatus {
 /// The role of a node for a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelRole {
-    /// It owns the channel, with this epoch.
+    /// The node owns the channel, with this epoch.
     Owner(Epoch),
-    /// It is the standby, and could take over at once.
+    /// The node is the standby, and could take over at once.
     Hot,
-    /// It should be standby or owner, and is not ready yet.
+    /// The node should be standby or owner, and is not ready yet.
     Cold,
 }
 
@@ -159,7 +159,8 @@ pub(crate) struct ChannelSupervisor {
     may_take_over: AtomicBool,
     /// Position up to which the log was last followed.
     followed: AtomicU64,
-    /// What reads get while this node is the standby or a replica, and while it takes over.
+    /// The state that serves reads while this node is the standby or a replica, and while it takes
+    /// over.
     pub(crate) readable: watch::Sender<Option<Followed>>,
     /// Whether this node is read as a replica.
     pub(crate) demand: Demand,
@@ -168,8 +169,8 @@ pub(crate) struct ChannelSupervisor {
 }
 
 impl ChannelSupervisor {
-    /// Starts as the owner if the only node has opened the channel already, and idle otherwise.
-    /// [`Self::run`] does the rest.
+    /// Creates a supervisor that starts as the owner if `owned` is given, which only a sole
+    /// stream-node does, and idle otherwise. [`Self::run`] does the rest.
     pub(crate) fn new(
         id: ChannelId,
         node: &Arc<Node>,
@@ -200,7 +201,7 @@ impl ChannelSupervisor {
         self.owned.read().clone()
     }
 
-    /// Waits until the channel is not open for an earlier role of this site.
+    /// Waits while the channel is still open for an earlier role of this site.
     pub(crate) async fn site_role_settled(&self) {
         let mut status = self.status();
         while self
@@ -247,7 +248,7 @@ impl ChannelSupervisor {
         *self.target.borrow()
     }
 
-    /// What has been achieved so far, and every change of it.
+    /// Subscribes to the channel's status.
     pub(crate) fn status(&self) -> watch::Receiver<Status> {
         self.status.subscribe()
     }
@@ -381,7 +382,7 @@ impl ChannelSupervisor {
         }
     }
 
-    /// Owns the channel until that ends.
+    /// Owns the channel until this node loses or releases it.
     async fn own(&self, held: &mut Option<StateAt>, shutdown: &Shutdown) -> Result<(), Failure> {
         let owned = match self.owned() {
             Some(owned) => owned,
@@ -453,7 +454,7 @@ impl ChannelSupervisor {
     ) -> Result<(), Failure> {
         self.step_down_if_replaced(owned).await?;
         *held = owned.channel.retire(DECIDE_MAX).await;
-        // It lacks the records of damaged shards, which may have been repaired.
+        // Discard a state that lacks the records of damaged shards, which may have been repaired.
         held.take_if(|held| held.state.damage.is_any());
         if self.target() != Target::Owner {
             return Ok(());

@@ -133,7 +133,7 @@ async fn open(
     if role.is_home {
         state.observe(floor);
     } else {
-        // Records of the primary may still come below it.
+        // The primary's records may still arrive with timestamps below `floor`.
         node.hlc.observe(floor);
     }
     let (channel, applier) = Channel::start(ChannelParts {

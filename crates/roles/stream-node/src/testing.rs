@@ -20,7 +20,7 @@ pub(crate) async fn node(dir: &tempfile::TempDir) -> Arc<Node> {
     node_with(dir, &Options::default()).await
 }
 
-/// The same with these settings.
+/// Like [`node`], with these settings.
 pub(crate) async fn node_with(dir: &tempfile::TempDir, options: &Options) -> Arc<Node> {
     let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
     let catalog = Catalog::open(Arc::clone(&meta), Timestamp(1))

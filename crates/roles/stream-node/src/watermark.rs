@@ -13,10 +13,11 @@ use holdfast_types::{Failure, Timestamp};
 
 use crate::claim::{self, Claim};
 
-/// How far ahead of the clock the ceiling is stored. Counted from a read that is ahead itself, it would
-/// date writes later with every take-over.
+/// How far ahead of the clock the ceiling is stored. Counting from a read that is itself ahead
+/// would push write timestamps further with every take-over.
 const AHEAD_MS: u64 = 2_000;
-/// How far above any read it is stored, so that not each one of a clock that is ahead costs a write.
+/// How far above a read the ceiling is stored at least, so that a client whose clock is ahead does
+/// not cost a write for every read.
 const ABOVE_READ_MS: u64 = 20;
 
 /// The ceiling of one channel.

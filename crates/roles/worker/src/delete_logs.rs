@@ -21,21 +21,21 @@ use crate::service::{WorkerService, no_longer_listed, obsolete_or};
 const BUDGET_DIVISOR: u64 = 16;
 /// Memory for the deletes of a log, per byte of its object.
 const MEMORY_PER_BYTE: u64 = 6;
-/// Attempts in the names of new files begin here, above those of flushes and exports, which name
-/// files of the same segment.
+/// The first attempt number in the names of new Deletes files. It is above those of flushes and
+/// exports, which name files of the same segment.
 const FIRST_ATTEMPT: u32 = 1 << 31;
 
 /// One delete of a log.
 struct Delete {
     key: Pk,
     ts: Timestamp,
-    /// The last position that its log covers.
+    /// The last position that the delete's log covers.
     log: Lsn,
 }
 
 /// What changes in the entry of a segment.
 struct Folded {
-    /// Its `deletes_lsn` before.
+    /// The segment's `deletes_lsn` before folding.
     from: Lsn,
     /// The new Deletes file and its number of rows, unless the logs delete none of the segment.
     deletes: Option<(ObjectInfo, u64)>,
@@ -134,7 +134,7 @@ pub(crate) fn remove_absorbed(next: &mut NextManifest) {
         .retain(|l| absorbed.is_some_and(|lsn| l.last_lsn > lsn));
 }
 
-/// The first logs, with up to `bytes_max` but at least one, and their size.
+/// Returns the oldest logs that fit into `bytes_max`, but at least one, and their total size.
 fn oldest(logs: &[DeleteLogEntry], bytes_max: u64) -> (&[DeleteLogEntry], u64) {
     let mut bytes = 0_u64;
     for (taken, log) in logs.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Which kinds of index a job builds. It works with a copy of the definition that has those.
+//! Chooses the index kinds that a job builds, by giving it an adjusted copy of the collection's
+//! definition.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta};
 use holdfast_storage::SegmentEntry;
 use holdfast_types::IndexId;
 
-/// The definition in which one index has the kind that the coordinator asks for.
+/// Returns the collection's definition with `index` set to the kind that the coordinator asks for.
 pub(crate) fn of_build(
     mut meta: Arc<CollectionMeta>,
     index: IndexId,
@@ -24,8 +25,9 @@ pub(crate) fn of_build(
     meta
 }
 
-/// The definition for a merge. `AUTOINDEX` gets lists if most rows have them, and otherwise a compact
-/// graph. The coordinator chooses again if the new segment lasts.
+/// Returns the collection's definition for a merge. `AUTOINDEX` gets IVF lists if most source rows
+/// have them, and otherwise a compact graph. The coordinator chooses again if the new segment
+/// lasts.
 pub(crate) fn of_merge(
     meta: &Arc<CollectionMeta>,
     sources: &[SegmentEntry],

@@ -11,13 +11,14 @@ use holdfast_types::{Code, CollectionSchema, Failure, FieldSchema, FileRole};
 /// Bytes that an index over scalars takes while it is built, for each byte of its column: the values with their
 /// rows, sorted, then the parts of the file, then the file.
 const COPIES: u64 = 6;
-/// The same for a prefilter: three entries for each character, or a term for each value of JSON.
+/// Like [`COPIES`], for a prefilter index: three entries for each character, or a term for each
+/// JSON value.
 const PREFILTER_COPIES: u64 = 24;
 /// Bytes for each row of an R-tree: its bounds, sorted and by level, then the parts of the file, then the file.
 const RTREE_ROW: u64 = 160;
 /// Bytes of an entry of a sparse vector: its dimension and its value.
 const SPARSE_ENTRY: u64 = 8;
-/// Bytes for each band of a signature: its hash and its row, in all these copies.
+/// Bytes for each band of a MinHash signature: its hash and its row, times [`COPIES`].
 const MINHASH_BAND: u64 = COPIES * 16;
 
 /// Bytes that a merge keeps for each row: where it comes from, where it goes, and its key.
@@ -106,8 +107,9 @@ fn file_bytes(segment: &SegmentEntry, role: FileRole) -> u64 {
     files.map(|file| file.object.size).sum()
 }
 
-/// The failure of a job that gets no memory. One that can never get it says what to change: the
-/// coordinator reports that to clients that wait for the index. Other jobs are retried.
+/// The failure of a job that gets no memory. If the job can never fit, the message says what to
+/// change, and the coordinator reports it to clients that wait for the index. Other jobs are
+/// retried.
 pub(crate) fn failure(over: OverBudget) -> Failure {
     if over.bytes <= over.limit {
         return Failure::new(Code::Unavailable, over.to_string());

@@ -45,8 +45,8 @@ struct Mixing {
 }
 
 impl Mixing {
-    /// Divides the rows by the quarters if `count` is more than 1. Also returns the partitions of
-    /// each new segment.
+    /// Divides the rows by the quarters of their partition range if `count` is more than 1. Also
+    /// returns the partitions of each new segment.
     fn divide(
         &self,
         mut rows: Merge,
@@ -235,8 +235,9 @@ impl WorkerService {
         Ok(segments)
     }
 
-    /// Opens a segment with its graphs, which make it cheap to build that of the merged segment. If one can't be
-    /// read, it opens the segment without them: a merge needs no index, and replaces the damaged one.
+    /// Opens a segment with its graphs, from which the merged segment's graph is cheap to build. If
+    /// a graph can't be read, opens the segment without them: a merge needs no index, and replaces
+    /// the damaged one.
     pub(crate) async fn open_source(
         &self,
         store: &Store,
@@ -265,8 +266,8 @@ impl WorkerService {
         }
     }
 
-    /// Stores the Deletes file of a retired source, and returns its entry. That has a new id, because
-    /// query-nodes keep the deletes of an open segment across versions.
+    /// Stores the Deletes file of a retired source, and returns its entry. The entry has a new id,
+    /// because query-nodes keep the deletes of an open segment across versions.
     async fn store_retired(
         &self,
         attempt: &Uncommitted,
@@ -340,7 +341,8 @@ impl WorkerService {
             indexes,
             level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
             clustering_run: None,
-            // Plans take its deletes to be no later than this, and timestamps may be ahead of the time.
+            // Merge planning assumes that no delete of a segment is later than `created`, and
+            // timestamps may be ahead of the clock.
             created: match stats.deleted_rows {
                 0 => self.now(),
                 _ => self.now().max(manifest.covers_ts),
@@ -362,7 +364,8 @@ fn with_merged_segments(
     let mut next = current.ok_or_else(no_longer_listed)?.next(created);
     next.complete_from = next.complete_from.max(dropped.unwrap_or_default());
     let before = next.segments.len();
-    // If logs were folded into a source meanwhile, `targets` lack their deletes, and they are gone.
+    // If delete logs were folded into a source meanwhile, `targets` lack their deletes, and the
+    // logs are gone.
     let merged: HashSet<_> = sources.iter().map(|s| (s.id, s.deletes_lsn)).collect();
     next.segments
         .retain(|s| !merged.contains(&(s.id, s.deletes_lsn)));

@@ -20,7 +20,7 @@ use crate::{Options, kinds, memory, progress};
 
 /// How long a job waits for memory before it is deferred.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
-/// What a worker is built on.
+/// The dependencies of a [`WorkerService`].
 #[derive(Clone)]
 pub struct Components {
     /// Collections and index definitions.
@@ -29,9 +29,9 @@ pub struct Components {
     pub store: Arc<Store>,
     /// The shards' manifests.
     pub manifests: Arc<Manifests>,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Threads that compute.
+    /// The thread pool for CPU work.
     pub pool: Arc<CpuPool>,
     /// The memory budget.
     pub budget: Arc<MemoryBudget>,
@@ -102,13 +102,13 @@ impl WorkerService {
                 return;
             }
             if catalog.wait_for_newer(snapshot.revision()).await.is_err() {
-                // Nothing is known any more. The job decides when it commits.
+                // The catalog has stopped, so the job finds out about a drop only when it commits.
                 return std::future::pending().await;
             }
         }
     }
 
-    /// Resolves when the collection is locked. Its job then ends, which frees its plain files.
+    /// Resolves when the collection is locked. The job then ends, which frees its decrypted files.
     async fn locked(&self, collection: CollectionId) -> Failure {
         let keys = self.parts.store.keys();
         let mut changes = keys.locked();
@@ -116,7 +116,7 @@ impl WorkerService {
             if let Err(locked) = keys.check(collection) {
                 return locked.into();
             }
-            // `keys` has the sender.
+            // This can't fail: `keys` holds the sender.
             changes.changed().await.unwrap_or_default();
         }
     }
@@ -289,7 +289,7 @@ pub(crate) const OBSOLETE: Compacted = Compacted {
     target: None,
 };
 
-/// A conflict means that what the job was about no longer exists. That is not a failure.
+/// Treats `Conflict` as success, because it means that the job's segment or index no longer exists.
 pub(crate) fn obsolete_or(failure: Failure) -> Result<(), Failure> {
     if failure.code == Code::Conflict {
         Ok(())

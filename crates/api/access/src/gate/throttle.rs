@@ -17,8 +17,8 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// The number of wrong passwords that an address may send before it is slowed down.
 const FREE_FAILURES: u32 = 5;
-/// The pause after the first wrong password beyond [`FREE_FAILURES`]. It doubles with each further
-/// failure.
+/// The pause once an address has sent [`FREE_FAILURES`] wrong passwords. It doubles with each
+/// further failure.
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
 /// Maximum number of times that the pause doubles.
 const DOUBLED_MAX: u32 = 5;

@@ -1,8 +1,8 @@
 //! Divides the memory for indexes among collections and their segments. Does no I/O.
 //!
-//! Every file can have lists. Graphs may fill the memory, and fast layouts half of it. Where that
-//! is too little for all, collections get equal shares, and pass on what they do not need. A file
-//! moves up only if it would fit into half as much, so small changes move none back and forth. Shares
+//! Every index file can use IVF lists. Graphs may fill the memory, and fast layouts half of it. If
+//! memory is short, collections get equal shares, and pass on what they do not need. A file moves
+//! up a tier only if it would fit into half the memory, so small changes cause no flapping. Shares
 //! depend on what collections need and not on what they have, so one choice never changes another.
 
 use std::collections::HashMap;
@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use holdfast_meta::IndexKind;
 use holdfast_types::CollectionId;
 
-/// Graphs may always take the memory divided by this, so that small collections keep theirs beside an
-/// index that is too large by itself.
+/// Graphs may always use the memory divided by this, so that small collections keep their graphs
+/// beside an index that alone exceeds the memory.
 const GRAPHS_DIVISOR: u64 = 8;
 
 /// The kinds to choose from, by ascending size.
@@ -41,12 +41,12 @@ impl Tier {
 /// One index of one segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct File {
-    /// In all replicas together.
+    /// The number of vectors, summed over all replicas.
     pub(super) vectors: u64,
     pub(super) dim: u64,
-    /// `None` if it has to be built anyway.
+    /// The tier of the existing file. `None` if the file has to be built anyway.
     pub(super) has: Option<Tier>,
-    /// What it gets if there is enough memory.
+    /// The tier that the file gets if there is enough memory.
     pub(super) highest: Tier,
 }
 
@@ -72,7 +72,8 @@ impl File {
 pub(super) struct Demand([u64; 3]);
 
 impl Demand {
-    /// `fixed` are the bytes of indexes whose kind the client has chosen.
+    /// Sums the demand of `files`. `fixed` is the size in bytes of indexes whose kind the client
+    /// chose.
     pub(super) fn of(files: &[File], fixed: u64) -> Self {
         let [lists, compact, fast] =
             Tier::ALL.map(|tier| files.iter().map(|it| it.extra(tier)).sum::<u64>());
@@ -106,7 +107,7 @@ impl Demands {
         }
     }
 
-    /// The bytes of all indexes if none had lists or the fast layout by choice.
+    /// The total size of all indexes if compact graphs were chosen wherever possible.
     pub(super) fn with_graphs(&self) -> u64 {
         self.total.0[0] + self.total.0[1]
     }
@@ -118,7 +119,8 @@ impl Demands {
             let [to_keep, to_gain] =
                 [memory, memory / 2].map(|memory| self.share(own, tier, memory));
             let mut order: Vec<_> = files.iter().zip(&mut tiers).collect();
-            // Those that have it come first. Lists suit the largest segments best.
+            // Files that already have this tier come first. IVF lists suit the largest segments
+            // best.
             order.sort_by_key(|(file, _)| (file.has < Some(tier), file.vectors));
             let mut used = 0;
             for (file, chosen) in order {
@@ -170,7 +172,8 @@ mod tests {
         *,
     };
 
-    /// It takes 120 MB with lists, 888 MB with a compact graph, and 4,344 MB with a fast one.
+    /// A file of a million vectors: 120 MB with lists, 888 MB with a compact graph, and 4,344 MB
+    /// with a fast one.
     const MILLION: File = File {
         vectors: 1_000_000,
         dim: 768,
@@ -178,7 +181,7 @@ mod tests {
         highest: Fast,
     };
 
-    /// Builds what is chosen, and checks that this is final.
+    /// Applies the chosen tiers, and checks that choosing again changes nothing.
     fn settle(demands: &mut Demands, id: i64, files: &mut [File], megabytes: u64) -> Vec<Tier> {
         let own = Demand::of(files, 0);
         let memory = megabytes * 1_000_000;

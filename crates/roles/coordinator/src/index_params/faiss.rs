@@ -5,7 +5,7 @@ use holdfast_types::Failure;
 use super::ParamMap;
 
 const FACTORY: &str = "faiss_index_name";
-/// What the other components of a string begin with: transforms, codes and refinements. They trade
+/// Prefixes of the factory string's other components: transforms, codes and refinements. They trade
 /// exactness for size or speed, and have no effect here.
 const OTHERS: [&str; 14] = [
     "Flat", "RFlat", "Refine", "SQ", "PQ", "OPQ", "PCA", "RR", "ITQ", "L2norm", "LSH", "RaBitQ",

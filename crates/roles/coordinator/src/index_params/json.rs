@@ -55,7 +55,8 @@ fn cast(index_type: &str, params: &ParamMap) -> Result<DataType, Failure> {
     }
     match name(params, CAST_FUNCTION).as_deref() {
         None => Ok(cast),
-        // The path has numbers and texts. An index never changes an answer, so it has each as it is.
+        // The path holds both numbers and strings. An index must never change a result, so it
+        // stores each value uncast.
         Some("STRING_TO_DOUBLE") if cast == DataType::Double => Ok(DataType::Json),
         Some("STRING_TO_DOUBLE") => refuse(format!(
             "{CAST_FUNCTION} STRING_TO_DOUBLE is not supported for {JSON_CAST_TYPE} {asked}; it needs DOUBLE"

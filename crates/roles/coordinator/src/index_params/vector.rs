@@ -241,9 +241,10 @@ const ONE_BAND: MinHashParams = MinHashParams {
     bands: 1,
 };
 
-/// What is built for the output of a MinHash function, unless the client chooses the bands.
+/// The default MinHash index parameters for the output of a MinHash function.
 fn bands_of_function(field: &FieldSchema) -> MinHashParams {
-    /// Two texts with the similarity s share a band with the probability s to this power.
+    /// The number of hash values per band. Two texts with similarity s share a band with
+    /// probability s to this power.
     const BAND_VALUES: u32 = 4;
     let element_bits = MinHashFunction::VALUE_BITS;
     MinHashParams {
@@ -373,7 +374,7 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
     })
 }
 
-/// `M` and `efConstruction`.
+/// Parses `M` and `efConstruction`.
 fn graph_params(params: &ParamMap) -> Result<(u32, u32), Failure> {
     let narrow = |asked: i64| u32::try_from(asked).expect("in 1..=i32::MAX");
     Ok((
@@ -390,7 +391,7 @@ fn check_quantizer(
 ) -> Result<(), Failure> {
     integer(params, "nbits", 1, 24)?;
     let dim = i64::from(field.dim.unwrap_or(0));
-    // Clients look for the text of the index type.
+    // Clients match on the exact message, which differs by index type.
     let article = if index_type == "HNSW_PQ" { "the" } else { "a" };
     // With 0, its default, `GPU_IVF_PQ` chooses the number itself.
     let least = i64::from(index_type != "GPU_IVF_PQ");
@@ -417,8 +418,8 @@ fn check_refine(params: &ParamMap, types: &[&str]) -> Result<(), Failure> {
     }
 }
 
-/// Every algorithm is served by the same inverted lists, whose scores are exact. So their parameters
-/// are only checked.
+/// Validates the parameters of a sparse index. They have no effect, because every algorithm is
+/// served by the same inverted lists with exact scores.
 fn check_sparse(params: &ParamMap, metric: Metric) -> Result<(), Failure> {
     const ALGORITHMS: [&str; 6] = [
         "TAAT_NAIVE",

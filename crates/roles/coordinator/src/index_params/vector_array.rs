@@ -7,7 +7,7 @@ use super::{
     vector::{self, INT_MAX},
 };
 
-/// Counts among the parameters of the strategies that encode a list as one vector.
+/// The count-valued parameters of the strategies that encode a list as one vector.
 const COUNTS: [&str; 7] = [
     "muvera_num_projections",
     "muvera_num_repeats",
@@ -18,8 +18,8 @@ const COUNTS: [&str; 7] = [
     "lemur_num_layers",
 ];
 
-/// The metric that the client gave: one of lists, or one of vectors for searches by element. By default
-/// the former. Also checks the parameters that only lists have.
+/// Parses the metric: a list metric, which is the default, or a vector metric for element-level
+/// searches. Also validates the parameters that only lists have.
 pub(super) fn metric(element: VectorType, params: &ParamMap) -> Result<Metric, Failure> {
     check_strategy(params)?;
     let Some(name) = params.get(METRIC_TYPE).filter(|name| !name.is_empty()) else {
@@ -46,7 +46,8 @@ pub(super) fn metric(element: VectorType, params: &ParamMap) -> Result<Metric, F
     )))
 }
 
-/// Every strategy is served by an index over all vectors, which is what `tokenann` asks for.
+/// Validates the strategy. Every strategy is served by an index over all vectors, which is what
+/// `tokenann` asks for.
 fn check_strategy(params: &ParamMap) -> Result<(), Failure> {
     one_of(
         params,

@@ -14,22 +14,23 @@ use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId};
 use super::{Limits, Mode, SOURCES_MAX, fraction, is_unfinished, live_bytes};
 use crate::Options;
 
-/// From this [`size`] on, a segment is full.
+/// A segment whose [`size`] is at least this counts as full.
 pub(super) const FULL: f64 = 0.5;
 
-/// What a merge of full segments makes of them.
+/// The intended result of merging full segments.
 #[derive(Clone, Debug)]
 pub(crate) enum Goal {
     /// One segment, so that a search visits fewer.
     OneSegment {
-        /// What memory allows for its indexes. The bytes do not count the vectors of `dense`.
+        /// The largest segment whose indexes fit into memory. The bytes exclude the vectors of
+        /// `dense`.
         size_max: SegmentSize,
         /// The fields with dense vectors.
         dense: Vec<FieldId>,
     },
     /// Full segments with separate ranges of the clustering key, so that a filter leaves out most.
     Ranges {
-        /// What memory allows for all of them together.
+        /// The most rows that memory allows in one merge.
         rows_max: u64,
     },
 }
@@ -39,7 +40,7 @@ pub(crate) enum Goal {
 struct Group<'a> {
     segments: Vec<&'a SegmentEntry>,
     runs: usize,
-    /// Their size, as a fraction of the largest merge.
+    /// The total size of the runs, as a fraction of the largest merge.
     fill: f64,
 }
 
@@ -113,7 +114,7 @@ pub(crate) fn plan(
     jobs
 }
 
-/// Whether merges of small segments are done with it.
+/// Whether a segment is too large to take part in merges of small segments.
 pub(crate) fn is_full(entry: &SegmentEntry, options: &Options, limits: Limits) -> bool {
     size(entry, options, limits) >= FULL
 }

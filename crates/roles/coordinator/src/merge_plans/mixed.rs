@@ -25,9 +25,9 @@ use crate::Options;
 /// The partitions of a partition key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Key {
-    /// In ascending order. Empty if the collection has no such key.
+    /// The partition ids in ascending order. Empty if the collection has no partition key.
     partitions: Vec<PartitionId>,
-    /// Whether they are mixed. If not, every range stands alone.
+    /// Whether segments may mix partitions. If not, every range stands alone.
     mixes: bool,
 }
 
@@ -43,7 +43,7 @@ impl Key {
 /// The ranges of partitions in one shard.
 pub(super) struct Ranges<'a> {
     key: &'a Key,
-    /// For each partition, and for the end: the size of all before it. See [`large::size`].
+    /// Prefix sums of the partitions' sizes, with the total last. See [`large::size`].
     before: Vec<f64>,
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn plan(
     let mut groups: BTreeMap<_, Vec<&SegmentEntry>> = BTreeMap::new();
     for entry in full {
         let range = narrowest(&key.partitions, entry.partition_span(), |_| true);
-        // Otherwise its parts would be merged again.
+        // Otherwise the resulting parts would just be merged again.
         if quarters(range).any(|part| ranges.stands_alone(part) && entry.has_any_of(part)) {
             groups.entry(ends(range)).or_default().push(entry);
         }

@@ -12,7 +12,7 @@ use crate::tests::fixtures::{SHARD, manifest, segment};
 const DAY: u64 = 24 * 3_600;
 /// A row with 384 dimensions.
 const ROW_BYTES: u64 = 1_600;
-/// What the worker merges in a second, with the graph.
+/// The worker's merge throughput, including building the graph.
 const MERGED_ROWS_PER_SECOND: u64 = 20_000;
 
 /// Inserts that come in bursts.
@@ -29,7 +29,7 @@ struct Stream {
 struct Shard {
     /// Segments that may still be merged.
     small: Vec<SegmentEntry>,
-    /// Number of the others.
+    /// The number of segments that are not small.
     large: u64,
     small_max: usize,
     /// The sources of the running merge, and the second in which it ends.
@@ -156,7 +156,7 @@ fn a_day_of_inserts_is_written_a_few_times_and_leaves_few_small_segments() {
             let written_max = if is_bulk_load { 1.0 } else { 5.0 };
             assert!(written <= written_max, "{stream:?}");
             assert!(shard.small_max <= 12, "{stream:?}");
-            // Besides those that fill a segment.
+            // Full segments are not counted against the limit.
             let full = shard.flushed_rows * ROW_BYTES / Options::default().segment_bytes;
             assert!(shard.flushes <= full + 1_500, "{stream:?}");
         }

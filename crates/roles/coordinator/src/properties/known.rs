@@ -24,9 +24,9 @@ use super::{
 /// How Holdfast treats a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Support {
-    /// Holdfast acts on it.
+    /// The property takes effect.
     Applied(ValueKind),
-    /// It changes no answer. It is only stored and shown.
+    /// The property changes no result. It is only stored and shown.
     Stored(ValueKind),
     /// Refused with this reason, unless the value is `false`: then the property asks for nothing.
     Unsupported(&'static str),
@@ -89,7 +89,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (TIMEZONE, Applied(ValueKind::Zone)),
     // Proxies read it when they create a collection, and when they add or change a function.
     ("disable_func_runtime_check", Stored(ValueKind::Bool)),
-    // It is checked against the schema.
+    // The value is checked against the schema separately.
     (TTL_FIELD, Applied(ValueKind::Any)),
     (QUERY_MODE, Applied(ValueKind::QueryMode)),
     (RECALL, Applied(ValueKind::Recall)),
@@ -146,7 +146,7 @@ const DATABASE: &[(&str, Support)] = &[
     (Denial::Flush.key(), SWITCH),
     (Denial::Compaction.key(), SWITCH),
     (CIPHER_ENABLED, SWITCH),
-    // The catalog tries the keys.
+    // The catalog validates keys by trying them.
     (CIPHER_KEY, Applied(ValueKind::Any)),
     ("cipher.ezID", Unsupported("a keyring that databases share")),
 ];
@@ -165,7 +165,7 @@ fn check(known: &[(&str, Support)], key: &str, value: &str) -> Result<(), Failur
     let Some((known, meaning)) = known.iter().find(|(k, _)| k.eq_ignore_ascii_case(key)) else {
         return Ok(());
     };
-    // It would be stored without any effect.
+    // This spelling would be stored without any effect.
     if *known != key {
         return Err(Failure::invalid(format!(
             "invalid property key {key:?}, did you mean {known:?}?"

@@ -191,7 +191,7 @@ async fn a_replaced_coordinator_spares_a_partition_and_an_index_that_it_has_not_
     let replaced = Arc::clone(&w.service);
     w.meta = prompt;
     w.restart().await;
-    // It catches up when it asks for the collection.
+    // The lagging catalog catches up when it reads the collection.
     let gate = lagging.watch_gate();
     let key = keys::collection(c.id);
     gate.send_replace(false);

@@ -191,7 +191,7 @@ async fn a_collection_that_is_planned_in_batches_gets_each_index_once() {
 async fn no_build_starts_during_a_switchover() {
     let w = World::with(long_periods()).await;
     let meta = w.collection().await;
-    // They are too large for a merge.
+    // The segments are too large for a merge.
     w.store_segments(meta.partitions[0].id, &[1, 2], |s| s.bytes = 8 << 30)
         .await;
     w.index("vec", &[]).await.unwrap();

@@ -123,7 +123,7 @@ impl Simulation {
         }
     }
 
-    /// The segments that the loop for merges looks at because of many commits.
+    /// Returns how many segments the merge loop examines over many commits.
     async fn plan_after_commits(&self) -> usize {
         let service = &self.world.service;
         let id = self.world.c().id;
@@ -156,8 +156,8 @@ impl Simulation {
         }
     }
 
-    /// The segments that one query-node looks at for many searches. The first search with each
-    /// filter looks at all.
+    /// Returns how many segments one query-node examines over many searches. The first search with
+    /// each filter examines all.
     fn route(&self) -> usize {
         let filter = SegmentFilter {
             choices: vec![Choice {
@@ -178,7 +178,7 @@ impl Simulation {
         looked_at
     }
 
-    /// Plans a pass over the objects of all segments and of as many that merges have replaced.
+    /// Plans garbage collection over the objects of all segments, plus as many replaced segments.
     fn condemn(&self) -> usize {
         let mut objects = Vec::new();
         let mut evidence = Evidence::default();

@@ -225,7 +225,7 @@ async fn copies_of_a_running_nodes_disk_become_old() {
             .await
             .unwrap()
     );
-    // A copy made earlier cannot.
+    // An earlier copy of the disk cannot be used again.
     let stored = stored_identity(&copy, dir).unwrap().unwrap();
     detect_old_copy(&*store, NODE, &stored).await.unwrap();
     let (_, recovered) = open(&copy);

@@ -23,7 +23,7 @@ const RPCS: [&str; 6] = [
     "Delete",
 ];
 
-/// The handles of one collection, in the order of [`RPCS`].
+/// One collection's metric handles for each call, in the order of [`RPCS`].
 #[derive(Default)]
 pub(super) struct Calls([OnceLock<Handles>; RPCS.len()]);
 
@@ -36,19 +36,20 @@ struct Handles {
     sent: Counter,
 }
 
-/// A call in progress. It counts as an error unless it has [`succeeded`](Self::succeeded), so also if
-/// its client gives up.
+/// A call in progress. It counts as an error unless [`succeeded`](Self::succeeded) is called, which
+/// includes calls that the client abandons.
 pub(crate) struct Call<'p> {
     clock: &'p dyn Clock,
     slot: Arc<Slot>,
-    /// Its index in [`RPCS`].
+    /// The call's index in [`RPCS`].
     rpc: usize,
     started: Duration,
     has_succeeded: bool,
 }
 
 impl<'p> Call<'p> {
-    /// `None` for other calls, and if the collection does not exist: clients can't make up labels.
+    /// Starts recording a call. `None` if it is not in [`RPCS`], or if the collection does not
+    /// exist, so that clients can't invent labels.
     pub(crate) fn start(proxy: &'p Proxy, rpc: &str, names: &Names, bytes: usize) -> Option<Self> {
         let rpc = RPCS.iter().position(|known| *known == rpc)?;
         let snapshot = proxy.snapshot();

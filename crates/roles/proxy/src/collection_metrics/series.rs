@@ -24,7 +24,7 @@ const BOUNDS: [f64; 10] = [
 #[derive(Default)]
 pub(super) struct Series {
     counters: Values<AtomicU64>,
-    /// The bits of an `f64`.
+    /// The gauge values, each stored as the bits of an `f64`.
     gauges: Values<AtomicU64>,
     histograms: Values<Buckets>,
 }
@@ -34,9 +34,9 @@ struct Values<T>(Mutex<Vec<(Key, Arc<T>)>>);
 
 #[derive(Default)]
 struct Buckets {
-    /// The last is for values above all bounds.
+    /// The count of each bucket. The last bucket is for values above all bounds.
     counts: [AtomicU64; BOUNDS.len() + 1],
-    /// The bits of an `f64`.
+    /// The sum of all values, stored as the bits of an `f64`.
     sum: AtomicU64,
 }
 
@@ -66,7 +66,7 @@ impl Series {
         }
     }
 
-    /// The same for gauges.
+    /// Like [`Self::write_totals`], for gauges.
     pub(super) fn write_gauges(&self, names: (&str, &str), samples: &mut BTreeMap<String, String>) {
         for (key, bits) in &*self.gauges.0.lock() {
             Lines::new(samples, key, names).push("", "", &f64::from_bits(bits.load(Relaxed)));

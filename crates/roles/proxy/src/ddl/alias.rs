@@ -25,8 +25,8 @@ pub(crate) async fn create(
     Ok(status::ok())
 }
 
-/// The failure to report. The one for an existing alias names its collection, which may be hidden
-/// from the caller.
+/// Removes the collection's name from an "alias exists" failure if that collection is hidden from
+/// the caller.
 fn without_owner(
     proxy: &Proxy,
     caller: &Caller,

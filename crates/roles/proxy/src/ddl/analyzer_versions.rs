@@ -10,7 +10,7 @@ use holdfast_types::{
 use super::file_resource;
 use crate::Proxy;
 
-/// A new field as it is stored.
+/// Returns a new field in its stored form, with its analyzer's version and files filled in.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
     let files = file_resource::contents(proxy, files::named_by(&field)).await;
     let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
@@ -71,7 +71,7 @@ pub(super) async fn stored_change(
     field.type_params.retain(|(key, _)| !is_named(key));
     field.type_params.extend(Pair::tuples(&change.set));
     let field = assign(proxy, field).await?;
-    // Both keys are always written, so that concurrent changes can't leave a mix of theirs.
+    // Both keys are always written, so that concurrent changes can't leave a mix of their values.
     change.set.retain(|pair| !KEYS.contains(&pair.key.as_str()));
     change.remove.extend(KEYS.map(str::to_owned));
     let mut stored = field.type_params.clone();

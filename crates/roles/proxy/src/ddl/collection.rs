@@ -32,7 +32,7 @@ use crate::{
     write::{embedding, functions},
 };
 
-/// Collection property: model servers are not called to see whether their vectors fit.
+/// Collection property: skips the test call that checks whether a model's vectors fit their field.
 pub(super) const NO_FUNCTION_CHECK: &str = "disable_func_runtime_check";
 
 /// Creates a collection. Creating the same one again succeeds.
@@ -81,8 +81,8 @@ pub(crate) async fn create(
     create_with(proxy, name, schema, &request).await
 }
 
-/// The zone of a new collection. One that names none gets that of its database as a property, so that a
-/// later change of the database does not reach it.
+/// Returns the time zone of a new collection. If it names none, the database's zone is copied into
+/// its properties, so that a later change of the database does not affect it.
 fn settle_zone(
     proxy: &Proxy,
     name: &CollectionName,
@@ -92,7 +92,7 @@ fn settle_zone(
         return Zone::named(named);
     }
     let snapshot = proxy.snapshot();
-    // Creating it again succeeds, whatever its database has got since.
+    // Creating the collection again must succeed, even if the database's zone has changed since.
     let zone = match snapshot.resolve(&name.database, &name.collection) {
         Ok(meta) => meta.properties.contains_key(TIMEZONE).then(|| meta.zone()),
         Err(_) => snapshot
@@ -142,7 +142,8 @@ async fn create_with(
         key_partitions: key_partitions(request.num_partitions, schema.partition_key().is_some())?,
         schema,
     };
-    // One that exists was checked, and creating it again does not depend on a model server.
+    // An existing collection was already checked, so creating it again does not depend on a model
+    // server.
     let CollectionName {
         database,
         collection,
@@ -222,7 +223,7 @@ pub(crate) async fn has(
     })
 }
 
-/// Everything that a client may know of a collection.
+/// Answers `DescribeCollection`.
 pub(crate) async fn describe(
     proxy: &Proxy,
     caller: &Caller,
@@ -411,7 +412,8 @@ pub(crate) async fn alter(
     Ok(status::ok())
 }
 
-/// A shorter window deletes history, as a purge does, and so would defeat the operator's recovery.
+/// Lets only an administrator shorten a recovery window below the configured minimum. A shorter
+/// window deletes history, as a purge does, and would defeat the operator's recovery.
 fn check_window(
     proxy: &Proxy,
     caller: &Caller,
@@ -427,7 +429,7 @@ fn check_window(
         .get(WINDOW)
         .and_then(|own| parse_duration(own).ok());
     let least = own.map_or(proxy.window_min, |own| own.min(proxy.window_min));
-    // The coordinator refuses what is no duration.
+    // The coordinator rejects values that are not durations.
     if parse_duration(value).is_ok_and(|window| window < least) {
         return Err(Failure::invalid(format!(
             "{WINDOW}: only the role admin may shorten it to less than {}; the setting recovery.window_min allows others to",

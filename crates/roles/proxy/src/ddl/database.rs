@@ -33,7 +33,8 @@ pub(crate) async fn create(
     Ok(status::ok())
 }
 
-/// Anybody else could use the root key of another tenant, or opt out of the server's encryption.
+/// Lets only an administrator choose how a database is encrypted. Other users could pick another
+/// tenant's root key, or opt out of the server's encryption.
 fn check_choice_of_key(proxy: &Proxy, caller: &Caller, set: &[Pair]) -> Result<(), Failure> {
     let opts_out = |it: &Pair| {
         it.key == CIPHER_ENABLED
@@ -122,7 +123,8 @@ pub(crate) async fn describe(
     })
 }
 
-/// Clients read the creation time of a database as nanoseconds, unlike that of a collection.
+/// Converts a database's creation time to Unix nanoseconds. Clients expect that unit for databases,
+/// unlike for collections.
 fn unix_ns(created: Timestamp) -> u64 {
     created.unix_ms().saturating_mul(1_000_000)
 }

@@ -251,7 +251,7 @@ fn field_to_drop(
     }
 }
 
-/// Refuses to drop the field that names the analyzer of each row for another one. No row could be
+/// Refuses to drop a field that selects the per-row analyzer of another field. No row could be
 /// written without it.
 fn check_names_no_analyzer(schema: &CollectionSchema, name: &str) -> Result<(), Failure> {
     let mut others = schema.fields.iter().filter(|f| f.name != name);

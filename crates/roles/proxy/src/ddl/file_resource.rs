@@ -16,7 +16,7 @@ use crate::{Proxy, session::Caller};
 /// Maximum number of different files that a definition names.
 const NAMED_MAX: usize = 16;
 
-/// Reads a file from the place of imports, and gives it a name.
+/// Reads a file from the import location, and registers it under a name.
 pub(crate) async fn add(
     proxy: &Proxy,
     _: &Caller,

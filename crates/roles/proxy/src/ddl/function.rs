@@ -115,7 +115,7 @@ pub(crate) async fn drop(
     }
 }
 
-/// The kind of a function, if it comes and goes with its output field.
+/// The kind of a function, if it is one that is added and dropped together with its output field.
 fn local_kind(function: &wire::FunctionSchema) -> Option<FunctionKind> {
     match function.r#type() {
         FunctionType::Bm25 => Some(FunctionKind::Bm25),
@@ -127,7 +127,7 @@ fn local_kind(function: &wire::FunctionSchema) -> Option<FunctionKind> {
     }
 }
 
-/// The collection that a request names, and what it is.
+/// Resolves the collection of a request to its full name and its definition.
 fn collection(
     proxy: &Proxy,
     caller: &Caller,
@@ -179,7 +179,8 @@ pub(super) async fn add_with_output(
     let meta = snapshot.resolve(&target.database, &target.collection)?;
     let kind = function.r#type().as_str_name();
     let function = schema::function_to_add(function, &output, &meta.schema)?;
-    // Merges compute the output for stored rows, in steps that only texts of a VarChar fit into.
+    // Merges backfill the output in steps that are sized for VarChar values. Text values may not
+    // fit.
     let input = meta
         .schema
         .field_by_id(function.input)

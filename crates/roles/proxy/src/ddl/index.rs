@@ -204,7 +204,8 @@ fn field_name(meta: &CollectionMeta, index: &IndexMeta) -> String {
         .unwrap_or_default()
 }
 
-/// Clients wait until this is `Finished` or `CanFail`. An index that covers all rows is finished.
+/// The state of an index: `Finished` once it covers all rows. Clients poll until it is `Finished`
+/// or `Failed`.
 fn state_of(progress: &IndexProgress) -> IndexState {
     match progress {
         IndexProgress {
@@ -303,7 +304,8 @@ pub(crate) async fn state(
     })
 }
 
-/// One failed index makes the state `CanFail`. It is `Finished` when all indexes are.
+/// The combined state of indexes: `Failed`, with the reason, if any has failed, and `Finished` once
+/// all are.
 fn state_of_all(found: &[IndexDescription]) -> (IndexState, String) {
     if let Some(failed) = found.iter().find(|d| d.state() == IndexState::Failed) {
         return (IndexState::Failed, failed.index_state_fail_reason.clone());

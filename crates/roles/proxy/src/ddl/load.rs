@@ -114,7 +114,7 @@ pub(super) fn load(
     replicas: i32,
     groups: &[String],
 ) -> Result<LoadRequest, Failure> {
-    // The coordinator checks this too, but only of valid names.
+    // The coordinator checks this too, but only if the names are valid.
     if let Ok(replicas @ 1..) = usize::try_from(replicas)
         && groups.len() > 1
         && groups.len() != replicas

@@ -11,8 +11,7 @@ use holdfast_types::Failure;
 use super::collection::only_loaded;
 use crate::{Proxy, resolve, session::Caller};
 
-/// The failure to report: where a partition key determines the partitions, a refusal is due to
-/// that.
+/// Reports an invalid partition operation as `SchemaForbids` if the collection has a partition key.
 fn with_partition_key(proxy: &Proxy, name: &CollectionName, failure: Failure) -> Failure {
     resolve::as_schema_failure(proxy, name, failure, |schema| {
         schema.partition_key().is_some()

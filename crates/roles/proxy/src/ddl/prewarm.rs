@@ -19,15 +19,16 @@ use crate::{Proxy, resolve, session::Caller};
 
 /// How long data is kept if the client does not say.
 const TTL_SECONDS_DEFAULT: u64 = 3_600;
-/// Thirty days. What is always needed gets a `warmup` property.
+/// The longest prewarm: thirty days. Data that is always needed should have a `warmup` property
+/// instead.
 const TTL_SECONDS_MAX: u64 = 30 * 86_400;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Task {
     collection: CollectionId,
-    /// In Unix milliseconds.
+    /// When the prewarm expires, in Unix milliseconds.
     until_ms: u64,
-    /// Empty means all.
+    /// The fields to load; empty for all.
     fields: Vec<FieldId>,
 }
 
@@ -120,7 +121,7 @@ pub(crate) async fn describe(
     request: milvus::DescribePrewarmTaskRequest,
 ) -> Result<milvus::DescribePrewarmTaskResponse, Failure> {
     let now_ms = proxy.clock.unix_ms();
-    // The proxy that started it may have another clock.
+    // The proxy that started the task may have a different clock.
     let latest_ms = now_ms + (TTL_SECONDS_MAX + TTL_SECONDS_DEFAULT) * 1_000;
     let task = Task::parse(&request.task_id).filter(|task| {
         let snapshot = proxy.snapshot();

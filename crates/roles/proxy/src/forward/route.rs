@@ -1,4 +1,4 @@
-//! Which calls need the primary, and that of which group.
+//! Decides which calls need a primary, and of which replication group.
 
 use std::any::Any;
 
@@ -11,8 +11,8 @@ use holdfast_proto::milvus::milvus;
 
 use crate::{call::AnyRequest, past, session::Caller};
 
-/// Calls that are no reads for the audit log, and still run at any site. Every other such call
-/// needs the primary.
+/// Calls that run at any site although the audit log does not class them as reads. All other
+/// non-read calls need the primary.
 const LOCAL: [&str; 14] = [
     // Each site has its own nodes.
     "CreateResourceGroup",
@@ -22,14 +22,14 @@ const LOCAL: [&str; 14] = [
     "TransferReplica",
     "LoadBalance",
     "Prewarm",
-    // They change nothing.
+    // These calls change nothing.
     "ListCredUsers",
     "SelectUser",
     "SelectRole",
     "SelectGrant",
     "BackupRBAC",
     "ListPrivilegeGroups",
-    // It goes to the site that is to become the primary.
+    // This call goes to the site that is to become the primary.
     "UpdateReplicateConfiguration",
 ];
 
@@ -63,12 +63,12 @@ pub(super) struct Route {
     /// The group whose primary answers.
     pub(super) group: String,
     pub(super) needs_jobs: bool,
-    /// Whether definitions or users may be different once it is answered.
+    /// Whether the call may change definitions or users.
     pub(super) changes_definitions: bool,
 }
 
 impl Route {
-    /// `None` if any site answers the call.
+    /// Returns the route to a call's primary, or `None` if any site can answer the call.
     pub(super) fn of(
         catalog: &CatalogSnapshot,
         call: &str,
@@ -85,7 +85,7 @@ impl Route {
         let topology = catalog.topology().filter(|_| needs_primary)?;
         let request: &dyn Any = request;
         let database = match request.downcast_ref::<milvus::PinSnapshotDataRequest>() {
-            // Only its privilege is about the whole server.
+            // A pin belongs to a database, although its privilege is cluster-wide.
             Some(pin) => Some(pin.db_name.as_str()),
             None => database_of(&target).filter(|_| class != Class::Access),
         };
@@ -130,7 +130,7 @@ fn database_of<'r>(target: &Target<'r>) -> Option<&'r str> {
     match target {
         Target::Collection { database, .. } | Target::Database(database) => Some(database),
         Target::Each(targets) => database_of(targets.first()?),
-        // A job whose id tells no group.
+        // This is a job whose id does not identify a group.
         Target::Nothing => Some(""),
         Target::Cluster | Target::User(_) | Target::Role(_) | Target::Named(_) => None,
     }

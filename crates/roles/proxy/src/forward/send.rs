@@ -13,7 +13,7 @@ use tonic::{
     transport::Channel,
 };
 
-/// Header of a call that another site has sent on.
+/// The header that marks a call as forwarded by another site.
 const FORWARDED: &str = "holdfast-forwarded";
 /// Header of an answer whose call did nothing, because the site is not the primary.
 pub(crate) const NOT_PRIMARY: &str = "holdfast-not-primary";
@@ -45,7 +45,7 @@ impl Origin {
     }
 }
 
-/// Where the metadata of a primary has the change that a call has made.
+/// The term and revision at which a primary's metadata contains a call's change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change {
     pub(super) term: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Adds it to the headers of an answer.
+    /// Adds the term and revision to the headers of an answer.
     pub(crate) fn put(self, headers: &mut MetadataMap) {
         headers.append(CHANGE, self.term.into());
         headers.append(CHANGE, self.revision.into());
@@ -74,9 +74,9 @@ impl Change {
 /// Why a call has no answer.
 #[derive(Debug)]
 pub(super) enum Unanswered {
-    /// It was not executed, and may be sent again.
+    /// The call was not executed, and may be sent again.
     NotDone(Failure),
-    /// It was refused for good, or may have been executed.
+    /// The call was refused permanently, or may have been executed.
     Failed(Failure),
 }
 
@@ -122,7 +122,8 @@ fn unanswered(address: &str, status: &Status) -> Unanswered {
             not_done(address, &root.to_string())
         }
         (Some(root), _) => outcome_unknown(address, &root.to_string()),
-        // A call reports its own failures in its answer, so these come from before it ran.
+        // A call reports its own failures inside its answer, so these statuses mean that it never
+        // ran.
         (
             None,
             tonic::Code::Unauthenticated

@@ -177,7 +177,7 @@ fn http_body_of(bytes: Vec<u8>) -> Body {
     Body::new(String::from_utf8(bytes).unwrap())
 }
 
-/// The built calls that are not refused for who makes them.
+/// The implemented calls that this caller is authorized to make.
 async fn let_in(proxy: &Proxy, who: &str) -> BTreeSet<&'static str> {
     let mut admitted = BTreeSet::new();
     for name in BUILT {
@@ -199,7 +199,7 @@ async fn nobody_gets_in_without_the_right_credentials() {
             assert_eq!(code, Code::Unauthenticated, "{name}: {who:?}");
         }
     }
-    // Each takes tens of milliseconds, and all calls ask the same gate.
+    // Try only a few calls: each takes tens of milliseconds, and all use the same gate.
     for name in ["Search", "DropCollection", "GetVersion", "Import"] {
         for who in ["root:wrong", "reader:", "no_such_user:wrong"] {
             let (code, _) = call(&proxy, Some(who), name, BOOKS).await;

@@ -38,7 +38,7 @@ pub(crate) async fn start(
     {
         return repeated(&first, &request);
     }
-    // The job waits for its rate.
+    // Charge nothing here: the job itself waits for the rate limit.
     proxy
         .admission
         .limiter
@@ -195,9 +195,10 @@ pub(crate) async fn list(
     })
 }
 
-/// Whether the caller may follow the imports of its collection. The reason of a failure quotes values.
+/// Whether the caller may see an import. That needs a check because a failure's reason quotes row
+/// values.
 fn is_visible(proxy: &Proxy, caller: &Caller, import: &Import) -> bool {
-    // Privileges are for the names of today.
+    // Privileges apply to the current names.
     let snapshot = proxy.snapshot();
     let present = snapshot.collection(import.collection);
     let names =

@@ -22,22 +22,25 @@ use crate::{
 
 /// A chunk may take the memory budget divided by this. One is filled while another is written.
 const BUDGET_DIVISOR: u64 = 32;
-/// A chunk ends when less than the budget divided by this is free, which writing it needs.
+/// A chunk ends when free memory falls below the budget divided by this, because writing the chunk
+/// needs that much.
 const FREE_DIVISOR: u64 = 4;
 /// Maximum bytes for one shard, which are one message between nodes. With the default settings, a
 /// segment of this size is full, so that no merge of small ones writes it again.
 const SHARD_BYTES_MAX: u64 = MAX_NODE_MESSAGE_BYTES as u64 - (12 << 20);
 /// Maximum bytes of the keys, which do go through the log.
 const KEY_BYTES_MAX: u64 = 8 << 20;
-/// Smaller segments are not worth their files: the log collects such rows into larger ones.
+/// Minimum size of a directly written segment. Fewer rows go through the log, which collects them
+/// into larger segments.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-/// The number of a request has this bit, which that of a piece lacks; then the shard, the first row,
-/// and in the lowest bits how many follow. [`KEY_BYTES_MAX`] keeps that count within them.
+/// The bit that distinguishes a chunk's request number from a piece's. Below it come the shard, the
+/// first row, and in the lowest bits the number of further rows. [`KEY_BYTES_MAX`] makes that count
+/// fit.
 const CHUNK_BIT: u64 = 1 << 63;
 const SHARD_SHIFT: u32 = 58;
 const FIRST_SHIFT: u32 = 22;
 
-/// The bytes of a full chunk for a collection of so many shards.
+/// The size of a full chunk for a collection with `shards` shards.
 pub(super) fn bytes_max(proxy: &Proxy, shards: u64) -> u64 {
     (proxy.budget.total() / BUDGET_DIVISOR).min(SHARD_BYTES_MAX * shards)
 }
@@ -84,7 +87,7 @@ impl ReadyPiece {
     }
 }
 
-/// Pieces of which no two have the same key.
+/// Consecutive pieces that are stored together. No two of them share a primary key.
 pub(super) struct Chunk {
     pieces: Vec<ReadyPiece>,
     key_hashes: HashSet<u64>,
@@ -104,7 +107,7 @@ impl Chunk {
         }
     }
 
-    /// The numbers of its rows among those of all files; `None` if it is empty.
+    /// The chunk's row range, counted over all files; `None` if it is empty.
     pub(super) fn rows(&self) -> Option<Range<u64>> {
         Some(self.pieces.first()?.rows.start..self.pieces.last()?.rows.end)
     }

@@ -30,11 +30,11 @@ const CHECK_PERCENT: u64 = 40;
 /// old values for a while, so imports of many files are saved less often.
 const SAVE_PERIOD_MS: u64 = 1_000;
 const FILES_PER_PERIOD: u64 = 32;
-/// How often an import that waits looks at its rate and its deadline.
+/// How often a waiting import rechecks its rate limit and its deadline.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 /// A batch is counted against the rate in steps of about this many bytes.
 const RATE_STEP_BYTES: f64 = (1 << 20) as f64;
-/// An import whose rate takes longer for a chunk is stored piece by piece.
+/// If the rate limit would delay a chunk for longer than this, the import is stored piece by piece.
 const CHUNK_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The smallest import that writes segments directly may be divided into this many tasks.
 const TASKS_OF_DIRECT_MIN: u64 = 4;
@@ -46,7 +46,7 @@ pub(super) struct Importing<'j> {
     import: Import,
     percent: u32,
     workers: Workers,
-    /// The fewest rows of a stripe. Chosen when the files are checked, and kept in the checkpoint.
+    /// The minimum rows per stripe. Chosen when the files are checked, and kept in the checkpoint.
     stripe_rows: u64,
     /// The mean size of a row. It is in the checkpoint too.
     row_bytes: u64,
@@ -56,7 +56,7 @@ pub(super) struct Importing<'j> {
 /// A task that checks rows.
 struct Check {
     group: Range<usize>,
-    /// The last task of a group has its files, with their versions and sizes.
+    /// The group's files with their versions and sizes. Only the last task of a group has them.
     files: Option<Vec<ImportFile>>,
     checked: RemoteHandle<Result<CheckedRows, Failure>>,
 }
@@ -65,7 +65,7 @@ struct Check {
 struct Writer {
     worker: Arc<dyn Importer>,
     id: ImportTaskId,
-    /// The first file of its group, and the rows of that among those of all files.
+    /// The first file of the task's group. `rows` is the group's row range, counted over all files.
     file: usize,
     rows: Range<u64>,
     selection: Selection,
@@ -73,7 +73,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Its first row at or after this one.
+    /// The task's first row at or after `row`.
     fn next_row(&self, row: u64) -> Option<u64> {
         let within = self
             .selection
@@ -107,7 +107,7 @@ impl<'j> Importing<'j> {
     /// Continues the import until it is complete.
     pub(super) async fn run(mut self, reserve_space: Option<&ReserveSpace>) -> Result<(), Failure> {
         let outcome = self.check_and_write(reserve_space).await;
-        // Also after a failure, whose reason says how many rows stay.
+        // Save after a failure too, because its message says how many rows were stored.
         outcome.and(self.save_now().await)
     }
 
@@ -130,7 +130,7 @@ impl<'j> Importing<'j> {
         self.write(&groups).await
     }
 
-    /// Has the groups of files checked that are not yet.
+    /// Has workers check the groups of files that are not checked yet.
     async fn check(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
         let mut waiting: VecDeque<_> = groups.iter().cloned().collect();
         waiting.retain(|group| self.import.files[group.start].version.is_empty());
@@ -174,7 +174,7 @@ impl<'j> Importing<'j> {
         Ok(())
     }
 
-    /// Starts the tasks for one of so many groups.
+    /// Starts the check tasks for one group of files. `groups` is the total number of groups.
     async fn start_checks(
         &mut self,
         group: Range<usize>,
@@ -232,7 +232,7 @@ impl<'j> Importing<'j> {
         Ok(())
     }
 
-    /// Has the rows stored that are not yet.
+    /// Has workers store the remaining rows.
     async fn write(&mut self, groups: &[Range<usize>]) -> Result<(), Failure> {
         let mut waiting = groups.iter();
         let mut begin = 0;
@@ -350,7 +350,7 @@ impl<'j> Importing<'j> {
             && !self.is_slow()
     }
 
-    /// Whether its rate would keep whole chunks waiting in memory for long.
+    /// Whether the import's rate limit would keep whole chunks waiting in memory for long.
     fn is_slow(&self) -> bool {
         collection(self.proxy, self.import.collection.0).is_ok_and(|meta| {
             let chunk = chunk::bytes_max(self.proxy, meta.shards.len() as u64);
@@ -359,8 +359,8 @@ impl<'j> Importing<'j> {
         })
     }
 
-    /// Waits until the limits of the collection allow so many rows. Each counts for an equal share
-    /// of the bytes of all files.
+    /// Waits until the collection's limits admit `rows` more rows. Each row counts as an equal
+    /// share of the bytes of all files.
     async fn wait_for_limits(&self, rows: u64) -> Result<(), Failure> {
         let proxy = self.proxy;
         let import = &self.import;
@@ -395,8 +395,8 @@ impl<'j> Importing<'j> {
         self.claim.without_slot(Box::pin(waiting)).await
     }
 
-    /// Reserves room within the disk quotas for the rows that are left. Waiting would hardly make any,
-    /// so a refusal ends the import.
+    /// Reserves disk quota for the remaining rows. Waiting is unlikely to free any, so a refusal
+    /// ends the import.
     async fn reserve_disk(&self) -> Result<DiskReservation, Failure> {
         let meta = collection(self.proxy, self.import.collection.0)?;
         let limiter = &self.proxy.admission.limiter;
@@ -463,7 +463,7 @@ impl<'j> Importing<'j> {
     }
 }
 
-/// This part of `percent`.
+/// Scales `percent` by `done / all`.
 fn share(percent: u64, done: u64, all: u64) -> u32 {
     let share = u128::from(percent) * u128::from(done) / u128::from(all.max(1));
     u32::try_from(share).unwrap_or(100)
@@ -473,7 +473,7 @@ fn bytes_of(files: &[ImportFile]) -> u64 {
     files.iter().map(|file| file.bytes).sum()
 }
 
-/// Makes a call in the background. Dropping the handle hangs up.
+/// Runs a call in the background. Dropping the handle cancels it.
 fn spawn<T: Send + 'static>(call: impl Future<Output = T> + Send + 'static) -> RemoteHandle<T> {
     let (call, handle) = call.remote_handle();
     drop(tokio::spawn(call));

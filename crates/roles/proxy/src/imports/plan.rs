@@ -2,19 +2,21 @@
 
 use holdfast_row_files::Selection;
 
-/// Even if there is a file for every worker, one checks only about this much of a file.
+/// Approximate maximum bytes that one check task covers, even if there are enough files for all
+/// workers.
 const CHECK_BYTES_MAX: u64 = 1 << 30;
 
 /// What decides the size of tasks.
 #[derive(Clone, Copy)]
 pub(super) struct Sizes {
     pub(super) workers: u64,
-    /// Less is not worth another worker.
+    /// The minimum size of a task. Less is not worth another worker.
     pub(super) task_bytes_min: u64,
 }
 
 impl Sizes {
-    /// The tasks that check one of `files` files, which has these bytes.
+    /// Divides the check of one file of `bytes` bytes into tasks. `files` is the total number of
+    /// files.
     pub(super) fn checks(self, bytes: u64, files: u64) -> Vec<Selection> {
         let readers = self
             .workers
@@ -40,8 +42,9 @@ impl Sizes {
             .max(1)
     }
 
-    /// The tasks that write a file of so many rows, from row `from` on. The stripes depend on neither
-    /// that row nor the workers, so that a batch which is sent again has the same request number.
+    /// Divides the writing of a file with `rows` rows into tasks, starting at row `from`. The
+    /// stripes depend on neither `from` nor the workers, so that a resent batch has the same
+    /// request number.
     pub(super) fn writes(self, rows: u64, from: u64, stripe_rows: u64) -> Vec<Selection> {
         let stripes = (rows / stripe_rows).max(1);
         let mut all = selections(from, rows.div_ceil(stripes), stripes.min(self.workers));

@@ -23,9 +23,10 @@ use crate::{
 /// Maximum backoff between retries of a temporarily rejected write.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// Their pauses add up to about 45 s.
+/// Maximum retries of a temporarily rejected write. The pauses add up to about 45 s.
 const RETRIES_MAX: u32 = 9;
-/// The number of a request is the first row and, in these lower bits, how many follow.
+/// The number of low bits of a request number that count the further rows. The higher bits are the
+/// first row.
 const COUNT_BITS: u32 = 16;
 
 /// The collection of an import as it is now.
@@ -55,7 +56,7 @@ impl Rows {
         Ok(meta.schema.primary().auto_id && !is_generated)
     }
 
-    /// Writes the rows. Waits while writes are refused because there are too many.
+    /// Writes the rows, waiting and retrying while writes are throttled.
     pub(super) async fn write(
         &self,
         proxy: &Proxy,
@@ -84,7 +85,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Without `paid`, the rows are only checked.
+    /// Prepares the rows as an insert does. Without `paid`, they are only checked.
     pub(super) async fn prepare(
         &self,
         proxy: &Proxy,
@@ -110,7 +111,7 @@ impl Rows {
     }
 }
 
-/// Makes attempts while they are refused for a reason that may pass.
+/// Retries `attempt` while it fails for a transient reason.
 pub(super) async fn patiently<T, F: Future<Output = Result<T, Failure>>>(
     job: i64,
     attempt: impl Fn() -> F,

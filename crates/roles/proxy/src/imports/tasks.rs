@@ -44,7 +44,7 @@ impl Batch {
     }
 }
 
-/// The permit limits how many batches of a task are in memory.
+/// A prepared batch, with the permit that limits how many batches of a task are in memory.
 type Prepared = (Batch, OwnedSemaphorePermit);
 
 /// A task whose rows are being read.

@@ -10,13 +10,13 @@ use tokio::time::{Instant, timeout};
 
 /// How often a running import looks for workers that have joined or left.
 const LOOK_PERIOD: Duration = Duration::from_secs(30);
-/// A worker that takes longer to find a file gets no task.
+/// Time limit for a worker to find a file. A slower worker gets no task.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// Lists the workers of a cluster that take tasks, with their names.
 pub type ListWorkers = Arc<dyn Fn() -> Vec<(Arc<str>, Arc<dyn Importer>)> + Send + Sync>;
 
-/// Those that can read the files of one import; this process if there is none.
+/// The workers that can read the files of one import, or this process if there are none.
 pub(super) struct Workers {
     job: i64,
     list: Option<ListWorkers>,
@@ -40,8 +40,8 @@ impl Workers {
         }
     }
 
-    /// Asks the workers whether they see a file as this process does, unless that was done lately.
-    /// One may be down, be of an earlier release, or lack the setting or the folder.
+    /// Asks the workers whether they see the same file as this process, unless that was done
+    /// recently. A worker may be down, run an earlier release, or lack the setting or the folder.
     pub(super) async fn refresh(&mut self, import: &Import, file: usize) -> Result<(), Failure> {
         let is_due = self
             .looked

@@ -11,7 +11,7 @@ use crate::{Proxy, ddl::file_resource, resolve, session::Caller};
 
 /// Maximum size of all texts of `RunAnalyzer`, in bytes.
 const TEXTS_BYTES_MAX: usize = 32 << 20;
-/// Maximum size of one of them, and of all texts of `ComputePhraseMatchSlop`.
+/// Maximum size of one text of `RunAnalyzer`, and of all texts of `ComputePhraseMatchSlop`.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Memory per byte of a text while it is analyzed: at worst, every other byte is a term.
 const BYTES_PER_BYTE: u64 = 64;
@@ -91,7 +91,7 @@ pub(crate) async fn run(
     })
 }
 
-/// Parameters sent along with a field, to check whether it has this version.
+/// Analyzer parameters that name only a version, which the field's analyzer is checked against.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AskedVersion {
@@ -101,7 +101,7 @@ struct AskedVersion {
 /// The analyzers that a request asks for.
 enum Analyzers {
     One(Analyzer),
-    /// One for each text.
+    /// A separate analyzer for each text.
     Each(Vec<Analyzer>),
 }
 

@@ -156,7 +156,8 @@ pub(crate) async fn state_with_plans(
     })
 }
 
-/// `meta` belongs to the merge's collection; `None` once that is dropped.
+/// Describes a merge for the response. `meta` is the merge's collection, or `None` if it was
+/// dropped.
 fn merge_info(plan: &MergePlan, meta: Option<&CollectionMeta>) -> CompactionMergeInfo {
     let (state, failure_reason) = match &plan.state {
         Some(MergeState::Waiting(_)) => (CompactionTaskState::Pipelining, ""),

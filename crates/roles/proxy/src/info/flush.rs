@@ -28,7 +28,8 @@ use crate::{
     timestamps,
 };
 
-/// A timestamp that is no further ahead of the proxy's clock counts as issued, without asking.
+/// A timestamp at most this far ahead of the proxy's clock counts as issued, without asking other
+/// roles.
 const CLOCK_LEAD_MS: u64 = 1_000;
 
 /// Flushes collections, and waits until that is done.
@@ -41,7 +42,7 @@ pub(crate) async fn flush(
         return Err(Failure::invalid("collection_names: it must not be empty"));
     }
     let names: BTreeSet<&String> = request.collection_names.iter().collect();
-    // If one of them does not exist, none is flushed.
+    // If one of the collections does not exist, none is flushed.
     for name in &names {
         resolve::collection(proxy, caller, &request.db_name, name)?;
     }
@@ -53,7 +54,8 @@ pub(crate) async fn flush(
     for name in names {
         let target = resolve::target(caller, &request.db_name, name)?;
         let done = flush_one(proxy, &target).await?;
-        // Under the names that the client sent, aliases included: it looks them up by these.
+        // Report under the names that the client sent, including aliases, because it looks the
+        // results up by them.
         answer.coll_seg_i_ds.push(flush_response::CollSegIDsEntry {
             key: name.clone(),
             value: done.segment_ids,
@@ -132,7 +134,7 @@ pub(crate) async fn flush_all(
     request: milvus::FlushAllRequest,
 ) -> Result<milvus::FlushAllResponse, Failure> {
     let targets = targets(proxy, caller, &request.db_name, &request.flush_targets)?;
-    // Taken first: what is written after this need not be flushed.
+    // Take the timestamp first: later writes need not be flushed.
     let mut flush_ts = proxy.coordinator.timestamp().await?;
     let mut flush_results = Vec::with_capacity(targets.len());
     for (db_name, collections) in targets {
@@ -147,7 +149,7 @@ pub(crate) async fn flush_all(
                     flush_ts = flush_ts.min(Timestamp(done.flush_ts));
                     collection_results.push(done);
                 }
-                // It was dropped after it was listed.
+                // The collection was dropped after it was listed.
                 Err(failure) if failure.code == Code::CollectionNotFound => {}
                 Err(failure) => {
                     return Err(failure.within(format_args!("collection {}", target.collection)));
@@ -281,7 +283,7 @@ pub(crate) async fn all_state(
         for name in collections {
             let flushed = match resolve::collection(proxy, caller, &db_name, &name) {
                 Ok(meta) => is_flushed_in(proxy, &meta, &HashSet::new(), flush_ts).await?,
-                // It was dropped after it was listed.
+                // The collection was dropped after it was listed.
                 Err(failure) if failure.code == Code::CollectionNotFound => true,
                 Err(failure) => return Err(failure),
             };

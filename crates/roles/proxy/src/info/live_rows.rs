@@ -10,9 +10,9 @@ use holdfast_types::{Code, Failure, PartitionId};
 use crate::{Proxy, read::view::with_view, resolve};
 
 impl Proxy {
-    /// The live rows of a collection or a partition. The owners of the shards often know them. If not,
-    /// a loaded collection is queried, unless `may_query` forbids that; otherwise they read its files.
-    /// `None` if only a query could tell, as when rows expire.
+    /// Counts the live rows of a collection or partition. The shard owners often know the count. If
+    /// not, a loaded collection is queried if `may_query` allows it; otherwise the owners read its
+    /// files. `None` if only a query could tell, as when rows expire.
     ///
     /// # Errors
     /// A node or the object store fails.

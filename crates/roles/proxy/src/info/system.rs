@@ -21,7 +21,7 @@ use crate::{
     session::{Caller, NODE, SERVER_VERSION, node_number},
 };
 
-/// The only kind of metrics that is built.
+/// The only metric type that is implemented.
 const SYSTEM_INFO: &str = "system_info";
 /// Tools expect three coordinators: for definitions, for data, and for what is loaded. Here all
 /// three are the one coordinator. It may be in any process of a cluster, so it is shown with a
@@ -108,7 +108,7 @@ impl GraphNode {
         json!({ "connected_identifier": self.id, "type": kind, "target_type": self.role })
     }
 
-    /// Keys and their nesting are those of Milvus. What this process does not know is null.
+    /// Describes the node in Milvus's JSON layout. Values that this process does not know are null.
     fn node(&self, proxy: &Proxy, detail: Detail, edges: &[Value], error: &str) -> Value {
         let is_here = self.id == node_number(proxy.node());
         let known = |number: u64| (is_here && detail == Detail::Full).then_some(number);

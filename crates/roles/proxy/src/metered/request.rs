@@ -15,8 +15,8 @@ use super::UnknownFields;
 use super::packing::Packing;
 use crate::refusal;
 
-/// A message is in memory twice: as received and decoded, then decoded and as the rows built from
-/// it.
+/// The number of copies of a message in memory at once: received and decoded, then decoded and
+/// converted to rows.
 const COPIES: u64 = 2;
 /// Bytes that may follow the largest message: its frame, and the end of the stream.
 const FRAMING_BYTES: usize = 1 << 10;
@@ -28,9 +28,9 @@ const UNPACKED_AT_ONCE: usize = 256 << 10;
 /// Why a request was not read.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// There was no memory for it in time, or it has an unknown field.
+    /// The request got no memory in time, or has an unknown field.
     Refused(Failure),
-    /// No call can answer it.
+    /// The request is malformed, so it fails with a gRPC status.
     Malformed(Status),
 }
 
@@ -54,7 +54,7 @@ impl RequestReader {
     ) -> Result<(BufferedBody, Reservation), ReadError> {
         let (mut body, mut memory) = self.receive(kind, body).await?;
         let Some((is_packed, announced)) = body.head() else {
-            // `into_message` refuses it.
+            // `into_message` will reject this body.
             return Ok((body, memory));
         };
         let len = body.message_bytes();
@@ -208,7 +208,7 @@ impl BufferedBody {
         Self(pieces.map(|piece| Ok(Frame::data(piece))).into())
     }
 
-    /// The message, in one piece. Only one that has arrived in several is copied.
+    /// Returns the message as contiguous bytes, copying only if it arrived in several pieces.
     pub(super) fn into_message(self) -> Result<Bytes, Status> {
         if let Some(Err(status)) = self.0.back() {
             return Err(status.clone());
@@ -248,12 +248,12 @@ impl BufferedBody {
         Some((is_packed, u32::from_be_bytes(len) as usize))
     }
 
-    /// Size of what comes after the head.
+    /// The size of the message after its gRPC frame header.
     pub(super) fn message_bytes(&self) -> usize {
         self.message().map(<[u8]>::len).sum()
     }
 
-    /// What comes after the head.
+    /// The pieces of the message after its gRPC frame header.
     fn message(&self) -> impl Iterator<Item = &[u8]> + Clone {
         let mut head = HEAD_BYTES;
         self.pieces().map(move |piece| {

@@ -6,10 +6,11 @@ use holdfast_proto::decoded_size::UnknownField;
 use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 
-/// Each field is logged once, and no more than this many, because clients choose the numbers.
+/// Maximum number of unknown fields that are logged, once each. The limit is needed because clients
+/// choose the field numbers.
 const LOGGED_MAX: usize = 100;
 
-/// Counts, logs and possibly refuses the requests that have such a field.
+/// Counts, logs and optionally refuses requests with unknown protobuf fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnknownFields {
     are_refused: bool,

@@ -12,11 +12,11 @@ use crate::{
     read::{memory::ReadMemory, query::QueryPlan, view::View},
 };
 
-/// Merged groups take the place of those that the nodes sent. Only their values are copied, into
-/// columns and into the answer.
+/// The copies made of aggregated values: into columns, and into the answer. Merged groups need no
+/// extra memory, because they replace those that the nodes sent.
 const VALUE_COPIES: u64 = 2;
 
-/// The columns of the answer.
+/// Runs an aggregation query, and returns the columns of its answer.
 pub(super) async fn run(
     proxy: &Proxy,
     view: &View,

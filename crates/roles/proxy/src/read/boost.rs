@@ -65,13 +65,13 @@ pub(crate) struct Boosts {
     boosts: Vec<Boost>,
     /// Combines the weights of all boosts that apply to a row.
     function_mode: Mode,
-    /// Combines a row's score with that.
+    /// Combines a row's score with the combined weight.
     boost_mode: Mode,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct Boost {
-    /// The rows that it applies to; all without one.
+    /// The rows that the boost applies to; `None` for all.
     filter: Option<Arc<Predicate>>,
     weight: f32,
     /// Multiplies the weight by a number from 0 to 1 that depends on this seed and the key.
@@ -81,9 +81,10 @@ struct Boost {
 /// The rows that pass some filters and fail some others.
 #[derive(Clone)]
 struct Part {
-    /// Whether each boost applies to them; `None` if that differs from row to row.
+    /// Whether each boost applies to the part's rows; `None` if that differs from row to row.
     applies: Vec<Option<bool>>,
-    /// For each query, the minimum distance of those that were not found yet; `None` if all were.
+    /// For each query, a lower bound on the distance of the part's rows that were not found yet;
+    /// `None` if all were found.
     unseen_from: Vec<Option<f32>>,
 }
 
@@ -100,7 +101,8 @@ struct RandomScore {
 }
 
 impl Boosts {
-    /// Reads the parameters of each boost, and those of all. `None` without any.
+    /// Parses each boost's parameters, and the shared parameters in `all`. `None` if there are no
+    /// boosts.
     pub(crate) fn of(
         boosts: &[Params],
         all: &Params,
@@ -140,7 +142,7 @@ impl Boosts {
         let limit = search.plan.limit + search.plan.offset;
         let mut memory = ReadMemory::new(&proxy.budget);
         let hits: usize = found.iter().map(Vec::len).sum();
-        // The best so far, and those of one part.
+        // Reserve for two lists: the best hits so far, and the hits of one part.
         memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
         let mut best = vec![Vec::new(); found.len()];
         let mut weights = Weights::new();
@@ -182,7 +184,7 @@ impl Boosts {
         }
     }
 
-    /// For each boost, those of the keys of a part that it applies to; `None` for all.
+    /// For each boost, the subset of `keys` that it applies to; `None` for all of them.
     async fn passing(
         &self,
         proxy: &Proxy,
@@ -226,7 +228,8 @@ impl Boosts {
 
     /// The smallest value that boosts can turn this distance into, for a row of a part.
     fn least_distance(&self, part: &Part, metric: Metric, distance: f32) -> f32 {
-        // The extremes of the weight so far. Those of a sum or a product come from those of its terms.
+        // Track the minimum and maximum weight. The extremes of a sum or product follow from those
+        // of its terms.
         let mut extremes = Vec::<f32>::new();
         let mut may_have_none = true;
         for (boost, applies) in self.boosts.iter().zip(&part.applies) {
@@ -273,7 +276,7 @@ impl Boosts {
         })
     }
 
-    /// Boosts the hits that were found, and keeps the best of them and of those so far.
+    /// Boosts the `found` hits, merges them with `best`, and keeps the top `limit`.
     fn rank(
         &self,
         mut best: HitLists,
@@ -373,7 +376,7 @@ fn random(seed: u64, key: &Pk) -> f32 {
     (bits >> 40) as f32 / (1 << 24) as f32
 }
 
-/// Those of the keys whose rows pass the filter.
+/// Returns the keys whose rows pass the filter.
 async fn passing_keys(
     proxy: &Proxy,
     view: &View,

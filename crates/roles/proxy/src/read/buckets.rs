@@ -38,7 +38,7 @@ pub(super) fn plan(
     Ok(aggregation)
 }
 
-/// Refuses what can't have an effect on buckets.
+/// Rejects search options that would have no effect on an aggregation's buckets.
 fn check_search(search: &Search) -> Result<(), String> {
     let plan = &search.plan;
     let other = match &plan.grouping {
@@ -83,7 +83,7 @@ pub(crate) async fn answer(
     wire::answer(proxy, view, aggregation, buckets, (plan, output)).await
 }
 
-/// The values of its inputs in the hits: one list per hit.
+/// Reads the aggregation's input fields, and returns one list of values per hit.
 async fn read_inputs(
     aggregation: &SearchAggregation,
     proxy: &Proxy,

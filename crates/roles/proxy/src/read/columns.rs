@@ -30,7 +30,8 @@ pub(crate) struct AnswerColumns<'a> {
 }
 
 impl<'a> AnswerColumns<'a> {
-    /// Columns without rows. Reserves memory for as many `rows` as are expected, by their schema.
+    /// Creates empty columns, and reserves memory for the expected number of `rows`, estimated from
+    /// the schema.
     ///
     /// # Errors
     /// `QuotaExceeded`, with the `remedy`.
@@ -84,8 +85,8 @@ impl<'a> AnswerColumns<'a> {
         }
     }
 
-    /// The columns, each as the field with this number of a message, and the memory they take. Those
-    /// of a struct are one field together.
+    /// Returns the columns, each encoded as protobuf field `number`, and their reservation. The
+    /// columns of a struct form one field.
     pub(crate) fn finish(mut self, number: u32) -> (Vec<Bytes>, Reservation) {
         let mut encoded: Vec<Bytes> = Vec::new();
         let mut of_structs: HashMap<FieldId, Vec<EncodedColumn>> = HashMap::new();

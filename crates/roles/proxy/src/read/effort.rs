@@ -13,7 +13,8 @@ use holdfast_types::{Failure, FieldSchema, Metric};
 const POSITIVE: RangeInclusive<i64> = 1..=i32::MAX as i64;
 /// The recall target unless the search or its collection names one.
 const RECALL_DEFAULT: f32 = 0.98;
-/// The least for an iterator that names none: no later page returns what a page misses.
+/// The minimum recall target of an iterator that names none. It is high because no later page
+/// returns what a page has missed.
 const RECALL_OF_ITERATORS: f32 = 0.995;
 /// The targets of Zilliz Cloud's `level`, from 1 on.
 const LEVELS: [f32; 10] = [
@@ -68,7 +69,7 @@ pub(super) fn of(
     let index_type = asked.find(|(key, _)| key == "index_type");
     let index_type = index_type.map_or("", |(_, name)| name.as_str());
     check_unused(index_type, params)?;
-    // Clients pass it whatever the index is, and Milvus reads it only where there are lists.
+    // Clients pass `nprobe` for any index, and Milvus reads it only for indexes with lists.
     let nprobe = match index_type {
         "FLAT" | "BIN_FLAT" => None,
         name if name.starts_with("HNSW") || name.starts_with("SPARSE") => None,
@@ -77,7 +78,8 @@ pub(super) fn of(
     if let Some(ef) = integer(params, "ef", POSITIVE)? {
         return Ok((Some(ef), nprobe));
     }
-    // Other types have their own word for it, which never makes the beam narrower than the default.
+    // Other index types have their own parameter for `ef`, which never narrows the beam below the
+    // default.
     let ef = match index_type {
         "DISKANN" => match integer(params, "search_list", 0..=u32::MAX.into())? {
             None => integer(params, "search_list_size", POSITIVE)?,

@@ -18,9 +18,9 @@ use holdfast_types::{CollectionSchema, DataType, Failure, FieldId, Pk, PkList, c
 
 use crate::{Proxy, read::memory::ReadMemory};
 
-/// The key of the last element that an iterator has returned.
+/// The parameter with the primary key of the last element that an iterator returned.
 const LAST_KEY: &str = "query_iter_last_pk";
-/// Its position in the array.
+/// The parameter with the array offset of the last element that an iterator returned.
 const LAST_OFFSET: &str = "query_iter_last_element_offset";
 /// Memory for the list of a row's offsets, and for each of them, as a message and encoded.
 const ROW_BYTES: u64 = 64;
@@ -38,7 +38,7 @@ pub(crate) struct ElementQuery {
 }
 
 impl ElementQuery {
-    /// `None` if the filter has no `element_filter`.
+    /// Parses an element-level query. `None` if the filter has no `element_filter`.
     ///
     /// # Errors
     /// `InvalidArgument`: the cursor of an iterator is wrong, or the query can have none.
@@ -114,7 +114,7 @@ pub(crate) struct ElementPage {
     skipped: usize,
     /// Number of elements for which the page still has room.
     left: usize,
-    /// One for each row of the answer.
+    /// The matching element offsets of each row of the answer.
     indices: Vec<ElementIndices>,
     memory: ReadMemory,
 }

@@ -5,10 +5,11 @@ use holdfast_segment::{Explanation, Method, SearchWork};
 use holdfast_types::DataType;
 use serde_json::{Value, json};
 
-/// No field of a collection can have this name.
+/// The name of the output field with the explanation. No field of a collection can have it.
 const FIELD: &str = "$explain";
 
-/// A JSON column for this many hits. The first has the work of all segments, the others null.
+/// Builds the JSON column for `hits` hits. The first hit has the work of all segments, and the
+/// others are null.
 pub(super) fn column(explanation: &Explanation, hits: usize) -> schema::FieldData {
     let segments: Value = explanation
         .segments()

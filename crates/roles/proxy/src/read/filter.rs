@@ -18,13 +18,13 @@ use crate::read::memory::ReadMemory;
 const REMEDY: &str = "filter: send fewer values or conditions at a time, or raise memory_budget";
 /// What the message for a wrong filter begins with.
 pub(crate) const NO_PLAN: &str = "failed to create query plan";
-/// That message repeats this much of the filter.
+/// Maximum bytes of a filter that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 256;
-/// Parsing a longer text may take more than a tenth of a millisecond.
+/// The size up to which a filter counts as short. Parsing a longer one may take more than 0.1 ms.
 const SHORT_TEXT: usize = 4 << 10;
 
-/// Parses a filter and resolves its types; `None` when every row passes. What that takes is added to
-/// `memory` first. Times without an offset are in `zone`.
+/// Parses a filter and resolves its types; `None` if every row passes. The memory for that is
+/// reserved in `memory` first. Times without an offset are in `zone`.
 pub(crate) fn parse(
     text: &str,
     mut templates: HashMap<String, TemplateValue>,
@@ -49,7 +49,7 @@ pub(crate) fn parse(
 }
 
 fn are_long(templates: &HashMap<String, TemplateValue>) -> bool {
-    // The first test does not look at each number of a list.
+    // The first test is cheap, because it does not visit each number of a list.
     template::domain_bytes(templates) > SHORT_TEXT as u64
         || templates.values().map(Message::encoded_len).sum::<usize>() > SHORT_TEXT
 }
@@ -90,7 +90,7 @@ fn seeded(filter: Predicate) -> Predicate {
     filter.with_sample(Sample { seed, ..sample })
 }
 
-/// The condition that a row passes if it passes all of these.
+/// Combines filters with a logical AND.
 pub(crate) fn all(filters: Vec<Predicate>) -> Predicate {
     let mut parts = Vec::new();
     for filter in filters {

@@ -58,8 +58,8 @@ pub(crate) fn apply(grouping: &Grouping, plan: &mut SearchPlan) -> Result<(), Fa
     Err(Failure::invalid(format!("{FIELD}: {problem}")))
 }
 
-/// For each query, the hits of the groups in the `window` of offset and limit; and their scores.
-/// The lists of `ranked` are in `order`, the best hit first.
+/// For each query, returns the hits and scores of the groups within `window`, which is an offset
+/// and a limit. The lists in `ranked` are sorted by `order`, best first.
 pub(crate) async fn pages(
     grouping: &Grouping,
     proxy: &Proxy,
@@ -77,7 +77,7 @@ pub(crate) async fn pages(
     Ok(proxy.pool.run(pages).await?)
 }
 
-/// Refuses groups together with boosts, which take hits one by one.
+/// Rejects a search that combines grouping with boosts, because boosts rank hits individually.
 pub(super) fn check_ranking(search: &Search) -> Result<(), Failure> {
     if search.plan.group_by.is_some() && search.boosts.is_some() {
         return Err(unsupported(

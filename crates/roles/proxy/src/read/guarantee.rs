@@ -19,7 +19,7 @@ mod level {
     pub(super) const EVENTUALLY: i32 = 3;
 }
 
-/// A smaller number is not a timestamp: clients use it to name a consistency level.
+/// The smallest real timestamp. Clients use smaller numbers to name a consistency level.
 const TIMESTAMP_MIN: u64 = 1 << 18;
 
 /// What a request says about the time that it reads at.
@@ -63,8 +63,8 @@ pub(crate) fn guarantee(
     {
         return Ok(Guarantee::Strong);
     }
-    // A replaced primary, and the sites that follow it, pass the timestamps of its successor without
-    // those writes.
+    // A replaced primary, and the sites that follow it, advance past its successor's timestamps
+    // without having the successor's writes.
     if level != level::BOUNDED
         && !(1..TIMESTAMP_MIN).contains(&requested.guarantee_timestamp)
         && guarantee == Guarantee::AtLeast(Timestamp(requested.guarantee_timestamp))
@@ -76,8 +76,8 @@ pub(crate) fn guarantee(
     let is_bounded = level == level::BOUNDED && matches!(guarantee, Guarantee::AtLeast(_));
     let is_stale = |channel: &ChannelId| proxy.snapshot().is_stale(*channel);
     if is_bounded && meta.shards.first().is_some_and(is_stale) {
-        // A standby site goes on answering without its primary. What the client itself has named
-        // still counts.
+        // A standby site keeps answering without its primary, but still honours a timestamp that
+        // the client gave.
         metrics::stale_read();
         let named = requested.guarantee_timestamp.max(1);
         return Ok(Guarantee::AtLeast(Timestamp(named)));

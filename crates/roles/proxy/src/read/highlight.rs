@@ -54,7 +54,7 @@ struct Highlighted {
     analyzer_field: Option<FieldId>,
     /// Texts to look for in the hits of every query.
     texts: Vec<String>,
-    /// Texts to look for in the hits of one query each.
+    /// For each query, the text to look for in its hits.
     query_texts: Vec<String>,
 }
 

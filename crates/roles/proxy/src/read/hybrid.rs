@@ -154,7 +154,8 @@ async fn hybrid_search_once(
 struct Hybrid {
     searches: Vec<Search>,
     rerank: Rerank,
-    /// If there is one, the offset and the limit count groups, and so do those of the searches.
+    /// The grouping, if any. With it, the offsets and limits of the hybrid search and its
+    /// sub-searches count groups.
     grouping: Option<Grouping>,
     offset: usize,
     limit: usize,
@@ -178,7 +179,7 @@ impl Hybrid {
                 }
             }
             let hits: usize = lists.iter().map(Vec::len).sum();
-            // Once in its list, and once where it is ranked.
+            // Each hit is in memory twice: in its search's list, and in the ranked list.
             memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
             for list in &mut lists {
                 let skipped = groups::each(list)
@@ -275,7 +276,8 @@ fn parse(
     }
 }
 
-/// Whether the JSON object among the parameters of a search has an offset. No client copies one there.
+/// Whether a search's nested JSON parameters have an offset. Clients never copy the hybrid search's
+/// offset there.
 fn has_inner_offset(request: &milvus::SearchRequest) -> bool {
     let object = kv::get(&request.search_params, "params").unwrap_or_default();
     let inner = Params::new("", &[kv::pair("params", object)]).and_then(|p| p.flatten("params"));

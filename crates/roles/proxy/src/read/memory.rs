@@ -5,8 +5,8 @@ use std::sync::Arc;
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{Coded, Failure};
 
-/// This much is counted even if the budget is used up: a short filter is no reason to refuse a
-/// call.
+/// This much is granted even if the budget is exhausted, because a short filter is no reason to
+/// refuse a call.
 const ALWAYS_BYTES: u64 = 256 << 10;
 
 /// What a read has reserved. Dropping it releases that.
@@ -16,7 +16,7 @@ pub(crate) struct ReadMemory {
 }
 
 impl ReadMemory {
-    /// Nothing, yet.
+    /// Creates an empty reservation.
     pub(crate) fn new(budget: &Arc<MemoryBudget>) -> Self {
         Self {
             budget: Arc::clone(budget),
@@ -24,7 +24,7 @@ impl ReadMemory {
         }
     }
 
-    /// With a budget of its own that is never used up.
+    /// Creates a reservation on a private, unlimited budget.
     #[cfg(test)]
     pub(crate) fn unlimited() -> Self {
         Self::new(&MemoryBudget::new(u64::MAX))

@@ -4,7 +4,7 @@ use holdfast_models::{Model, ModelServers, Provider};
 use holdfast_ranking::model::{self, ModelRanker};
 use holdfast_types::Failure;
 
-/// Checks what depends on the number of queries and on the settings.
+/// Validates a model ranker against the number of queries and the configured model servers.
 pub(super) fn check(
     ranker: &ModelRanker,
     servers: &ModelServers,

@@ -47,9 +47,9 @@ pub(crate) struct Compared {
     /// For a search by keys, the list that the hits of each query belong to, and the number of lists.
     places: Option<(Vec<usize>, usize)>,
     ignore_growing: bool,
-    /// Whether it counts for the recall of its collection.
+    /// Whether the search is included in its collection's recall monitoring.
     is_watched: bool,
-    /// For the vectors of keys, or the terms of texts.
+    /// The memory of the vectors looked up by key, or of the terms of texts.
     _memory: ReadMemory,
 }
 
@@ -212,7 +212,8 @@ fn in_groups(
     }
 }
 
-/// `None` if there is a value that no filter can name exactly, such as a JSON list or object.
+/// A filter for rows whose field has one of these group values. `None` if no filter can match a
+/// value exactly, such as a JSON list or object.
 fn has_one_of(access: &FieldAccess, groups: BTreeSet<&GroupValue>) -> Option<Predicate> {
     let mut values = Vec::new();
     let mut has_null = false;

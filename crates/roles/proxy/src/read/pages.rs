@@ -17,7 +17,8 @@ use super::{
 };
 use crate::Proxy;
 
-/// After a search for fewer hits than this, the next finds four times as many; later, twice as many.
+/// A search for fewer hits than this is followed by one for four times as many. Beyond it, the size
+/// doubles.
 const FEW_HITS: usize = 256;
 
 /// Whether a search asks for a page after the first, and its effort depends on its number of hits.

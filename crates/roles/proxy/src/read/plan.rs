@@ -51,7 +51,7 @@ pub(crate) struct SearchPlan {
     pub(crate) ignore_growing: bool,
     /// Name of the analyzer for the texts of the queries.
     pub(crate) analyzer: Option<String>,
-    /// Gets the work of each segment, if the client asked for that.
+    /// Collects the work done in each segment, if the client asked for an explanation.
     pub(crate) explain: Option<Explanation>,
     /// Whether the answer says what recall it has.
     pub(crate) shows_recall: bool,
@@ -309,7 +309,7 @@ fn search_params(
         Some(_) => SparseScoring::Bm25 {
             k1,
             b,
-            // Known when the terms are weighted.
+            // This is filled in when the terms are weighted.
             average_length: 0.0,
         },
     };

@@ -24,16 +24,17 @@ const TEXT_BYTES_MAX: usize = 4 << 10;
 #[derive(Clone, Debug)]
 pub(crate) struct Planned {
     pub(crate) plan: SearchPlan,
-    /// That of the times in the filter.
+    /// The time zone for the times in the filter.
     pub(crate) zone: Zone,
     pub(crate) filter: Option<Arc<Predicate>>,
 }
 
 struct Entry {
-    /// Every change of a collection creates a new one. This keeps its address from being reused.
+    /// The collection's definition, which every change replaces. The weak reference keeps its
+    /// address from being reused.
     meta: Weak<CollectionMeta>,
     params: Arc<[KeyValuePair]>,
-    /// `None` if the filter is not kept.
+    /// The text of the filter, or `None` if the filter is not cached.
     filter: Option<String>,
     planned: Planned,
 }
@@ -42,9 +43,9 @@ type Slot = Mutex<Option<Arc<Entry>>>;
 
 /// The plans of recent searches.
 pub(crate) struct PlanCache {
-    /// By collection and parameters.
+    /// Plans keyed by collection and parameters.
     by_params: [Slot; SLOTS],
-    /// By those and the filter.
+    /// Plans keyed by collection, parameters and filter.
     by_filter: [Slot; SLOTS],
     hasher: RandomState,
 }
@@ -60,9 +61,9 @@ impl Default for PlanCache {
 }
 
 impl PlanCache {
-    /// The plan of an earlier search with the same parameters and filter in this version of the
-    /// collection, or else that of `plan`. That may take the values of templates from the request, and is
-    /// given the plan of a search that differed only in its filter, if there is one.
+    /// Returns the cached plan for these parameters and this filter in this version of the
+    /// collection, or calls `plan`. `plan` may take the template values out of the request. It gets
+    /// a cached plan that differs only in its filter, if there is one.
     pub(crate) fn get_or_plan(
         &self,
         meta: &Arc<CollectionMeta>,
@@ -90,7 +91,8 @@ impl PlanCache {
         let planned = plan(request, similar.as_ref().map(|it| &it.planned))?;
         let filter = planned.filter.as_deref();
         let keeps_filter = is_literal && filter.is_none_or(Predicate::is_cacheable);
-        // These have state of their own: a token, and the collector for the segments' work.
+        // Iterators and explained searches have per-request state: a token, and a collector of the
+        // segments' work.
         let has_state = planned.plan.is_iterator || planned.plan.explain.is_some();
         if has_state || (similar.is_some() && !keeps_filter) {
             return Ok(planned);
@@ -113,7 +115,8 @@ impl PlanCache {
         Ok(planned)
     }
 
-    /// Its slots by parameters and by filter. `None` for a search that is not cached.
+    /// A search's two cache slots: by parameters, and by filter. `None` if the search is not
+    /// cacheable.
     fn slots(&self, meta: &CollectionMeta, request: &SearchRequest) -> Option<(&Slot, &Slot)> {
         let params = &request.search_params;
         let sizes = params

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use super::{output::Output, search::Search, view::View};
 use crate::Proxy;
 
-/// Fields that could be larger than this by their schema are fetched in steps for which there is
-/// memory.
+/// The largest output that is prefetched, going by the schema's maximum sizes. Larger outputs are
+/// fetched in steps that fit into memory.
 const BYTES_MAX: u64 = 8 << 20;
 
 /// The fields that a search will need, and their values once a node has sent them.
@@ -24,8 +24,8 @@ pub(super) struct Prefetch {
 }
 
 impl View {
-    /// The same view, asking for output fields with the hits. `None` unless the hits of the nodes
-    /// are those of the answer.
+    /// Returns a view that fetches output fields together with the hits. `None` outside a cluster,
+    /// if the output may be too large, or if the proxy still reorders or skips the nodes' hits.
     pub(super) fn prefetching(
         &self,
         proxy: &Proxy,
@@ -67,7 +67,7 @@ impl Prefetch {
         *self.fetched.lock() = Some((rows, values, memory));
     }
 
-    /// The values, if they are of exactly these rows and fields.
+    /// Takes the prefetched values, if they are for exactly these rows and fields.
     pub(super) fn take(&self, rows: &[RowRef], fields: &[FieldId]) -> Option<RecordBatch> {
         let mut fetched = self.fetched.lock();
         let (_, values, _) =

@@ -41,11 +41,11 @@ use crate::{
 
 /// At this size and above, rows are encoded before more are read.
 const PIECE_BYTES: u64 = 8 << 20;
-/// The same when memory is short.
+/// Replaces [`PIECE_BYTES`] when memory is short.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
 /// Copies of a piece in flight: from each kind of node, and merged.
 const PIECE_COPIES: u64 = 3;
-/// Number of `QueryResults.fields_data`.
+/// The protobuf field number of `QueryResults.fields_data`.
 pub(super) const FIELDS_DATA: u32 = 2;
 /// What a client can do if there is no memory for the rows.
 pub(super) const REMEDY: &str =
@@ -57,7 +57,7 @@ const COUNT: &str = "count(*)";
 #[derive(Clone)]
 pub(super) struct QueryPlan {
     filter: Option<Arc<Predicate>>,
-    /// If the filter has an `element_filter`. Limit and offset then count elements.
+    /// Set if the filter has an `element_filter`. Limit and offset then count elements.
     pub(super) elements: Option<ElementQuery>,
     pub(super) limit: Option<usize>,
     pub(super) offset: usize,
@@ -275,7 +275,7 @@ async fn rows(
     output: &Output,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
     let row_bytes = output.row_bytes(&view.meta.schema).max(1);
-    // More rows than an answer can hold are not read. One more shows that there are more.
+    // Read no more rows than an answer can hold, plus one to detect an excess.
     let rows_max = usize::try_from(proxy.options.answer_bytes_max as u64 / row_bytes)
         .unwrap_or(usize::MAX)
         .max(1);

@@ -30,14 +30,15 @@ use super::{
 };
 use crate::Proxy;
 
-/// The target of a repeated search. Unlike an exact one, it costs about as much as ten others however large
-/// the collection is, and reads few vectors. Segments are scanned where that is cheaper.
+/// The recall target of a reference search. Unlike an exact search, it costs about ten ordinary
+/// ones however large the collection is, and reads few vectors. Segments are scanned where that is
+/// cheaper.
 const REFERENCE_RECALL: f32 = 0.9998;
-/// Searches for more hits are not repeated, because their memory is not reserved.
+/// The most hits of a search that is repeated, because no memory is reserved for the repetition.
 const HITS_MAX: usize = 1_024;
 /// A repeated search is given up after this time.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// With this many classes, the half that was not searched for longest is forgotten.
+/// Maximum number of search classes. At this number, the least recently searched half is evicted.
 const CLASSES_MAX: usize = 16_384;
 
 /// Searches that are measured together.
@@ -46,7 +47,7 @@ struct Class {
     collection: CollectionId,
     field: FieldId,
     is_filtered: bool,
-    /// Whether they name `ef` or `nprobe`.
+    /// Whether the searches set `ef` or `nprobe` explicitly.
     is_fixed: bool,
 }
 
@@ -57,7 +58,7 @@ struct State {
     searched_at: Duration,
 }
 
-/// What this proxy has measured.
+/// The recall that this proxy has measured, by class of search.
 #[derive(Default)]
 pub(crate) struct RecallMonitor(RwLock<BTreeMap<Class, Arc<Mutex<State>>>>);
 
@@ -76,16 +77,17 @@ impl RecallMonitor {
     }
 }
 
-/// A search that may be repeated.
+/// A search that may be repeated to measure its recall.
 pub(super) struct Watched {
     class: Class,
     state: Arc<Mutex<State>>,
-    /// Before its correction.
+    /// The recall target before correction.
     target: f32,
     started: Duration,
 }
 
-/// Corrects the target of a search that begins. `None` if such searches are not measured.
+/// Applies the recall correction to a starting search, and tracks it. `None` if such searches are
+/// not measured.
 pub(super) fn watch(proxy: &Proxy, view: &View, spec: &mut SearchSpec) -> Option<Watched> {
     let target = spec.params.recall.filter(|_| !spec.params.exact)?;
     let class = Class {
@@ -106,7 +108,8 @@ pub(super) fn watch(proxy: &Proxy, view: &View, spec: &mut SearchSpec) -> Option
 }
 
 impl Watched {
-    /// Repeats some of the queries in the background, if it is their turn.
+    /// Repeats some of the search's queries in the background to measure recall, if the sampling
+    /// budget allows it.
     pub(super) fn finish(self, proxy: &Proxy, view: &View, spec: &SearchSpec, found: &HitLists) {
         let now = proxy.clock.monotonic();
         let chosen = {
@@ -144,7 +147,7 @@ impl Watched {
         let work = Explanation::default();
         spec.explain = Some(work.clone());
         let best = tokio::time::timeout(WAIT_MAX, view.search(&proxy, Arc::new(spec), false)).await;
-        // Segments may have been searched at the same time.
+        // Sum the segments' times, because they may have been searched in parallel.
         let worked: Duration = work.segments().iter().map(|segment| segment.time).sum();
         let waited = proxy.clock.monotonic().saturating_sub(started);
         let mut state = self.state.lock();
@@ -210,7 +213,7 @@ pub(super) async fn calculate(
         .collect())
 }
 
-/// The same view, for a search whose hits are not returned.
+/// A copy of the view that prefetches no output fields, for a search whose hits are not returned.
 fn without_fields(view: &View) -> View {
     let mut view = view.clone();
     view.prefetch = None;

@@ -37,14 +37,14 @@ const RERANK: i32 = 3;
 /// What ranks the hits of a search, or those of several searches together.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Rerank {
-    /// By the ranks or scores of the hits, and by a field if there is a decay.
+    /// Ranks by the hits' ranks or scores, and by a field if there is a decay.
     Scores {
         ranker: Ranker,
         decay: Option<(FieldId, Decay)>,
     },
-    /// By how relevant a model finds the texts of a field.
+    /// Ranks by a model's relevance score for the texts of a field.
     Model(FieldId, ModelRanker),
-    /// By the steps that the client describes. For one search only.
+    /// Ranks by a chain of steps that the client describes. Not for hybrid searches.
     Chain(Arc<Chain>),
 }
 
@@ -394,7 +394,7 @@ fn best_first(mut hits: Vec<Ranked>) -> Vec<Ranked> {
 /// A hit with the values of fields.
 type WithCells = (Ranked, Vec<Cell>);
 
-/// The hits of each query vector with the values of fields, and the memory of these.
+/// Reads `fields` for the hits of each query vector, and returns the values' reservation too.
 async fn with_cells(
     proxy: &Proxy,
     view: &View,

@@ -24,9 +24,9 @@ use crate::{
 /// Memory that one step of reading output fields may need if all values are as large as the schema
 /// allows.
 const STEP_BYTES: u64 = 32 << 20;
-/// Number of `SearchResultData.fields_data`.
+/// The protobuf field number of `SearchResultData.fields_data`.
 const FIELDS_DATA: u32 = 3;
-/// Number of `SearchResults.results`.
+/// The protobuf field number of `SearchResults.results`.
 const RESULTS: u32 = 2;
 /// What a client can do if there is no memory for output fields.
 const REMEDY: &str =
@@ -75,7 +75,7 @@ impl Results {
         self.highlights = Some(memory);
     }
 
-    /// The same results with the recall of each query.
+    /// Adds the recall of each query to the results.
     pub(crate) fn with_recalls(mut self, recalls: Vec<f32>) -> Self {
         self.data.recalls = recalls;
         self

@@ -13,12 +13,14 @@ use holdfast_types::{Failure, Pk};
 
 use crate::{Proxy, read::view::View, write::rows::keys_in};
 
-/// Larger samples are left to chance. Their sizes deviate by less than one percent on average.
+/// The largest sample that gets an exact size. Larger samples deviate by less than one percent on
+/// average.
 const EXACT_ROWS_MAX: usize = 16_384;
-/// The larger sample has this many standard deviations more, and as many rows.
+/// The oversampling margin: this many standard deviations, plus this many rows.
 const MARGIN: f64 = 8.0;
 
-/// The filter of `spec`, whose sample has its share of the rows, rounded down, and at least one.
+/// Returns the filter of `spec`, adjusted so that its sample has exactly its share of the rows:
+/// rounded down, and at least one.
 pub(super) async fn with_exact_size(
     proxy: &Proxy,
     view: &View,

@@ -70,7 +70,7 @@ pub(super) async fn rows(
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
     let mut rows = first_rows(proxy, view, plan, keys).await?;
     let mut fields = output.fields.clone();
-    // By element, it is the page that skips: each row has at least one element.
+    // In an element-level query, the page applies the offset: each row has at least one element.
     let elements = plan.elements.as_ref();
     let mut page = elements.map(|elements| elements.page(proxy, plan.offset, plan.limit));
     match &page {

@@ -19,7 +19,7 @@ use crate::{Proxy, read::view::View};
 /// The texts of a search.
 #[derive(Clone, Debug)]
 pub(crate) struct Texts {
-    /// One for each query.
+    /// The text of each query.
     pub(crate) texts: Arc<[String]>,
     /// Name of the analyzer, for a field that has several.
     pub(crate) analyzer: Option<String>,
@@ -61,7 +61,7 @@ pub(crate) async fn analyze(
 /// Terms that no row has are left out. Rows that have expired by `ttl_before` are not counted.
 ///
 /// # Errors
-/// Those of a read.
+/// Any error of a read.
 pub(crate) async fn weigh(
     proxy: &Proxy,
     view: &View,

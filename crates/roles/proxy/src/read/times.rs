@@ -8,7 +8,7 @@ use holdfast_proto::{
 use holdfast_types::{DataType, Failure, TimeFormat, TimePart, Zone, timestamptz::shortened};
 
 const TIME_FIELDS: &str = "time_fields";
-/// Maximum parts of a time, which may repeat.
+/// Maximum number of entries in `time_fields`, which may repeat.
 const PARTS_MAX: usize = 16;
 
 /// The zone of the times in a filter and in the answer: that of the request, or else that of the collection.
@@ -41,8 +41,8 @@ pub(crate) fn format(meta: &CollectionMeta, params: &Params) -> Result<TimeForma
     })
 }
 
-/// The same for a search. Its parameters are only read if the collection has times, because the plan of
-/// a search is cached.
+/// The time format of a search. Its parameters are parsed only if the collection has time fields,
+/// because the plan of a search is cached.
 pub(crate) fn format_of_search(
     meta: &CollectionMeta,
     params: &[KeyValuePair],
@@ -58,8 +58,8 @@ pub(crate) fn format_of_search(
     }
 }
 
-/// The same for a hybrid search. Its parameters count for those of its searches that lack them, and the
-/// answer follows the first search: pymilvus sends them only there.
+/// The time format of a hybrid search. Its parameters are defaults for its sub-searches, and the
+/// answer follows the first sub-search, because pymilvus sends them only there.
 pub(crate) fn format_of_hybrid(
     meta: &CollectionMeta,
     params: &Params,

@@ -22,7 +22,7 @@ impl SearchPlan {
     }
 }
 
-/// The effort of a search by lists.
+/// Parses the effort parameters of a `MAX_SIM` search.
 pub(super) fn max_sim_params(params: &Params) -> Result<MaxSimParams, Failure> {
     let ann_ratio = params.number::<f32>("retrieval_ann_ratio")?;
     if let Some(ratio) = ann_ratio.filter(|ratio| *ratio <= 0.0) {
@@ -107,8 +107,9 @@ pub(super) fn check(search: &Search, schema: &CollectionSchema) -> Result<(), Fa
     }
 }
 
-/// Checks the searches of a hybrid search, after they were given its grouping. If they do not all find
-/// the elements of one struct, rows are ranked, and those by element get a way to collapse their hits.
+/// Validates the sub-searches of a hybrid search, after they were given its grouping. Unless all
+/// find elements of the same struct, rows are ranked, and element-level searches collapse their
+/// hits into rows.
 pub(super) fn plan_hybrid(
     searches: &mut [Search],
     schema: &CollectionSchema,

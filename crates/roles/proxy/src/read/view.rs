@@ -34,7 +34,7 @@ pub(crate) struct View {
     pub(crate) meta: Arc<CollectionMeta>,
     pub(crate) ts: Timestamp,
     pub(crate) read: ReadView,
-    /// The versions have all rows, so nobody is asked for fresh ones.
+    /// Whether the manifest versions have all rows, so that no node is asked for fresh ones.
     is_flushed: bool,
     pub(super) prefetch: Option<Arc<Prefetch>>,
 }
@@ -72,7 +72,7 @@ impl Scope {
             .is_some_and(|it| it.partitions.is_empty());
         Ok(match loaded(meta, partitions)? {
             Some(named) => Self::In(named),
-            // A release during the read takes no rows from the past.
+            // A concurrent release must not hide rows from a read of the past.
             None if has_all && travel_timestamp != 0 => Self::Everywhere,
             None => Self::Loaded,
         })
@@ -132,7 +132,8 @@ pub(crate) async fn choose(
     let point = read_point(proxy, meta, guarantee)
         .instrument(child_span("stream-node: read point"))
         .await?;
-    // After the point: it may show rows in partitions that this process had not heard of before.
+    // Resolve partitions after the read point, which may include rows in partitions that this
+    // process had not heard of.
     let partitions = scope.partitions(proxy, meta)?;
     let oldest: Vec<ManifestVersion> = point.shards.iter().map(|s| s.oldest).collect();
     // Takes a moment if query-nodes have not noticed a flush yet.
@@ -443,7 +444,7 @@ impl View {
         Ok(groups)
     }
 
-    /// A query of the view whose answer is never cut.
+    /// Builds a query for the nodes without a limit on the size of its answer.
     fn node_query(&self, spec: QuerySpec) -> Result<NodeQuery, Failure> {
         Ok(NodeQuery {
             view: self.narrowed(spec.filter.as_deref())?,

@@ -53,7 +53,7 @@ pub(crate) fn of_result(
     Ok((end - skipped, skipped))
 }
 
-/// A number of rows that a read may ask for. The error says what the range is.
+/// Checks that a read may ask for `n` rows. The error gives the allowed range.
 pub(crate) fn within(meta: &CollectionMeta, n: i64) -> Result<usize, String> {
     let max = meta.top_k_max();
     let rows = usize::try_from(n).ok();

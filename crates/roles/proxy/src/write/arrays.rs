@@ -23,13 +23,13 @@ use holdfast_types::{DataType, Failure, FieldSchema, columns::arrow_type};
 /// What the given elements do to the stored ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ArrayOp {
-    /// They are added at the end.
+    /// Appends the given elements.
     Append,
-    /// All stored elements that are equal to one of them are removed.
+    /// Removes all stored elements that equal a given one.
     Remove,
 }
 
-/// Refuses to append more elements to a row than even an empty array takes.
+/// Refuses to append more elements to a row than the field's capacity.
 ///
 /// # Errors
 /// `InvalidArgument`.
@@ -159,7 +159,7 @@ fn index(i: usize) -> u32 {
 #[derive(PartialEq, Eq, Hash)]
 enum Element<'a> {
     Int(i64),
-    /// The bits, with negative zero as zero.
+    /// The bits of a float, with negative zero normalized to zero.
     Float(u64),
     Str(&'a str),
 }

@@ -2,8 +2,8 @@
 //!
 //! A filter that lists keys deletes them, whether they exist or not. For any other filter, matching
 //! rows are read at one point in time, and deleted only if they were not written since. A row that
-//! was changed in between is checked again. So are keys in one partition; if that is not loaded, the
-//! owners of the channels say which keys it has.
+//! was changed in between is checked again. Keys that are restricted to one partition are handled
+//! like a filter; if the partition is not loaded, the channel owners say which keys it has.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -325,7 +325,7 @@ impl DeleteByFilter<'_> {
         limit: Option<usize>,
         after: Option<Pk>,
     ) -> Result<FoundKeys, Failure> {
-        // Taken first, so that a row that changes meanwhile is a conflict.
+        // Take the timestamp first, so that a row that changes meanwhile is a conflict.
         let at = current_timestamp(self.proxy, self.meta).await?;
         let streams = &self.proxy.streams;
         let shards = self.meta.id.into();
@@ -370,7 +370,8 @@ impl DeleteByFilter<'_> {
     }
 }
 
-/// Adds to a failure how many rows were deleted before it. After any, it must not pass for a refusal.
+/// Adds the number of rows already deleted to a failure. If there are any, the failure must not
+/// suggest that nothing was done.
 fn with_progress(mut failure: Failure, done: DeleteProgress) -> Failure {
     if done.rows == 0 {
         return failure;

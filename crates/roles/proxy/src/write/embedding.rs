@@ -25,7 +25,7 @@ use crate::{
 /// Copies of a vector that are in memory while a column is built from them.
 const COPIES: u64 = 2;
 
-/// What a write brings.
+/// Whether a write has whole rows or only some fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// Whole rows. A text that is not given is the default of its field.
@@ -58,7 +58,7 @@ impl Paid {
         }
     }
 
-    /// The vectors of texts, which take up to `bytes`.
+    /// Embeds texts, reusing the vectors of an earlier attempt. The vectors take up to `bytes`.
     async fn vectors(
         &self,
         proxy: &Proxy,
@@ -123,7 +123,7 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// The same for one function, which the schema need not have yet.
+/// Like [`check`], for one function, which need not be in the schema yet.
 ///
 /// # Errors
 /// As for [`check`].
@@ -173,7 +173,8 @@ pub(crate) async fn add_vectors(
             + model.call_bytes(given.rows)
             + COPIES * texts.get_array_memory_size() as u64;
         let mut reserved = reserve(proxy, MemoryKind::Incoming, bytes)?;
-        // At once, or a burst of writes would take all memory in the queue of the CPU pool.
+        // Admit the call right away, or a burst of writes would take all memory while queued for
+        // the CPU pool.
         let waiting = match effort {
             Effort::Whole => Some(admit(proxy, function, MemoryKind::Incoming)?),
             Effort::Import(_) | Effort::Check => None,

@@ -1,7 +1,8 @@
 //! Hashes of requests, which tell a repeated one from another with the same idempotency key.
 //!
-//! They are logged, so they must not change. They leave out what may differ in a retry: the name of
-//! the collection, the order of columns, and the column of a field that was added meanwhile.
+//! The hashes are stored in the log, so they must not change. They leave out what may differ in a
+//! retry: the name of the collection, the order of columns, and the column of a field that was
+//! added meanwhile.
 
 use holdfast_proto::milvus::{milvus, schema::FieldData};
 use prost::Message;
@@ -45,7 +46,7 @@ fn columns(data: &[FieldData]) -> impl Iterator<Item = Vec<u8>> {
     data.iter().filter(has_values).map(Message::encode_to_vec)
 }
 
-/// The order of `items` does not matter.
+/// Hashes `head` and `items`, ignoring the order of the items.
 fn hash(head: &str, items: impl Iterator<Item = Vec<u8>>) -> u64 {
     let one = |bytes: &[u8]| words(blake3::hash(bytes)).0;
     items.fold(one(head.as_bytes()), |sum, item| {

@@ -16,10 +16,12 @@ use crate::{
     write::rows::{ROWS_BYTES_MAX, RequestColumns},
 };
 
-/// A term takes 8 bytes in the output, and rarely less than 2 in its text.
+/// The estimated BM25 output bytes per byte of text. A term takes 8 bytes in the output, and rarely
+/// less than 2 in its text.
 const OUTPUT_PER_TEXT: u64 = 4;
 
-/// Checks that every field with an analyzer, and every input of a MinHash function, describes one.
+/// Validates the analyzer definition of every analyzed field, and of every input of a MinHash
+/// function.
 ///
 /// # Errors
 /// `InvalidArgument`, with the field and the path of the parameter.
@@ -93,7 +95,7 @@ pub(crate) fn check_long_texts(
 /// Adds the outputs of local functions to the other columns of the same rows.
 ///
 /// # Errors
-/// `InvalidArgument` if they are too large.
+/// `InvalidArgument` if the outputs are too large.
 pub(crate) fn add_outputs(
     schema: &CollectionSchema,
     columns: &mut HashMap<FieldId, ArrayRef>,

@@ -1,5 +1,5 @@
-//! Keeps generated keys away from those that rows bring to a collection with `auto_id`. A generated
-//! key that a row already has would replace that row.
+//! Keeps generated keys from colliding with keys that clients supply to a collection with
+//! `auto_id`. A colliding key would replace the existing row.
 
 use std::borrow::Cow;
 
@@ -14,8 +14,8 @@ use holdfast_types::{Failure, PkList};
 
 use crate::Proxy;
 
-/// Reserves `keys` in the properties of the collection, unless they are. It reserves them in
-/// large steps, so few writes call the coordinator.
+/// Reserves `keys` in the collection's properties, unless they are reserved already. Reservations
+/// grow in large steps, so few writes call the coordinator.
 pub(super) async fn reserve(
     proxy: &Proxy,
     meta: &CollectionMeta,

@@ -1,7 +1,7 @@
-//! Makes a request with an idempotency key count once.
+//! Makes a request with an idempotency key take effect only once.
 //!
-//! Its request id is a hash of the key, so every proxy chooses the same one, and a channel logs it
-//! once. The record has a receipt, from which the first answer is built again. A repeated request
+//! The request id is a hash of the key, so every proxy chooses the same id, and a channel logs it
+//! once. The record has a receipt, from which the first answer is rebuilt. A repeated request
 //! writes to the channels that earlier attempts did not reach.
 
 use std::{
@@ -26,14 +26,16 @@ use super::{
 };
 use crate::{Proxy, session::Caller};
 
-/// Sends the writes of one request, with or without a key.
+/// Sends the writes of one request, with or without an idempotency key.
 pub(super) struct Writer<'w> {
     proxy: &'w Proxy,
     meta: &'w CollectionMeta,
     key: Option<Key>,
-    /// The name that owners check. `None` if this proxy shares its catalog with them.
+    /// The collection name that channel owners verify. `None` if this proxy shares its catalog with
+    /// them.
     name: Option<ResolvedName>,
-    /// Whether an owner has accepted the name. The whole request then counts as before any move.
+    /// Whether an owner has accepted the collection name. The whole request is then ordered before
+    /// any move of the name.
     is_name_accepted: AtomicBool,
     /// What earlier attempts had written when this one began.
     earlier: BTreeMap<ChannelId, LoggedWrite>,
@@ -63,7 +65,8 @@ impl<'w> Writer<'w> {
         }
     }
 
-    /// Looks for earlier attempts if the caller has sent a key. Hands the request back.
+    /// Creates the writer, and looks up earlier attempts if the caller sent an idempotency key.
+    /// Returns the request too.
     pub(super) async fn of<R: Fingerprint>(
         proxy: &'w Proxy,
         meta: &'w CollectionMeta,
@@ -106,8 +109,8 @@ impl<'w> Writer<'w> {
         self
     }
 
-    /// Checks the name after a Strong read, which has brought the owners' catalog here. This is for a
-    /// request whose answer may depend on that read alone.
+    /// Checks that the collection still has its name, after a Strong read has brought this proxy's
+    /// catalog up to date. Needed if the request's answer may depend on that read alone.
     pub(super) fn check_name_after_read(&self) -> Result<(), Failure> {
         let Some(ResolvedName { database, name }) = &self.name else {
             return Ok(());
@@ -117,8 +120,8 @@ impl<'w> Writer<'w> {
             .require_name(self.meta.id, *database, name)
     }
 
-    /// Lifts the refusal of a quota for a request that has passed it before: it would tell the client
-    /// that nothing is stored.
+    /// Ignores `QuotaExceeded` if an earlier attempt has already written, because that error would
+    /// tell the client that nothing is stored.
     pub(super) fn admit(&self, verdict: Result<(), Failure>) -> Result<(), Failure> {
         match verdict {
             Err(full) if full.code == Code::QuotaExceeded && !self.earlier.is_empty() => Ok(()),
@@ -138,7 +141,8 @@ impl<'w> Writer<'w> {
             && self.earlier.is_empty()
             && channels(self.meta) > 1
         {
-            // An id of its own, which a request that turns out invalid does not share with its correction.
+            // Use a separate id for the agreement, so that an invalid request does not share it
+            // with its corrected retry.
             key.request.1 ^= key.fingerprint | 1;
             let agreed = self.write_once(key, None, no_changes(), None, 0).await?;
             self.first_key.store(agreed.receipt.first_key, Relaxed);
@@ -155,7 +159,8 @@ impl<'w> Writer<'w> {
         }
     }
 
-    /// As [`super::send::send`]. Returns `found` as the attempt that counted gave it.
+    /// Like [`super::send::send`]. Also returns `found`, as recorded by the attempt that took
+    /// effect.
     pub(super) async fn send(
         &self,
         parts: Vec<WritePart>,
@@ -208,7 +213,7 @@ impl<'w> Writer<'w> {
         self.find(shard).await?.map(|it| self.adopt(it)).transpose()
     }
 
-    /// Runs a request of many writes, unless an earlier attempt has come to its end.
+    /// Runs a request that consists of many writes, unless an earlier attempt has completed it.
     pub(super) async fn unless_completed(
         &self,
         work: impl Future<Output = Result<Written, Failure>>,
@@ -272,7 +277,7 @@ impl<'w> Writer<'w> {
         generated_keys(self.meta, (self.first_key.load(Relaxed)..).take(rows))
     }
 
-    /// Takes over the answer of the attempt that counted on a channel.
+    /// Adopts the result of the attempt that took effect on a channel.
     fn adopt(&self, LoggedWrite { ts, receipt }: LoggedWrite) -> Result<Written, Failure> {
         let sent = self.first_key.swap(receipt.first_key, Relaxed);
         if sent != receipt.first_key && channels(self.meta) > 1 {
@@ -330,7 +335,8 @@ impl Key {
     }
 }
 
-/// The refusal of a request with the key of another. It begins as in Milvus.
+/// The failure for an idempotency key that was used for a different request. The message begins as
+/// in Milvus.
 pub(crate) fn reused() -> Failure {
     Failure::invalid(
         "idempotency key was reused with a different payload: the first request counts; give each request a key of its own",

@@ -74,19 +74,20 @@ pub(crate) async fn insert(
 pub(crate) struct NewRows {
     pub(crate) data: Vec<FieldData>,
     pub(crate) rows: u32,
-    /// The keys that the rows get if the server generates them. `None` for any that are free.
+    /// The keys for the rows if the server generates keys. `None` allocates new ones.
     pub(crate) generated_keys: Option<PkList>,
     pub(crate) effort: Effort,
-    /// Whether they come from a file or from another collection.
+    /// Whether the rows come from a file or from another collection.
     pub(crate) is_import: bool,
 }
 
-/// How much is done for new rows.
+/// How fully new rows are prepared.
 #[derive(Clone, Debug)]
 pub(crate) enum Effort {
-    /// Everything that they need to be sent.
+    /// Prepare the rows completely for sending.
     Whole,
-    /// The same for rows that may be prepared again, and then need no model server again.
+    /// Like `Whole`, but keep the model's vectors, so that preparing the rows again calls no model
+    /// server.
     Import(Arc<Paid>),
     /// All checks, but no model server is asked for vectors, and there is nothing to send.
     Check,

@@ -35,7 +35,7 @@ pub(crate) fn merge(base: &str, over: &str) -> Option<String> {
     Some(text)
 }
 
-/// The text of a key in quotes.
+/// Decodes a quoted JSON key.
 fn name(quoted: &str) -> Option<String> {
     serde_json::from_str(quoted).ok()
 }

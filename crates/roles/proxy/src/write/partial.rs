@@ -219,7 +219,9 @@ enum Step {
     Done(Written),
 }
 
-/// Rows that a request has changed may refuse its repetition: an array is full, or a row has a new key.
+/// Prepares the next attempt on a channel. If that fails, checks whether an earlier attempt has
+/// succeeded: its changes can make a repetition invalid, as when an array is full or a row has a
+/// new key.
 async fn next_step(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
@@ -318,7 +320,7 @@ async fn read(
     })
 }
 
-/// The read of some fields of the rows with these keys.
+/// Builds a query for `fields` of the rows with these keys.
 fn by_keys(proxy: &Proxy, view: &View, keys: PkList, fields: &[FieldId]) -> QuerySpec {
     QuerySpec {
         filter: None,

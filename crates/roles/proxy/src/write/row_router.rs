@@ -19,7 +19,7 @@ use crate::{
 /// The partitions that rows go to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RowRouter {
-    /// All rows go to one.
+    /// All rows go to this partition.
     One(PartitionId),
     /// The hash of the partition key decides.
     ByKey {
@@ -27,12 +27,12 @@ pub(crate) enum RowRouter {
         field: FieldId,
         partitions: KeyPartitions,
     },
-    /// Each row has its own: one entry per row.
+    /// The partition of each row.
     Rows(Vec<PartitionId>),
 }
 
 impl RowRouter {
-    /// The partitions for the rows of a request that names `partition`; empty if it names none.
+    /// The router for a request that names `partition`, which is empty if the request names none.
     pub(crate) fn of(meta: &CollectionMeta, partition: &str) -> Result<Self, Failure> {
         let Some(key) = meta.schema.partition_key() else {
             let name = if partition.is_empty() {
@@ -57,7 +57,7 @@ impl RowRouter {
     ///
     /// If rows have the same key and would go to different partitions, only the last one is stored.
     ///
-    /// Here the rows are encoded, so call it on the CPU pool.
+    /// This encodes the rows, so call it on the CPU pool.
     pub(crate) fn parts(
         &self,
         meta: &CollectionMeta,

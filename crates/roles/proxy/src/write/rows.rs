@@ -27,7 +27,7 @@ pub(crate) struct RequestColumns {
 }
 
 impl RequestColumns {
-    /// Some of the rows, at least one.
+    /// Selects the rows at these indexes. There must be at least one.
     pub(crate) fn take(&self, rows: &UInt32Array) -> Result<Self, Failure> {
         let taken = self.columns.iter().map(|(field, column)| {
             let column = arrow_select::take::take(column, rows, None);
@@ -128,7 +128,7 @@ impl RequestColumns {
         }
     }
 
-    /// Adds a column with as many rows.
+    /// Adds a column, which must have the same number of rows.
     pub(crate) fn add(&mut self, field: FieldId, column: ArrayRef) -> Result<(), Failure> {
         self.bytes = self.bytes.saturating_add(column.get_array_memory_size());
         self.columns.insert(field, column);
@@ -188,7 +188,7 @@ impl RequestColumns {
     }
 }
 
-/// Whole rows from one column per field. Local functions compute the fields that are not asked for.
+/// Builds whole rows, calling `column` for each field except those that local functions compute.
 pub(crate) fn batch(
     schema: &CollectionSchema,
     cancel: &Cancel,
@@ -225,7 +225,7 @@ pub(crate) fn keys_in(rows: &RecordBatch, schema: &CollectionSchema) -> Result<P
     keys_of(column, primary)
 }
 
-/// The field that `data` belongs to. For a struct, that is its first one.
+/// The field that `data` belongs to. For a struct, its first field.
 pub(crate) fn field_of<'a>(
     data: &FieldData,
     schema: &'a CollectionSchema,
@@ -247,7 +247,8 @@ pub(crate) fn field_of<'a>(
     })
 }
 
-/// The values of a field that a request leaves out. The refusal of a required one ends as in Milvus.
+/// The column for a field that a request omits. For a required field, fails with a message that
+/// ends as in Milvus.
 pub(crate) fn absent_column(field: &FieldSchema, rows: usize) -> Result<ArrayRef, Failure> {
     field_data::absent_column(field, rows).map_err(|mut failure| {
         if field.parent.is_none() && field.default.is_none() && !field.nullable {
@@ -269,7 +270,7 @@ pub(crate) fn part_of_struct(field: &FieldSchema) -> String {
 
 /// Approximate size of a row's value if the request leaves out the field.
 fn absent_bytes(field: &FieldSchema) -> usize {
-    /// An offset, or the widest number.
+    /// The size of an offset, or of the widest number.
     const FIXED: usize = 8;
     match &field.default {
         Some(Value::Str(text)) => FIXED + text.len(),

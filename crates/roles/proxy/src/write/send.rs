@@ -29,8 +29,8 @@ pub(crate) async fn send(
     send_as(proxy, meta, parts, unchanged_since, || proxy.next_request()).await
 }
 
-/// The same for a write that may be sent again. `request` identifies it: of two writes with the
-/// same id, channels ignore the second one for some minutes.
+/// Like [`send`], for a write that may be resent. `request` gives its id: for some minutes,
+/// channels ignore a second write with the same id.
 pub(crate) async fn send_as(
     proxy: &Proxy,
     meta: &CollectionMeta,

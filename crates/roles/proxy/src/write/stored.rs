@@ -1,4 +1,4 @@
-//! Rows that were stored before, and are written again under the definition of today.
+//! Writes previously stored rows again, under the collection's current definition.
 
 use std::{collections::HashMap, sync::Arc};
 

@@ -48,7 +48,7 @@ pub(crate) async fn upsert(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
-    // A receipt can't say which rows have passed.
+    // An idempotency receipt can't record which rows passed the condition.
     if request.write_condition.is_some() && caller.idempotency_key()?.is_some() {
         return Err(unsupported(
             "an idempotency key beside write_condition, which is safe to repeat without one",

@@ -153,7 +153,7 @@ fn a_read_between_two_truncations_gets_the_first() {
         [19, 20, 29, 30].map(upto),
         [None, Some(20), Some(20), Some(30)]
     );
-    // It is forgotten with the last version that answers such a read.
+    // The truncation is forgotten with the last version that answers such a read.
     drop(first);
     shard.drop_expired(9 * SECOND, 3 * SECOND);
     assert!(shard.newest().unwrap().check_read(Timestamp(29)).is_err());

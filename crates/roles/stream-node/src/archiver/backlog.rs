@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 
 use crate::node::Node;
 
-/// A file takes this fraction of the memory budget, within the following limits.
+/// An archive file's size is the memory budget divided by this, within the limits below.
 const FILE_SHARE: u64 = 256;
 const FILE_BYTES_MIN: u64 = 256 << 10;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Files whose records are kept in memory: the one that is being put, and the next.
 const FILES_KEPT: u64 = 2;
-/// The lag is overestimated by at most this fraction of its value when a record arrived.
+/// A record's lag is overestimated by at most the lag at its arrival divided by this.
 const LAG_PRECISION: u32 = 16;
 
 /// The records that are not archived yet.
@@ -36,7 +36,7 @@ struct State {
     archived: Lsn,
     /// The end of the last gap, until a flush mark reaches it.
     gap: Option<Lsn>,
-    /// Some of the later records, in order. The log has all of them.
+    /// A cache of some unarchived records, in order. The log has all of them.
     records: VecDeque<ArchivedRecord>,
     memory: Reservation,
     /// When records arrived: each entry applies to those from its position to the next entry.
@@ -155,19 +155,20 @@ impl Backlog {
         self.state.lock().gap.take_if(|gap| *gap <= marked);
     }
 
-    /// Waits until there is a gap. For one task at a time.
+    /// Waits until the archive has a gap. Only one task may wait at a time.
     pub(super) async fn has_gap(&self) {
         while self.gap().is_none() {
             self.gap_noted.notified().await;
         }
     }
 
-    /// Waits until there is an unarchived record. For one task at a time.
+    /// Waits until there is an unarchived record. Only one task may wait at a time.
     pub(super) async fn has_any(&self) {
         self.until(|state| state.last > state.archived).await;
     }
 
-    /// Waits until the records fill a file, or do not fit into memory. For one task at a time.
+    /// Waits until the records fill a file, or do not fit into memory. Only one task may wait at a
+    /// time.
     pub(super) async fn fills_a_file(&self) {
         self.until(|state| {
             let waiting = state.last.0.saturating_sub(state.archived.0);

@@ -17,8 +17,8 @@ const GAP_PERIOD: Duration = Duration::from_millis(500);
 pub(super) struct LastPass {
     /// The stored checkpoint.
     checkpoint: Lsn,
-    /// The end of the archive and the position up to which it was not needed, if nothing is left to do
-    /// for them.
+    /// The archive's end and the position up to which it was unneeded, if the last pass left no
+    /// work for them.
     finished: Option<(Lsn, Lsn)>,
 }
 
@@ -53,13 +53,13 @@ impl Archiver {
         }
     }
 
-    /// One pass. It writes nothing for a channel in which nothing has changed.
+    /// Runs one clean-up pass. It writes nothing if the channel has not changed.
     pub(super) async fn clean_up(&self, last: &mut LastPass) -> Result<(), Failure> {
         let Some(archive) = self.archive.get() else {
             return Ok(());
         };
         let channel = &self.channel;
-        // A drop frees records too, and so does the end of the retry window.
+        // Dropping a collection frees records too, and so does the end of the retry window.
         let position = channel.checkpoint_position();
         channel.checkpoint.advance(position).await?;
         self.mark().await?;
@@ -97,14 +97,16 @@ async fn needed_after(channel: &Channel, checkpoint: Lsn) -> Result<Lsn, Failure
     Ok(for_window.map_or(checkpoint, |lsn| lsn.min(checkpoint)))
 }
 
-/// What is flushed, as far as it is archived. `None` while a manifest can't be read.
+/// Builds a flush mark for what is both flushed and archived. `None` while a manifest can't be
+/// read.
 fn flush_mark(channel: &Channel, archived: Lsn) -> Option<FlushMark> {
     let components = &channel.node.components;
     if channel.state.damage.is_any() {
         return None;
     }
     let now = Timestamp::from_unix_ms(components.clock.unix_ms());
-    // In this order: a shard that has a record up to the position is then known, and covers it.
+    // Read the position before the shards, so that every shard with a record up to it is known and
+    // accounted for.
     let Applied { lsn: end, ts, .. } = channel.applied();
     let unflushed = channel.state.first_unflushed().unwrap_or(end.next());
     let lsn = Lsn(unflushed.0 - 1).min(end).min(archived);

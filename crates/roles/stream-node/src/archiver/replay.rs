@@ -32,11 +32,12 @@ const PADDING_BATCH: usize = 4_096;
 /// A log that is built from the archive.
 #[derive(Debug)]
 pub struct Replay {
-    /// The position before its first record.
+    /// The position before the rebuilt log's first record.
     pub before: Lsn,
-    /// Its last record; [`Self::before`] if no shard needs any.
+    /// The rebuilt log's last record; [`Self::before`] if no shard needs any.
     pub end: Lsn,
-    /// The last position that it shares with the archive. Later records are empty.
+    /// The last position that the rebuilt log shares with the archive. Later records are empty
+    /// padding.
     pub shared: Lsn,
     /// What is known about the log that was lost.
     pub remains: LogRemains,
@@ -46,8 +47,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Reads what the shards need of `archive`, which is that of the channel. The log reaches at least
-    /// to `used`, because no position may have two records. `None` if nothing was archived.
+    /// Plans a log from the part of the channel's `archive` that the shards need. The log reaches
+    /// at least to `used`, so that no position is reused. `None` if nothing was archived.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -115,7 +116,7 @@ impl Replay {
         Ok(Some(replay))
     }
 
-    /// Leaves all records out.
+    /// Abandons the replay, leaving out all archived records.
     fn give_up(&mut self, channel: ChannelId) {
         let gap = format!(
             "the archive of channel {channel} has a gap: it lacks records {} to {}; its records from {} on are given up",
@@ -131,7 +132,7 @@ impl Replay {
         };
     }
 
-    /// Whether this has more than `log`, which is what else is left of the log.
+    /// Whether the archive recovers more than `log`, which is what survives of the log elsewhere.
     #[must_use]
     pub fn has_more_than(&self, log: &LogRemains) -> bool {
         let has_start = self.before < self.end.min(log.before);
@@ -180,7 +181,8 @@ fn needs(recovered: &Recovered, channel: ChannelId, marks: &[FlushMark]) -> BTre
             let flushed = recovered.flushed(shard);
             let covering = marks.iter().filter(|mark| match mark.shards.get(&shard) {
                 Some(covers) => flushed >= *covers,
-                // Otherwise it was dropped before the mark, and these definitions are older.
+                // An older collection that the mark lacks was dropped before it, and these
+                // definitions predate the drop.
                 None => collection.created > mark.ts,
             });
             needs.insert(shard, covering.fold(flushed, |lsn, mark| lsn.max(mark.lsn)));
@@ -194,7 +196,7 @@ struct Run {
     before: Lsn,
     last: Lsn,
     contents: LogContents,
-    /// Why it ends before the archive does.
+    /// Why the run ends before the archive does.
     problem: Option<String>,
 }
 
@@ -231,22 +233,23 @@ impl Run {
     }
 }
 
-/// What some records of a lost log say.
+/// A summary of the surviving records of a lost log.
 #[derive(Debug, Default)]
 pub struct LogContents {
-    /// The timestamp of the last one.
+    /// The timestamp of the last record.
     pub last_ts: Timestamp,
-    /// The first one that is in no manifest.
+    /// The first record that no manifest covers.
     pub first_needed: Option<Lsn>,
-    /// The first write of each collection that is in no manifest, and that the definitions have no
-    /// partition or no field for.
+    /// For each collection, its first unflushed write that names a partition or field which the
+    /// definitions lack.
     pub undefined: BTreeMap<CollectionId, Timestamp>,
     /// The files of the imports that are in no manifest.
     pub imported: Vec<ObjectInfo>,
 }
 
 impl LogContents {
-    /// Takes the next record into account, without a key. `catalog` is that of `recovered`.
+    /// Adds the next record to the summary, without decrypting it. `catalog` is that of
+    /// `recovered`.
     pub fn note(
         &mut self,
         lsn: Lsn,
@@ -266,7 +269,7 @@ impl LogContents {
             return self.note_encrypted(lsn, &record, catalog, recovered);
         }
         let Ok(record) = Record::decode(payload) else {
-            // The next owner of the log reports it.
+            // The next owner of the log reports the undecodable record.
             return self.need(lsn);
         };
         let change = Change::of(&record);

@@ -12,9 +12,9 @@ use holdfast_wal::{WalError, WalWriter};
 
 use crate::{claim::Claim, node::Node};
 
-/// Appends what the archive has beyond the end of the log, which is then an older copy or has lost a
-/// file. Otherwise new records would take the positions of archived ones. For the only node, before it
-/// opens the channel.
+/// Appends the archived records beyond the end of the log, which is then an older copy or has lost
+/// a file. Otherwise new records would reuse archived positions. A sole stream-node calls this
+/// before it opens the channel.
 ///
 /// # Errors
 /// The archive does not go back to the end of the log, or one of them can't be read.
@@ -51,7 +51,7 @@ pub(crate) async fn restore_log(id: ChannelId, node: &Node) -> Result<(), Failur
     Ok(())
 }
 
-/// Whether both the archive and the log have a record at this position, and not the same one.
+/// Whether the archive and the log have different records at this position.
 pub(super) async fn differ_at(
     node: &Node,
     id: ChannelId,
@@ -78,7 +78,8 @@ pub(super) async fn differ_at(
 /// Appends records at the positions that they had, and waits until they are durable.
 ///
 /// # Errors
-/// They can't be read, the log refuses one, or it does not end directly before the first.
+/// The records can't be read, the log refuses one, or the log does not end directly before the
+/// first.
 pub async fn append_records(
     writer: &dyn WalWriter,
     batches: impl Stream<Item = Result<Vec<ArchivedRecord>, ArchiveError>>,
@@ -90,7 +91,7 @@ pub async fn append_records(
             writer.ready().await;
             let (lsn, done) = writer.append(record.payload);
             appends.push((record.lsn, done));
-            // An earlier one was refused.
+            // A different position means that an earlier record was refused.
             if lsn != record.lsn {
                 break;
             }

@@ -40,7 +40,7 @@ pub(super) fn log(dir: &tempfile::TempDir, folder: &str) -> Arc<LocalWal> {
 }
 
 impl Owner {
-    /// The first owner, with empty stores.
+    /// Starts the first owner, with empty stores.
     pub(super) async fn start(archive: bool) -> Self {
         let dir = Arc::new(tempfile::tempdir().unwrap());
         let store = Arc::new(Store::open_local(&dir.path().join("objects")).unwrap());
@@ -64,7 +64,7 @@ impl Owner {
         Self::open(dir, &components, archive).await
     }
 
-    /// The next owner.
+    /// Starts the next owner of the same channel.
     pub(super) async fn successor(&self) -> Self {
         Self::open(Arc::clone(&self.dir), &self.node.components, true).await
     }

@@ -165,7 +165,7 @@ async fn a_reader_joins_archive_and_log_and_skips_nothing() {
     assert_eq!(read(6).await, (vec![1, 2, 3, 4, 5, 6], None));
 }
 
-/// As after a rollback to a release without an archive.
+/// This happens after a rollback to a release without an archive.
 #[tokio::test]
 async fn a_log_that_was_trimmed_without_the_archive_leaves_a_gap_that_a_mark_closes() {
     let earlier = Owner::start(false).await;
@@ -230,7 +230,7 @@ async fn a_log_that_is_behind_its_archive_is_completed_and_one_of_another_histor
     other.write(books, 3).await;
     let refused = restore_log(CHANNEL, &other.node).await.unwrap_err();
     assert!(refused.message.contains("differ in record 1"), "{refused}");
-    // Also once it is longer than the archive.
+    // The same holds once the log is longer than the archive.
     for _ in 0..3 {
         let refused = other.archiver().catch_up().await.unwrap_err();
         assert!(refused.message.contains("an older copy"), "{refused}");

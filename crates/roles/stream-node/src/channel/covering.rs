@@ -14,7 +14,7 @@ use super::Channel;
 
 /// If the watermark takes longer than this, the log is tried.
 const WATERMARK_WAIT: Duration = Duration::from_millis(250);
-/// The collection of a write without parts. No collection has this id.
+/// The placeholder collection id of an empty write. No collection has it.
 const NO_COLLECTION: CollectionId = CollectionId(0);
 
 impl Channel {

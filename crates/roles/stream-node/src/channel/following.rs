@@ -24,10 +24,10 @@ use crate::{channel_state::StateAt, flush, follow::follow, standby_reads::Follow
 const REACH_MAX: Duration = Duration::from_secs(10);
 /// Pause after the log could not be applied.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Points that wait for their records. Earlier ones are forgotten.
+/// Maximum number of the primary's read points that wait for their records. Older ones are dropped.
 const POINTS_MAX: usize = 1_024;
 
-/// Asks the primary site of a channel.
+/// Gets read points from the primary site of a channel.
 #[async_trait]
 pub trait PrimarySite: Send + Sync {
     /// A point at or after `ts` that has every write acknowledged so far.
@@ -37,12 +37,12 @@ pub trait PrimarySite: Send + Sync {
     async fn point(&self, channel: ChannelId, ts: Timestamp) -> Result<ChannelPoint, Failure>;
 }
 
-/// What this site is for a channel. When that changes, the channel is opened again.
+/// This site's role for a channel. When it changes, the channel is reopened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SiteRole {
     pub(crate) is_home: bool,
     term: u64,
-    /// The lowest epoch that it may claim.
+    /// The lowest epoch that this site may claim.
     pub(crate) first_epoch: Epoch,
     /// The primary's timestamps are above this.
     pub(crate) since: Timestamp,
@@ -68,7 +68,7 @@ impl SiteRole {
     }
 }
 
-/// What only a followed channel has.
+/// The extra state of a channel whose primary is at another site.
 pub(super) struct Following {
     /// The last durable record. Held while records are appended.
     end: tokio::sync::Mutex<Lsn>,
@@ -95,17 +95,17 @@ impl Following {
 }
 
 impl Channel {
-    /// Whether its primary is at another site.
+    /// Whether the channel's primary is at another site.
     pub(crate) fn is_followed(&self) -> bool {
         self.following.is_some()
     }
 
-    /// The term in which it was opened.
+    /// The term in which the channel was opened.
     pub(crate) fn term(&self) -> u64 {
         self.role.term
     }
 
-    /// Whether this site has another role for the channel than when it was opened.
+    /// Whether this site's role for the channel has changed since it was opened.
     pub(crate) fn is_outdated(&self) -> bool {
         self.node.site_role(self.id) != self.role
     }
@@ -122,7 +122,7 @@ impl Channel {
         }
     }
 
-    /// Refuses a record of this site unless it is the primary.
+    /// Refuses local writes unless this site is the primary.
     pub(crate) fn check_writable(&self) -> Result<(), Failure> {
         let catalog = self.node.components.catalog.snapshot();
         catalog.check_writable(self.id)?;
@@ -145,7 +145,8 @@ impl Channel {
         if records.payloads.is_empty() && records.closed.is_none() && records.completed.is_empty() {
             return Ok(*end);
         }
-        // With the lock held: whoever stops following and then asks for the end gets the final one.
+        // Check under the lock, so that whoever stops following and then asks for the log's end
+        // gets the final one.
         self.check_follows(records.term)?;
         let payloads = (records.first..).map(Lsn).zip(records.payloads);
         let new: Vec<_> = payloads.filter(|(lsn, _)| *lsn > *end).collect();
@@ -176,7 +177,7 @@ impl Channel {
                     self.archive(lsn, payload);
                     *end = lsn;
                 }
-                // It took the place of one that was refused.
+                // The record took the position of an earlier one that was refused.
                 Ok(logged) => {
                     let problem = format!(
                         "record {lsn} of channel {} became record {logged} here",
@@ -276,7 +277,7 @@ impl Channel {
 
     /// Records that no record after `lsn` has the timestamp `ts` or a lower one.
     fn close_at(&self, following: &Following, lsn: Lsn, ts: Timestamp) {
-        // If this site becomes the primary, it continues above.
+        // If this site becomes the primary, its timestamps continue above `ts`.
         self.node.hlc.observe(ts);
         let mut points = following.points.lock();
         let closed = points.entry(lsn).or_default();
@@ -300,7 +301,7 @@ impl Channel {
     ) -> Result<Applied, Failure> {
         match guarantee {
             Guarantee::Strong => self.wait_for_primary(None).await?,
-            // It names no time, so anything will do.
+            // The guarantee names no time, so any point will do.
             Guarantee::AtLeast(ts) if ts.unix_ms() == 0 => {}
             Guarantee::AtLeast(ts) | Guarantee::Exactly(ts) => {
                 self.check_not_in_future(ts)?;
@@ -327,8 +328,8 @@ impl Channel {
         }
     }
 
-    /// Waits until everything up to `ts` is applied, or without one, all that the primary has
-    /// acknowledged by now.
+    /// Waits until everything up to `ts` is applied. With `None`, waits for all that the primary
+    /// has acknowledged so far.
     async fn wait_for_primary(&self, ts: Option<Timestamp>) -> Result<(), Failure> {
         let unavailable = |why: &dyn std::fmt::Display| {
             let problem = format!(

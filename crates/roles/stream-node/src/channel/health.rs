@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::Channel;
 
-/// What has gone wrong lately.
+/// The recent write failures of a channel.
 #[derive(Default)]
 pub(crate) struct Symptoms {
     /// The last refusal and its time, unless rows were logged since.
@@ -41,7 +41,8 @@ impl Channel {
     pub(super) fn note_append(&self, outcome: &Result<Lsn, AppendError>, record: &Record) {
         *self.symptoms.refusal.lock() = match outcome {
             Ok(_) if record.parts().iter().any(|part| part.rows.is_some()) => None,
-            // Each attempt to flush logs a record, which needs no memory.
+            // Records without rows prove nothing: each flush attempt logs one, and it needs no
+            // memory.
             Ok(_) | Err(AppendError::TooLarge { .. }) => return,
             Err(error) => {
                 let now = self.node.components.clock.monotonic();
@@ -55,7 +56,8 @@ impl Channel {
         *self.symptoms.refusal.lock() = Some((now, Refusal::Memory));
     }
 
-    /// Its health, if the log may take `wait_ms`. With 0 the log is not checked.
+    /// Checks the channel's health, giving the log `wait_ms` to respond. With 0, the log is not
+    /// checked.
     pub(crate) async fn health(&self, wait_ms: u64) -> ChannelHealth {
         let wait = Duration::from_millis(wait_ms);
         let mut checked = Ok(());
@@ -81,7 +83,7 @@ impl Channel {
             (sequencer.issued, sequencer.failed.clone())
         };
         match failed {
-            // It is being opened again, in another role or by another node.
+            // The channel is being reopened, in another role or by another node.
             Some(it) if matches!(it.code, Code::NotOwner | Code::NotPrimary) => return Ok(()),
             Some(failure) => return Err(failure.message),
             None => {}

@@ -25,11 +25,11 @@ const SMALL_WRITE_BYTES: u64 = 32 << 10;
 
 /// A record that only lacks its timestamp.
 pub(super) struct PreparedRecord {
-    /// What is applied once the log has it.
+    /// The decoded record, which is applied once the log has it.
     pub(super) record: Record,
     /// The primary keys of the rows of each part.
     pub(super) keys: RowKeys,
-    /// What is logged.
+    /// The encoded record, which is appended to the log.
     pub(super) encoded: EncodedRecord,
     /// The memory for `encoded`, until the log has it.
     pub(super) queued: Reservation,
@@ -131,7 +131,8 @@ impl Channel {
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
         let budget = &node.components.budget;
-        // First, so that a write that waits for its key holds nothing that others need.
+        // Get the encryption key first, so that a write that waits for it holds nothing that others
+        // need.
         let key = node.keys().write_key(request.collection).await?;
         let memory = self
             .reserve(bytes, request.parts.iter().all(|part| part.rows.is_none()))

@@ -13,8 +13,8 @@ use holdfast_wal::AppendError;
 
 use super::{Applied, Channel, StopReason};
 
-/// The year 3084. Timestamps must be able to keep rising indefinitely, so this node never continues
-/// from a later one.
+/// The highest issued timestamp that this node accepts, in the year 3084. The limit leaves room for
+/// timestamps to keep rising.
 const ISSUED_MAX: Timestamp = Timestamp(u64::MAX / 2);
 
 impl Channel {
@@ -99,8 +99,8 @@ impl Channel {
         Ok(())
     }
 
-    /// A read moves all later timestamps above its own. So a client may name only one that this
-    /// node has reached, or that its clock is about to reach.
+    /// Rejects a read timestamp that this node has not reached and its clock is not about to reach.
+    /// A read pushes all later timestamps above its own.
     pub(super) fn check_not_in_future(&self, ts: Timestamp) -> Result<(), Failure> {
         match self.lead_ms(ts) {
             Some(lead) if ts > self.node.hlc.last() => Err(Failure::invalid(format!(

@@ -21,7 +21,7 @@ use crate::{
     recent_keys::{RecentKeys, all_rows_of},
 };
 
-/// What is assigned under the lock.
+/// The state that orders a channel's writes, guarded by its lock.
 pub(super) struct Sequencer {
     pub(super) recent: RecentKeys,
     pub(super) issued: u64,
@@ -32,8 +32,8 @@ pub(super) struct Sequencer {
     pub(super) failed: Option<Failure>,
 }
 
-/// While writes are tracked, the critical section looks at each key. With more keys than this, that
-/// is work for the CPU pool.
+/// The most keys of a write that are sequenced inline. While writes are tracked, the critical
+/// section visits each key, so larger writes go to the CPU pool.
 const KEYS_HERE_MAX: usize = 1_000;
 
 /// A write that has no timestamp yet.
@@ -41,7 +41,7 @@ pub(super) struct NewWrite {
     pub(super) prepared: PreparedRecord,
     /// Refuse the write if one of its keys was written after this.
     pub(super) unchanged_since: Option<Timestamp>,
-    /// The memory that its rows and deletes will take.
+    /// The memory for the write's rows and deletes.
     pub(super) memory: Option<Reservation>,
     pub(super) permit: OwnedSemaphorePermit,
 }
@@ -68,7 +68,7 @@ enum Sequenced {
     Queued,
     /// The same request was logged before, with this timestamp.
     Answered(Timestamp),
-    /// The same request is in flight. It has its outcome when this many records have one.
+    /// The same request is in flight. Its outcome is known once this many records are decided.
     Underway(u64, Box<NewWrite>),
 }
 
@@ -78,7 +78,8 @@ impl Channel {
     /// A request that was logged before gets the same answer again. If it is still in flight, this
     /// waits for it.
     pub(super) async fn append(self: &Arc<Self>, mut write: NewWrite) -> Result<WriteAck, Failure> {
-        // Records are later than their definitions, whatever the coordinator's clock shows.
+        // A record's timestamp must be later than its collection's definition, whatever the
+        // coordinator's clock shows.
         let changed = self.node.components.catalog.snapshot().last_change();
         self.node.hlc.observe(changed);
         let keys = write.prepared.key_count();

@@ -41,7 +41,7 @@ impl ChannelState {
         self.replay_for(None, entries).await
     }
 
-    /// The same, if `only` is given, for the parts in the shard with that index.
+    /// Like [`Self::replay`]. With `only`, applies just the parts for the shard with that index.
     pub(super) async fn replay_for(
         self: &Arc<Self>,
         only: Option<u32>,
@@ -111,7 +111,7 @@ impl ChannelState {
         .await
     }
 
-    /// Decodes the records, and shows the clock all their timestamps.
+    /// Decodes the records, and advances the hybrid clock past their timestamps.
     fn decode(&self, decoder: &Decoder, entries: Vec<WalEntry>) -> Result<Batch, Failure> {
         let catalog = self.node.components.catalog.snapshot();
         let mut records = Vec::with_capacity(entries.len());

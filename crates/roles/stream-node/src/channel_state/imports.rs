@@ -93,7 +93,7 @@ impl ChannelState {
         Lost::Unknown
     }
 
-    /// Applies an import whose rows are there, as far as they are needed.
+    /// Applies an import record, after the rows that are needed have been fetched.
     pub(super) fn apply_import(
         &self,
         catalog: &CatalogSnapshot,

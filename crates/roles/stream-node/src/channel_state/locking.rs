@@ -1,4 +1,4 @@
-//! Shards whose keys go away and come back.
+//! Locks and unlocks shards as their encryption keys become unavailable and return.
 //!
 //! A shard is locked when its database is, or when one of its records can't be decrypted. It is
 //! unlocked by replaying its records into a copy, so the other shards of the channel go on meanwhile.
@@ -30,7 +30,8 @@ pub(crate) struct Unlocker {
 }
 
 impl Unlocker {
-    /// One round, in a state whose log is applied up to `applied`. Cancel safe.
+    /// Tries once to unlock the shards of `state`, whose log is applied up to `applied`. Cancel
+    /// safe.
     pub(crate) async fn run(&mut self, state: &ChannelState, applied: Lsn) {
         self.retries.retain(|_, at| *at > Instant::now());
         for shard in state.locked() {
@@ -107,7 +108,8 @@ impl ChannelState {
         if last > applied {
             return Ok(());
         }
-        // In this order: the manifest has what was trimmed before.
+        // Open the log before reading the manifest, so that the manifest covers whatever was
+        // trimmed.
         let mut logged = ShardRecords::open(self, shard, last).await?;
         let manifest = components.manifests.current(id).await?;
         let copy = Arc::new(Self::empty(self.id, &self.node));
@@ -142,13 +144,13 @@ impl ChannelState {
 /// The records of one shard that only the log has. Reading them needs no key.
 pub(crate) struct ShardRecords {
     shard: ShardId,
-    /// `None` at the end.
+    /// The log reader, or `None` after the last record.
     entries: Option<TailStream>,
     last: Lsn,
 }
 
 impl ShardRecords {
-    /// Those up to `last`, which must be applied.
+    /// Opens the shard's records up to `last`, which must be applied already.
     pub(crate) async fn open(
         state: &ChannelState,
         shard: &Shard,
@@ -158,7 +160,7 @@ impl ShardRecords {
         let mut entries = None;
         while let Some(next) = from.take().filter(|next| *next <= last) {
             match state.node.components.wal.tail(state.id, next).await {
-                // It is trimmed only as far as manifests have its records.
+                // The log is trimmed only as far as manifests have the shard's records.
                 Err(WalError::Trimmed { first }) if first > next => from = Some(first),
                 opened => entries = Some(opened?),
             }
@@ -193,7 +195,7 @@ impl ShardRecords {
                 self.entries = None;
             }
             if !entry.is_lost() && concerns(&entry, self.shard)? {
-                // A copy, so that it does not keep the records around it in memory.
+                // Copy the payload, so that it does not keep the neighbouring records in memory.
                 entry.payload = entry.payload.to_vec().into();
                 bytes += entry.payload.len();
                 batch.push(entry);

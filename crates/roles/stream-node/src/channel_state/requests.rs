@@ -30,7 +30,7 @@ const REMEMBER: Duration = Duration::from_secs(600);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Maximum bytes of log that a start reads only to recognise repeated requests.
 pub(super) const RETRY_LOG_BYTES: u64 = 64 << 20;
-/// The same for writes with an idempotency key.
+/// Like [`RETRY_LOG_BYTES`], for writes with an idempotency key.
 const RECEIPT_LOG_BYTES: u64 = 256 << 20;
 /// With more answers than this, only those whose requests may still be retried are kept: see
 /// [`RETRY_MAX`].
@@ -45,15 +45,16 @@ const ANSWER_BYTES: usize = 80;
 #[derive(Clone, Debug)]
 pub(crate) enum KeptReceipt {
     Plain(Receipt),
-    /// Its database was locked when the record was read.
+    /// The receipt is still encrypted, because its database was locked when the record was read.
     Encrypted(Box<EncryptedReceipt>),
 }
 
-/// What requests were acknowledged with.
+/// The answers to recent requests, by request id.
 #[derive(Debug)]
 pub(crate) struct RecentRequests<A = Timestamp> {
     answers: HashMap<RequestId, A>,
-    /// The same in log order, with the monotonic time at which each was recorded, in milliseconds.
+    /// The requests in log order, with the monotonic time at which each was recorded, in
+    /// milliseconds.
     order: VecDeque<(Lsn, u64, RequestId)>,
     /// The log is not kept for requests up to here.
     released: Lsn,

@@ -1,4 +1,5 @@
-//! Which shards need maintenance. Its cost follows what changed, so idle shards cost nothing.
+//! Tracks which shards need maintenance. The cost depends on what changed, so idle shards cost
+//! nothing.
 //!
 //! A shard reports each change to [`ChangedShards`]. The next round of maintenance looks at it, and
 //! records what has to happen later: its position in the log, and whether something lingers.
@@ -37,11 +38,11 @@ impl ChangedShards {
 
 /// What the shards of a channel need, as of the last check of each.
 pub(super) struct Upkeep {
-    /// The catalog up to which changes were looked at.
+    /// The last catalog snapshot whose changes were processed.
     catalog: Arc<CatalogSnapshot>,
     /// The first record that is not flushed, of each shard that has one.
     unflushed: BTreeMap<ShardId, Lsn>,
-    /// The same in log order.
+    /// The entries of `unflushed`, in log order.
     by_position: BTreeSet<(Lsn, ShardId)>,
     /// Shards whose new rows take enough memory for a flush to be due.
     full: BTreeSet<ShardId>,
@@ -107,8 +108,8 @@ impl ChannelState {
     /// was dropped.
     fn upkeep(&self) -> MutexGuard<'_, Upkeep> {
         let mut upkeep = self.upkeep.lock();
-        // Before the catalog is read: otherwise a collection that is created and dropped in between
-        // would never be looked at again, and keep the log forever.
+        // Take the changes before reading the catalog. Otherwise a collection that is created and
+        // dropped in between would never be checked again, and would hold the log back forever.
         let mut changed = self.changed.take();
         let catalog = self.node.components.catalog.snapshot();
         if catalog.revision() != upkeep.catalog.revision() {
@@ -133,8 +134,8 @@ impl ChannelState {
         upkeep
     }
 
-    /// Forgets those of the shards whose collection was dropped. One that was dropped during a
-    /// write is never flushed, and would keep the log forever.
+    /// Forgets the `changed` shards whose collection was dropped. A shard that was dropped during a
+    /// write is never flushed, and would hold the log back forever.
     fn forget_dropped_collections(&self, changed: &BTreeSet<ShardId>) {
         let mut shards = self.shards.write();
         // Take the snapshot while the lock keeps new shards out. An older one may lack a new
@@ -242,7 +243,7 @@ impl ChannelState {
             .collect()
     }
 
-    /// The shards that may have rows or keys in memory. Some come twice.
+    /// The shards that may have rows or keys in memory. The list may have duplicates.
     pub(super) fn in_memory(&self) -> Vec<Arc<Shard>> {
         let upkeep = self.upkeep();
         let ids = upkeep

@@ -14,16 +14,18 @@ use crate::{
     shard::{Shard, Unflushed},
 };
 
-/// The live flushed rows of a shard, so that its files are read once while nothing changes.
+/// Caches the count of a shard's live flushed rows, so that its files are not reread while nothing
+/// changes.
 #[derive(Debug, Default)]
 pub(crate) struct LastCount(Mutex<Option<(Counted, u64)>>);
 
-/// What a count depends on.
+/// The cache key of a row count: everything that the count depends on.
 #[derive(Debug, PartialEq)]
 struct Counted {
     version: ManifestVersion,
     lsn: Lsn,
-    /// Rows and deletes in memory, because the record at `lsn` may be half applied.
+    /// The numbers of rows and deletes in memory. They are needed because the record at `lsn` may
+    /// be half applied.
     unflushed: (usize, usize),
     partitions: BTreeSet<PartitionId>,
 }

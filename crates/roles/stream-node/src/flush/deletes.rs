@@ -18,7 +18,8 @@ use holdfast_types::{Code, Failure, FileRole, Pk, ShardId, Timestamp};
 use super::Flusher;
 use crate::shard::{Cut, DeletedKeys, MemorySegment};
 
-/// Smaller Keys files are not kept open: they are verified in no time, and each takes a map.
+/// Minimum size of a Keys file that is kept open. Smaller files are quick to verify again, and each
+/// takes a memory mapping.
 const KEPT_BYTES_MIN: u64 = 64 << 10;
 
 /// A Keys file that was verified.
@@ -142,8 +143,8 @@ fn written(
     Ok(all)
 }
 
-/// Those of the written keys that are in a file, in timestamp order. Each file comes with the part
-/// of `written` that it may have.
+/// Builds a delete log, in timestamp order, of the `written` keys that some Keys file has. Each
+/// file comes with the range of `written` that it may contain.
 fn found(
     written: Vec<(Pk, Timestamp)>,
     lookups: &[(Arc<KeyFile>, Range<usize>)],

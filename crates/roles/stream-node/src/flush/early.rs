@@ -16,7 +16,7 @@ use crate::{
     shard::{Lifecycle, Shard},
 };
 
-/// Average rows of the new segments. Smaller ones gain little from a graph.
+/// Minimum average rows per segment for an early flush. Smaller segments gain little from a graph.
 const SEGMENT_ROWS_MIN: u64 = 5_000;
 /// Comparing this many bytes of rows costs about a quarter of the search of an indexed segment. So
 /// the more segments a shard has, the more rows in memory go unnoticed.
@@ -25,32 +25,33 @@ const BYTES_PER_SEGMENT: u64 = 1 << 20;
 const FIRST_STEP: u64 = 4;
 /// Each step is this many times the one before. Segments that differ so much are not merged.
 const STEP_GROWTH: u64 = 3;
-/// Shards that are flushed early in one round, so that full ones do not wait for thousands.
+/// Maximum number of shards flushed early in one round, so that full shards do not wait behind
+/// thousands.
 const ROUND_MAX: usize = 16;
 
 /// The rows of a shard that are not flushed.
 #[derive(Clone, Copy, Debug)]
 pub struct FreshRows {
-    /// The memory that they take.
+    /// The memory that the rows take.
     pub bytes: u64,
-    /// How many of them are not deleted.
+    /// The number of rows that are not deleted.
     pub live_rows: u64,
     /// Number of segments that a flush writes: one for each partition, unless it mixes them.
     pub partitions: u64,
     /// Number of segments that the shard has already.
     pub flushed_segments: u64,
-    /// What the last flush wrote, if that was recent.
+    /// The bytes that the last flush wrote, or 0 if it was not recent.
     pub last_flush_bytes: u64,
-    /// Time since the last of them was inserted.
+    /// The time since the last insert.
     pub since_insert: Duration,
     /// Time since the last flush.
     pub since_flush: Duration,
-    /// Whether a search has compared them.
+    /// Whether a search has scanned the rows.
     pub is_searched: bool,
 }
 
 impl FreshRows {
-    /// Whether they should be flushed now, if their collection has an index.
+    /// Whether the rows should be flushed now, provided that their collection has an index.
     #[must_use]
     pub fn are_due(&self, options: &Options) -> bool {
         let unnoticed = self.flushed_segments.saturating_mul(BYTES_PER_SEGMENT);
@@ -112,8 +113,8 @@ impl Flusher {
         largest.map(|(_, id)| id).collect()
     }
 
-    /// The number of new rows, dead ones included, and what decides about them, as if one had just
-    /// been inserted.
+    /// Returns a shard's number of unflushed rows, including dead ones, and their statistics with
+    /// `since_insert` set to zero.
     fn fresh_rows(&self, shard: &Shard, now: Duration) -> (u64, FreshRows) {
         let mut segments = shard.all_segments();
         segments.retain(|(_, lifecycle)| *lifecycle != Lifecycle::Lingering);

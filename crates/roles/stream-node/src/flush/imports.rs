@@ -22,7 +22,8 @@ use crate::{
     shard::{Cut, MemorySegment, Shard, write_bytes},
 };
 
-/// The timestamp of the rows in the files that a record names.
+/// The placeholder timestamp of imported rows, whose files are written before their record gets
+/// one.
 const NO_TIMESTAMP: Timestamp = Timestamp(1);
 /// How often an import that waits for standby sites checks whether it still should.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
@@ -93,7 +94,7 @@ impl Flusher {
         metrics::write_done(count, 0, took.as_secs_f64());
         tracing::info!(shard = %shard.id, rows = count, bytes, ?took, "imported as segments");
 
-        // At once, so that a standby or a restart seldom has to fetch the rows.
+        // Flush at once, so that a standby or a restart seldom has to fetch the rows.
         if let Err(failure) = self.flush(shard).await {
             metrics::flush_failed();
             tracing::warn!(
@@ -102,7 +103,7 @@ impl Flusher {
             );
         }
         if !is_sent {
-            // So that a standby site never lacks more than this chunk.
+            // Wait here, so that a standby site never lacks more than this chunk.
             self.send_ahead(&segments, || abandoned.is_cancelled())
                 .await;
         }
@@ -174,8 +175,9 @@ impl Flusher {
         })
     }
 
-    /// The entries of those segments of a flush that an import has stored, and the segments that
-    /// have to be written: all others, and those that have lost rows since.
+    /// Splits the segments of a flush. Returns the entries of those that an import has already
+    /// stored, and the segments still to be written, which include imported ones that have lost
+    /// rows since.
     pub(super) async fn adopt_imported(
         &self,
         attempt: &Uncommitted,
@@ -205,7 +207,8 @@ impl Flusher {
         Ok((entries, unwritten))
     }
 
-    /// These segments with rows that were written at `ts`, and not deleted up to `deletes_lsn`.
+    /// Rewrites the Columns files of imported segments with the row timestamp `ts`, and returns
+    /// their entries. No row was deleted up to `deletes_lsn`.
     async fn adopt(
         &self,
         attempt: &Uncommitted,

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Flusher {
-    /// Parks what only the log has. The caller holds [`Shard::flushing`].
+    /// Parks the shard's records that only the log has. The caller holds [`Shard::flushing`].
     pub(super) async fn park(&self, shard: &Shard) -> Result<(), Failure> {
         if shard.first_in_log().is_none() {
             return Ok(());
@@ -71,7 +71,7 @@ impl Flusher {
     pub(crate) async fn run_unlocking(self: Arc<Self>, shutdown: Shutdown) {
         let channel = &self.channel;
         let mut unlocker = Unlocker::default();
-        // A followed channel does that between its records.
+        // A followed channel unlocks its shards between records instead.
         while !channel.is_followed() {
             tokio::select! {
                 biased;

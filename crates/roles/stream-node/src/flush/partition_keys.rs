@@ -45,7 +45,7 @@ impl Flushed {
 }
 
 impl Flusher {
-    /// Those of the keys whose newest row in the shard is in the partition.
+    /// Returns the keys whose newest row in the shard is in `partition`.
     pub(crate) async fn keys_in(
         &self,
         shard: &Shard,
@@ -98,7 +98,7 @@ impl Flusher {
         Ok(found)
     }
 
-    /// The positions of those of the sorted keys that a segment has.
+    /// Returns the indexes into the sorted `keys` of those that the segment contains.
     async fn positions_in(
         &self,
         segment: &SegmentEntry,

@@ -14,11 +14,11 @@ const KEPT: Duration = Duration::from_secs(600);
 const ROWS_MIN: u64 = 4_096;
 
 struct LastFlush {
-    /// Monotonic time.
+    /// The monotonic time of the flush.
     at: Duration,
-    /// Number of segments in its manifest.
+    /// The number of segments in the flush's manifest.
     segments: u64,
-    /// The size of those that it wrote.
+    /// The size of the segments that the flush wrote.
     bytes: u64,
     key_files: KeyFiles,
 }

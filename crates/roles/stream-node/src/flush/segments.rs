@@ -63,7 +63,7 @@ impl Flusher {
             .await
     }
 
-    /// The same with this epoch in the names of the files.
+    /// Like [`Self::store_segments`], with the given epoch in the file names.
     pub(super) async fn store_segments_as(
         &self,
         attempt: &Uncommitted,

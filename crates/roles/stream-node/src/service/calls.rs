@@ -62,7 +62,8 @@ impl StreamNode for StreamNodeService {
         let shard = owned.channel.state.shard_of(&meta, index)?;
         let waiting = CancelOnDrop::new();
         let abandoned = waiting.flag();
-        // In a task of its own, so that a record that is being logged gets its outcome before a flush.
+        // Run in a separate task, so that a record that is being logged gets its outcome before a
+        // flush.
         let writing = async move {
             let term = owned.channel.admit().await?;
             let write = |request| owned.flusher.write_segments(&shard, request, &abandoned);
@@ -125,7 +126,7 @@ impl StreamNode for StreamNodeService {
         };
         let partitions: Vec<PartitionId> = meta.partitions.iter().map(|p| p.id).collect();
         let now = self.node.components.clock.monotonic();
-        // This keeps the flushed segments that the version lacks.
+        // Reading keeps the flushed segments that the version lacks in memory.
         let read = shard.read(
             ManifestVersion(report.version),
             Timestamp::MAX,
@@ -351,7 +352,7 @@ impl StreamNode for StreamNodeService {
     ) -> Result<FlushedChannel, Failure> {
         self.site_roles_settled().await;
         let owned = self.owned_channel(ChannelId(request.channel))?;
-        // The log is asked for to free space or to erase rows, and neither waits for clients.
+        // The caller wants to free space or to erase rows, and neither waits for clients to retry.
         owned.channel.state.release_receipts(Lsn(request.upto));
         // The only proxy ends with this process, so it retries nothing after a restart.
         if self.is_alone {
@@ -364,7 +365,7 @@ impl StreamNode for StreamNodeService {
         self.site_roles_settled().await;
         let owned = self.owned_channel(ChannelId(records.channel))?;
         let records = records.clone();
-        // In a task of its own, so that it goes on if the caller leaves.
+        // Run in a separate task, so that the append continues if the caller disconnects.
         let appending = tokio::spawn(async move { owned.channel.append_followed(records).await });
         let stopped = |_| Failure::new(Code::OutcomeUnknown, "the server is shutting down");
         let lsn = appending.await.map_err(stopped)??.0;
@@ -410,7 +411,7 @@ impl StreamNode for StreamNodeService {
 }
 
 impl StreamNodeService {
-    /// What `result` makes of the summary of the rows that match a query.
+    /// Accumulates the rows that match a query into `summary`, and converts it with `result`.
     async fn summarize<T: Summary, R: Send + 'static>(
         &self,
         query: NodeQuery,

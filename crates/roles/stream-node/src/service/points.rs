@@ -37,7 +37,8 @@ impl StreamNodeService {
             for owned in channels {
                 if let Some(guard) = owned.channel.guard() {
                     guard.check_current(owned.channel.id).await?;
-                    // That wait also ends with the term, and the point lacks the writes of the next.
+                    // The wait above also ends when the term does, and the point then lacks the
+                    // next term's writes.
                     if !owned.channel.is_followed() && owned.channel.is_outdated() {
                         let problem = "the primary site has changed: try again";
                         return Err(Failure::new(Code::Unavailable, problem));

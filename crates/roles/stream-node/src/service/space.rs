@@ -56,8 +56,8 @@ impl OwnedChannel {
             && components.wal.check_reserve().is_ok()
     }
 
-    /// Only flushed rows can leave the log and the archive. If writes filled the disk with others,
-    /// nothing could be trimmed.
+    /// Flushes the channel while the disk still has room for that. Only flushed rows can leave the
+    /// log and the archive, so a disk full of unflushed rows could never be trimmed.
     async fn flush_while_it_fits(&self) {
         let channel = &self.channel;
         let request = FlushChannelRequest {

@@ -65,14 +65,14 @@ impl Shard {
         self.lock(why.clone());
         let mut state = self.change();
         if lsn > state.covers {
-            // Again, because it may have been unlocked in between.
+            // Lock again, because the shard may have been unlocked in between.
             state.lock(why.clone());
             state.advance(lsn, ts);
         }
     }
 
-    /// Notes the parked records of a manifest. If memory lacks some, it is locked until they are
-    /// replayed.
+    /// Notes the parked records of a manifest. If memory lacks some, the shard is locked until they
+    /// are replayed.
     pub(crate) fn learn_parked(&self, manifest: &Manifest) {
         let Some(last) = manifest.parked.last().map(|entry| entry.last_lsn) else {
             return;
@@ -95,7 +95,7 @@ impl Shard {
         self.state.read().first_in_log()
     }
 
-    /// The position up to which its records are flushed or parked.
+    /// The position up to which the shard's records are flushed or parked.
     pub(crate) fn stored_upto(&self) -> Lsn {
         let state = self.state.read();
         state.covers.max(state.parked)
@@ -107,8 +107,8 @@ impl Shard {
         state.parked > state.covers && state.locked.is_none()
     }
 
-    /// Takes the rows of a copy to which the records up to `last` were applied. False if a record or a
-    /// flush came in between.
+    /// Unlocks the shard by taking the rows of `replayed`, a copy with the records up to `last`
+    /// applied. Returns false if a record or a flush came in between.
     pub(crate) fn unlock(&self, replayed: &Self, last: Lsn) -> bool {
         let state = &mut *self.change();
         let replayed = &mut *replayed.state.write();

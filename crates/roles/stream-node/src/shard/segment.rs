@@ -39,9 +39,10 @@ pub(crate) struct MemorySegment {
     pub(crate) partition: PartitionId,
     pub(crate) schema_version: i32,
     pub(crate) rows: GrowingSegment,
-    /// The segments that an import has stored its rows in; otherwise none.
+    /// The stored segments that already have these rows, if they came from an import. Otherwise
+    /// empty.
     pub(crate) imported: Vec<SegmentEntry>,
-    /// Position of the record with its first rows.
+    /// The position of the record with the segment's first rows.
     first: Lsn,
     memory: Mutex<Reservation>,
     is_searched: AtomicBool,
@@ -90,17 +91,17 @@ impl MemorySegment {
         self.rows.bytes() as u64
     }
 
-    /// Records that a search has compared its rows, here or on a replica.
+    /// Records that a search has scanned the segment, here or on a replica.
     pub(crate) fn mark_searched(&self) {
         self.is_searched.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a search has compared its rows.
+    /// Whether a search has scanned the segment.
     pub(crate) fn is_searched(&self) -> bool {
         self.is_searched.load(Ordering::Relaxed)
     }
 
-    /// About how much of it belongs to rows that were replaced or deleted.
+    /// The approximate memory of the segment's replaced or deleted rows.
     pub(super) fn dead_bytes(&self) -> u64 {
         self.bytes() / self.rows.len().max(1) as u64 * self.rows.deleted() as u64
     }
@@ -121,7 +122,7 @@ impl Readable for MemorySegment {
         self.mark_searched();
         let (hits, work) = Readable::search(&self.rows, spec, cancel)?;
         if work.method == Method::CodeScan {
-            // The search may have built the codes.
+            // The search may have built quantized codes, which take memory.
             self.memory.lock().resize(self.bytes());
         }
         Ok((hits, work))

@@ -39,7 +39,7 @@ struct Wanted {
     index: IndexId,
     field: FieldId,
     build: IndexBuild,
-    /// Memory for building it over the largest of them.
+    /// The memory for building the index over the largest new segment.
     bytes: u64,
 }
 
@@ -51,7 +51,7 @@ impl Merging {
 }
 
 impl WorkerService {
-    /// Builds the new segments. `entries` are those of the sources.
+    /// Builds the new segments. `entries` are the manifest entries of the sources.
     pub(super) async fn build_parts(
         &self,
         meta: &CollectionMeta,
@@ -113,8 +113,8 @@ impl WorkerService {
         Ok(parts)
     }
 
-    /// Refuses a merge that would fill the local disk, which writes and reads may need too. `bytes` are
-    /// those of its result.
+    /// Refuses a merge that would fill the local disk, which writes and reads may need too. `bytes`
+    /// is the size of the merge's result.
     async fn check_disk(&self, collection: CollectionId, bytes: u64) -> Result<(), Failure> {
         if bytes <= UNCHECKED_BYTES_MAX {
             return Ok(());
@@ -135,8 +135,8 @@ impl WorkerService {
         ))
     }
 
-    /// The indexes that a source has, in ascending order of their memory. `rows` are those of the new
-    /// segments.
+    /// The indexes that any source has, in ascending order of build memory. `rows` has the row
+    /// count of each new segment.
     fn wanted_indexes(
         &self,
         meta: &CollectionMeta,

@@ -52,7 +52,7 @@ fn full_segments_are_merged_when_there_are_enough_and_their_index_fits() {
     check(&[300, 300, 300, 2_000], u64::MAX, &[]);
     check(&[500, 500, 500, 2_100], u64::MAX, &[]);
     check(&[2_000, 2_000], u64::MAX, &[&[1, 2]]);
-    // Each has 2,000 rows.
+    // Each segment has 2,000 rows.
     check(&[500; 4], 7_000, &[&[1, 2, 3]]);
     check(&[500; 4], 3_000, &[]);
 }

@@ -1,4 +1,5 @@
-//! How the segments of a partition key develop, with merges that only move numbers.
+//! Tests how the segments of a partition key evolve, with simulated merges that only track row
+//! counts.
 
 use super::*;
 use crate::{

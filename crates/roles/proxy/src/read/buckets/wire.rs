@@ -83,7 +83,7 @@ async fn hit_fields(
             .run(move || fields_of(&batch, &definitions, &names));
         let step = step.await??;
         let bytes = |field: &AggHitField| size_of::<AggHitField>() + field.encoded_len();
-        // As it was read, and in its bucket.
+        // Each value is in memory twice: as it was read, and in its bucket.
         let bytes = 2 * step.iter().flatten().map(bytes).sum::<usize>();
         memory.reserve(bytes as u64, REMEDY)?;
         read.extend(step);
@@ -141,7 +141,7 @@ fn hit_value(value: Cell, field: &FieldSchema, names: &[String]) -> Option<agg_h
     })
 }
 
-/// Values for which the message of a hit has no type, as the text that an export has for them.
+/// Formats values as an export would, for types that the hit message can't represent.
 fn texts(column: &ArrayRef, field: &FieldSchema) -> Result<Vec<Cell>, Failure> {
     let nameless = FieldSchema {
         dim: field.dim,

@@ -8,21 +8,21 @@ const SHARE: f64 = 0.015;
 const QUERIES_MIN: usize = 256;
 /// At most one in this many queries is repeated.
 const SPACING: usize = 32;
-/// At most this many queries of one search are.
+/// The most queries of one search that are repeated to measure recall.
 const BATCH_MAX: usize = 16;
-/// So many samples are not paid for: at first, and after a correction.
+/// The number of samples that are exempt from the budget, at the start and after each correction.
 const FREE_SAMPLES: usize = 32;
 
-/// The account of one class of searches.
+/// The sampling budget of one class of searches.
 #[derive(Default)]
 pub(super) struct Budget {
     queries: usize,
-    /// The number of queries when the last ones were chosen.
+    /// The query count at which samples were last chosen.
     chosen_at: usize,
     samples: usize,
-    /// The number of samples when the last free ones began.
+    /// The sample count at which the latest free samples began.
     hurried_at: usize,
-    /// Seconds that were earned and not spent.
+    /// The unspent time budget, in seconds.
     credit: f64,
     /// Seconds that the last sample took.
     cost: f64,
@@ -33,7 +33,7 @@ impl Budget {
     /// Counts a search, and returns the positions of its queries to repeat. If there are any, [`Self::pay`]
     /// must follow.
     pub(super) fn choose(&mut self, queries: usize, took: Duration) -> Vec<usize> {
-        // Without the time of this search, or slow queries would be chosen more often than others.
+        // Exclude this search's own time, or slow queries would be chosen more often than others.
         let earned = (self.credit / self.cost.max(1e-6)) as usize;
         self.credit =
             (self.credit + SHARE * took.as_secs_f64()).min(BATCH_MAX as f64 * self.cost.max(1e-6));
@@ -55,7 +55,7 @@ impl Budget {
             .collect()
     }
 
-    /// Accounts for the queries that were chosen last.
+    /// Charges the time that the last chosen samples took to the budget.
     pub(super) fn pay(&mut self, samples: usize, took: Duration) {
         self.cost = took.as_secs_f64() / samples as f64;
         self.credit -= self.cost * samples.saturating_sub(self.free_left()) as f64;

@@ -5,31 +5,32 @@
 
 use holdfast_index::RecallTarget;
 
-/// Means are over about this number of samples.
+/// The approximate number of samples in the moving averages.
 const WINDOW: f32 = 200.0;
-/// After a correction, all earlier samples count as this many.
+/// After a correction, all earlier samples together weigh as much as this many new ones.
 const WINDOW_KEPT: f32 = 4.0;
-/// A recall that is this much too low is not corrected.
+/// The recall shortfall that is tolerated without a correction.
 const TOLERANCE: f32 = 0.003;
 /// Targets become stricter at this sum of shortfalls: after 4 samples of 0.87 for a target of 0.98.
 const SHORTFALL_MAX: f32 = 2.5;
-/// One query adds at most this, so it can't cause a correction alone.
+/// The most that one query adds to the shortfall, so that it can't cause a correction alone.
 const SAMPLE_MAX: f32 = 1.5;
 /// A correction is partly taken back at this sum of surpluses: after 40 perfect samples for a target of 0.98.
 const SURPLUS_MAX: f32 = 4.0;
-/// A surplus is what a query misses less than this part of what it may.
+/// A query adds to the surplus if it misses less than this fraction of what the target allows.
 const SURPLUS_BELOW: f32 = 0.7;
-/// The steps of the factor.
+/// The multiplier that raises the correction factor. [`LOWER`] is the divisor that lowers it.
 const RAISE: f32 = 2.0;
 const LOWER: f32 = 1.25;
 /// From this factor on, the calibration of the indexes is clearly wrong for these queries.
 const LARGE_FACTOR: f32 = 8.0;
-/// If this target is not enough, more effort does not help, and the indexes scan all their codes.
+/// The highest corrected target. If it is not enough, more effort does not help, and the indexes
+/// scan all their codes.
 const TARGET_MAX: f32 = 0.999;
 /// After this many samples of scans, searches try the highest target again.
 const SCAN_SAMPLES: u32 = 2_000;
 
-/// What the samples of one class of searches have shown.
+/// The measured recall of one class of searches, and the correction of their targets.
 #[derive(Default)]
 pub(super) struct Correction {
     samples: f32,
@@ -38,7 +39,7 @@ pub(super) struct Correction {
     target: f32,
     shortfall: f32,
     surplus: f32,
-    /// Below 1 until the first correction.
+    /// The raw value of [`Self::factor`]. It is below 1 until the first correction.
     factor: f32,
     /// The number of samples for which searches go on scanning.
     scans_left: u32,
@@ -95,7 +96,8 @@ impl Correction {
         self.factor >= LARGE_FACTOR
     }
 
-    /// Indexes are asked to miss this many times fewer hits than targets allow.
+    /// The correction factor: indexes are asked to miss this many times fewer hits than the target
+    /// allows.
     pub(super) fn factor(&self) -> f32 {
         self.factor.max(1.0)
     }
@@ -104,12 +106,12 @@ impl Correction {
         self.recall
     }
 
-    /// That of [`Self::recall`].
+    /// The standard error of [`Self::recall`].
     pub(super) fn standard_error(&self) -> f32 {
         (self.variance.max(0.0) / self.samples).sqrt()
     }
 
-    /// The mean target of the same samples.
+    /// The mean recall target of the recent samples.
     pub(super) fn target(&self) -> f32 {
         self.target
     }

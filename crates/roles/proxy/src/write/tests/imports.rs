@@ -15,7 +15,7 @@ use super::{
 };
 use crate::imports::{calls, import_of};
 
-/// More than two pieces.
+/// Enough rows for more than two pieces.
 const ROWS: u64 = 40_000;
 
 /// A world whose server generates the keys that files don't bring, and a folder with a file of `lines`.

@@ -29,11 +29,11 @@ const PIECE_ROWS: usize = 3;
 
 /// What happens to the next write.
 pub(super) enum NextWrite {
-    /// It is refused with this failure.
+    /// The write is refused with this failure.
     Refuse(Failure),
-    /// Another client's write is stored just before it.
+    /// Another client's write is stored just before this one.
     After(Vec<WritePart>),
-    /// It is stored.
+    /// The write is stored.
     Store,
 }
 

@@ -97,7 +97,7 @@ pub(super) fn schema(fields: Vec<FieldSchema>, dynamic: bool) -> CollectionSchem
     }
 }
 
-/// `id`, and `n`.
+/// A schema with the fields `id` and `n`.
 pub(super) fn plain() -> CollectionSchema {
     schema(
         vec![
