@@ -156,7 +156,7 @@ impl CoordinatorService {
                 let percent = u8::try_from(loaded.saturating_mul(100) / total).unwrap_or(99);
                 Ok(LoadState::Loading(percent.min(99)))
             }
-            // It has to be loaded, but the query-nodes do not know it yet.
+            // The collection should be loaded, but the query-nodes do not know that yet.
             Err(e) if e.code == Code::CollectionNotLoaded => {
                 self.reconcile_work.announce(meta.id);
                 Ok(LoadState::Loading(0))
@@ -185,9 +185,9 @@ fn with_default_replicas(
     load
 }
 
-/// What is loaded after this call.
+/// Computes the collection's load specification after this request.
 fn new_spec(meta: &CollectionMeta, load: &LoadRequest) -> Result<LoadSpec, Failure> {
-    // The lists of a refresh may be older than a release, which they would undo.
+    // A refresh's lists may predate a release, and applying them would undo it.
     let loaded = || {
         meta.load
             .as_ref()
