@@ -95,7 +95,8 @@ fn proto_files(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     Ok(files)
 }
 
-/// A constant for each declared call. It replaces tonic's code, unless sites or the change stream use that.
+/// Generates a constant for each declared admin call. The constants replace tonic's generated code,
+/// except for services that sites or the change stream use.
 fn take_admin_methods(set: &mut FileDescriptorSet) -> String {
     let mut text = String::new();
     for file in &mut set.file {

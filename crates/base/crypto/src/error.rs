@@ -2,7 +2,7 @@
 
 use holdfast_types::{Code, Coded};
 
-/// A key is not available. Nothing is wrong with what it encrypts, and it may come back.
+/// A key is not available. The encrypted data is intact, and the key may become available again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Locked(pub String);
@@ -13,7 +13,7 @@ impl Coded for Locked {
     }
 }
 
-/// The key is the right one, and the bytes are not those that were encrypted with it.
+/// The key is correct, but the ciphertext was changed or truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damaged {
     /// The header is cut off, or was changed.

@@ -18,7 +18,7 @@ pub struct FixedKeys {
 }
 
 impl FixedKeys {
-    /// Becomes the source of `keys`.
+    /// Creates the keyring and attaches it to `keys` as their source.
     pub fn attach(keys: &Keys) -> Arc<Self> {
         let current = Mutex::new(1);
         keys.attach(|locked| Arc::new(Self { current, locked }))

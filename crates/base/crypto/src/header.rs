@@ -1,4 +1,4 @@
-//! What every ciphertext begins with: the id of its key, and a salt.
+//! The header of every ciphertext: the id of its key, and a salt.
 
 use ring::digest::{SHA256, digest};
 
@@ -30,10 +30,10 @@ impl Header {
         bytes.starts_with(MAGIC)
     }
 
-    /// The header at the start of these bytes.
+    /// Parses the header at the start of `bytes`.
     ///
     /// # Errors
-    /// They have none, or it was changed.
+    /// Fails if the header is missing, truncated or damaged.
     pub fn parse(bytes: &[u8]) -> Result<Self, Damaged> {
         let fields = || {
             let (keyring, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
@@ -57,7 +57,7 @@ impl Header {
         bytes[8..24].copy_from_slice(&self.key.keyring.0);
         bytes[24..28].copy_from_slice(&self.key.version.to_le_bytes());
         bytes[28..CHECKSUM_AT].copy_from_slice(&self.salt);
-        // Without it, a damaged id would look like a key that is not available.
+        // Without a checksum, a damaged key id would look like a key that is not available.
         let checksum = digest(&SHA256, &bytes[..CHECKSUM_AT]);
         bytes[CHECKSUM_AT..].copy_from_slice(&checksum.as_ref()[..4]);
         bytes

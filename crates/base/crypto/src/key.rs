@@ -50,10 +50,10 @@ impl fmt::Debug for KeyringId {
 /// Names one data key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId {
-    /// The keyring that has it.
+    /// The keyring that contains the key.
     pub keyring: KeyringId,
-    /// 1 for the first key. Later ones are random, so that two copies of a keyring that are rotated
-    /// apart do not give one version to different keys.
+    /// 1 for the first key. Later versions are random, so that two copies of a keyring that are
+    /// rotated independently do not give the same version to different keys.
     pub version: u32,
 }
 
@@ -63,7 +63,7 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// The bytes of a key. Clones share them, and the last one overwrites them.
+/// The bytes of a key. Clones share them, and they are zeroed when the last clone is dropped.
 #[derive(Clone)]
 pub struct SecretKey(Arc<Zeroizing<[u8; KEY_BYTES]>>);
 
@@ -87,7 +87,7 @@ impl SecretKey {
         (bytes.len() == KEY_BYTES).then(|| Self::filled_by(|key| key.copy_from_slice(bytes)))
     }
 
-    /// The bytes, to wrap them.
+    /// Returns the raw key bytes, so that a root key can wrap them.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         self.0.as_slice()
@@ -115,13 +115,13 @@ impl DataKey {
         Self { id, secret }
     }
 
-    /// The id, which the header of each of its ciphertexts has.
+    /// The key's id, which is stored in the header of each ciphertext that it produces.
     #[must_use]
     pub fn id(&self) -> KeyId {
         self.id
     }
 
-    /// The key of one ciphertext. It depends on the whole header, which is thereby authenticated.
+    /// Derives the key of one ciphertext from the whole header, which thereby is authenticated.
     pub(crate) fn derive(&self, header: &Header, purpose: &[u8]) -> LessSafeKey {
         let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &header.salt);
         let extracted = extracted.extract(self.secret.expose());

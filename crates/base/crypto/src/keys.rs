@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::{DataKey, Header, KeyId, KeyringId, Locked};
 
-/// Whose rows are written.
+/// The database or collection whose keyring is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// A database. Also for a collection that the catalog does not have yet, or any more.
+    /// A database. Also used for a collection that is not yet, or no longer, in the catalog.
     Database(DatabaseId),
     /// The database of a collection in the catalog.
     Collection(CollectionId),
@@ -43,7 +43,7 @@ pub trait KeySource: Send + Sync {
     /// See [`Keys::write_key_id`].
     ///
     /// # Errors
-    /// As there.
+    /// See [`Keys::write_key_id`].
     fn write_key_id(&self, owner: Owner) -> Result<Option<KeyId>, Failure>;
 
     /// See [`Keys::cached_key`].
@@ -55,7 +55,7 @@ pub trait KeySource: Send + Sync {
     /// See [`Keys::check`].
     ///
     /// # Errors
-    /// As there.
+    /// See [`Keys::check`].
     fn check(&self, owner: Owner) -> Result<(), Locked>;
 
     /// See [`Keys::wrapped`].
@@ -64,12 +64,12 @@ pub trait KeySource: Send + Sync {
     /// See [`Keys::add_wrapped`].
     ///
     /// # Errors
-    /// As there.
+    /// See [`Keys::add_wrapped`].
     fn add_wrapped(&self, keyring: &WrappedKeyring) -> Result<KeyringId, Failure>;
 }
 
-/// The keys of one process. Clones share everything. Until a source is attached, every database is
-/// plain and every ciphertext is locked.
+/// The keys of one process. Clones share their state. Until a source is attached, every database is
+/// unencrypted and every decryption fails with `Locked`.
 #[derive(Clone, Default)]
 pub struct Keys(Arc<Shared>);
 
@@ -86,7 +86,8 @@ impl fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// Attaches the source that `make` returns. It gets the sender behind [`Self::locked`].
+    /// Attaches the key source that `make` returns. `make` receives the sender behind
+    /// [`Self::locked`].
     ///
     /// # Panics
     /// If there is a source already.
@@ -100,8 +101,8 @@ impl Keys {
         source
     }
 
-    /// Which key encrypts new rows, by the catalog of this process; `None` in a plain database.
-    /// It also answers while the database is locked.
+    /// Returns the id of the key for new rows according to this process's catalog, or `None` for an
+    /// unencrypted database. Also works while the database is locked.
     ///
     /// # Errors
     /// `CollectionNotFound` if the server has keyrings and the collection is
@@ -111,10 +112,10 @@ impl Keys {
         source.map_or(Ok(None), |source| source.write_key_id(owner.into()))
     }
 
-    /// The key of [`Self::write_key_id`].
+    /// Returns the key that encrypts new rows, as chosen by [`Self::write_key_id`].
     ///
     /// # Errors
-    /// As there, and `Locked`.
+    /// The errors of [`Self::write_key_id`], and `Locked` if the key is not available.
     pub async fn write_key(&self, owner: impl Into<Owner>) -> Result<Option<DataKey>, Failure> {
         match self.write_key_id(owner)? {
             Some(id) => Ok(Some(self.key(id).await?)),
@@ -128,8 +129,8 @@ impl Keys {
         self.0.source.get()?.cached_key(id)
     }
 
-    /// The key. Only the first use of a keyring waits, for the catalog and the key service; one that
-    /// is known to be locked fails at once. Cancel safe.
+    /// Returns the key with this id. Only the first use of a keyring waits for the catalog and the
+    /// key service. A keyring that is known to be locked fails at once. Cancel safe.
     ///
     /// # Errors
     /// The key is not available. [`Self::locked`] changes when it is worth asking again.
@@ -144,7 +145,7 @@ impl Keys {
     /// Decrypts a message of [`DataKey::encrypt`] with the key that it names.
     ///
     /// # Errors
-    /// `Locked`, `Corrupt`.
+    /// `Locked` if the key is not available, `Corrupt` if the message is damaged.
     pub async fn decrypt(&self, associated: &[u8], message: &[u8]) -> Result<Vec<u8>, Failure> {
         let key = self.key(Header::parse(message)?.key).await?;
         Ok(key.decrypt(associated, message)?)
@@ -153,28 +154,29 @@ impl Keys {
     /// Refuses a database that is known to be locked. Cheap enough for every call.
     ///
     /// # Errors
-    /// It is locked.
+    /// Fails if the owner's database is locked.
     pub fn check(&self, owner: impl Into<Owner>) -> Result<(), Locked> {
         let source = self.0.source.get();
         source.map_or(Ok(()), |source| source.check(owner.into()))
     }
 
-    /// The keyrings that are locked. It is also marked as changed when further keys arrive.
+    /// Watches the set of locked keyrings. The receiver is also notified when new keys arrive.
     #[must_use]
     pub fn locked(&self) -> watch::Receiver<BTreeSet<KeyringId>> {
         self.0.locked.subscribe()
     }
 
-    /// A keyring as a backup stores it, even a locked one or that of a dropped database.
+    /// Returns a keyring in the form that a backup stores, even if it is locked or its database was
+    /// dropped.
     #[must_use]
     pub fn wrapped(&self, id: KeyringId) -> Option<WrappedKeyring> {
         self.0.source.get()?.wrapped(id)
     }
 
-    /// Lets this process, and no other, read what a backup's keyring has encrypted.
+    /// Adds a backup's keyring to this process only, so that it can decrypt the backup's data.
     ///
     /// # Errors
-    /// `Corrupt` if it is no keyring; `Locked` without a source.
+    /// `Corrupt` if the bytes are not a keyring; `Locked` if no key source is attached.
     pub fn add_wrapped(&self, keyring: &WrappedKeyring) -> Result<KeyringId, Failure> {
         let source = self.0.source.get();
         let source = source.ok_or_else(|| no_source(&"the keyring of a backup"))?;

@@ -6,7 +6,7 @@ use crate::{Damaged, DataKey, HEADER_BYTES, Header, TAG_BYTES};
 
 const PURPOSE: &[u8] = b"holdfast message";
 
-/// Each message has a key of its own, so one nonce serves all.
+/// Each message has its own derived key, so all messages can use the same nonce.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
@@ -23,7 +23,7 @@ impl DataKey {
     /// Like [`Self::encrypt`], for the bytes that `append` adds to `out`. They are encrypted in place.
     ///
     /// # Panics
-    /// If they have 64 GiB or more.
+    /// If `append` adds 64 GiB or more.
     pub fn append_encrypted(
         &self,
         associated: &[u8],

@@ -8,7 +8,7 @@ use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce, Tag};
 
 use crate::{Damaged, DataKey, HEADER_BYTES, Header, TAG_BYTES};
 
-/// Plain bytes of every chunk but the last, which is empty only in an empty object.
+/// Plaintext size of every chunk but the last. The last chunk is empty only in an empty object.
 pub const CHUNK_BYTES: usize = 4096;
 /// Size of a full chunk with its tag.
 pub const STORED_CHUNK_BYTES: usize = CHUNK_BYTES + TAG_BYTES;
@@ -41,7 +41,8 @@ pub fn encrypted_size(plain_size: u64) -> u64 {
     plain_size.saturating_add(HEADER_BYTES as u64 + chunks_of(plain_size) * TAG_BYTES as u64)
 }
 
-/// The plain bytes of an object of this stored size; `None` if no object has that size.
+/// Returns the plaintext size of an object of this stored size, or `None` if that size is
+/// impossible.
 #[must_use]
 pub fn plain_size(stored_size: u64) -> Option<u64> {
     let body = stored_size.checked_sub(HEADER_BYTES as u64)?;
@@ -54,7 +55,7 @@ pub struct Encryptor {
     header: Header,
     key: Box<LessSafeKey>,
     next_chunk: u64,
-    /// At most one chunk, of which it is not known yet whether it is the last.
+    /// Up to one chunk of plaintext, buffered until it is known whether it is the last chunk.
     pending: Vec<u8>,
 }
 
@@ -65,8 +66,9 @@ impl Encryptor {
         Self::repeat(key, Header::random(key.id()))
     }
 
-    /// Begins an existing object again, to compare a plain copy with its hash. Other plain bytes
-    /// would reuse its nonces, so nothing of the output may be stored before the hashes are equal.
+    /// Encrypts an existing object again with its original header, to check a plaintext copy
+    /// against the object's hash. A different plaintext would reuse nonces, so no output may be
+    /// stored before the hashes match.
     #[must_use]
     pub fn repeat(key: &DataKey, header: Header) -> Self {
         Self {
@@ -122,7 +124,8 @@ pub struct Decryptor {
 }
 
 impl Decryptor {
-    /// For the object with this header, which names `key`, and this stored size.
+    /// Creates a decryptor for the object with this header and stored size. The header must name
+    /// `key`.
     ///
     /// # Errors
     /// The header names another key, or no object has that size.
@@ -136,13 +139,14 @@ impl Decryptor {
         })
     }
 
-    /// The plain bytes of the whole object.
+    /// The plaintext size of the whole object, in bytes.
     #[must_use]
     pub fn plain_size(&self) -> u64 {
         self.plain_size
     }
 
-    /// The number of the first chunk of a plain range, and the stored range of all its chunks.
+    /// Returns the number of the first chunk that overlaps a plaintext range, and the stored byte
+    /// range of all overlapping chunks.
     #[must_use]
     pub fn stored_range(&self, plain: Range<u64>) -> (u64, Range<u64>) {
         let first = plain.start / CHUNK_BYTES as u64;
@@ -153,7 +157,8 @@ impl Decryptor {
     /// Decrypts consecutive whole chunks, and appends their plain bytes to `out`.
     ///
     /// # Errors
-    /// They are not those chunks of this object. `out` then has the chunks before the bad one.
+    /// Fails if `stored` is not this object's chunks from `first_chunk` on. `out` then has the
+    /// chunks before the bad one.
     pub fn decrypt(
         &self,
         first_chunk: u64,
@@ -181,8 +186,8 @@ impl Decryptor {
 }
 
 impl DataKey {
-    /// Encrypts a whole object in place, with a new salt: the pages of a second buffer would cost more
-    /// than the cipher. The bytes begin with the header.
+    /// Encrypts a whole object with a new salt. Works in place, because the pages of a second
+    /// buffer would cost more than the cipher. The returned bytes begin with the header.
     #[must_use]
     pub fn encrypt_object(&self, mut bytes: Vec<u8>) -> (Header, Vec<u8>) {
         let header = Header::random(self.id());

@@ -6,11 +6,12 @@ use holdfast_types::Failure;
 
 use crate::{Damaged, Keys, Owner};
 
-/// No filter begins like this. The message follows in hexadecimal.
+/// Marks an encrypted text; the ciphertext follows in hexadecimal. No filter can begin with this
+/// prefix.
 const PREFIX: &str = "encrypted:";
 
 impl Keys {
-    /// The text as it may be stored: unchanged for a plain database.
+    /// Encrypts a text for storage. Returns it unchanged if the database is not encrypted.
     ///
     /// # Errors
     /// As [`Self::write_key`].
@@ -29,10 +30,10 @@ impl Keys {
         Ok(stored)
     }
 
-    /// The text that [`Self::encrypt_text`] was given.
+    /// Reverses [`Self::encrypt_text`].
     ///
     /// # Errors
-    /// `Locked`, `Corrupt`.
+    /// `Locked` if the key is not available, `Corrupt` if the ciphertext is damaged.
     pub async fn decrypt_text(&self, stored: &str) -> Result<String, Failure> {
         let Some(hex) = stored.strip_prefix(PREFIX) else {
             return Ok(stored.to_owned());
@@ -45,7 +46,7 @@ impl Keys {
         Ok(String::from_utf8_lossy(&plain).into_owned())
     }
 
-    /// Decrypts a text for people, or replaces it by why that is not possible.
+    /// Decrypts `text` in place for display. On failure, replaces it with the reason.
     pub async fn reveal(&self, text: &mut String) {
         let plain = self.decrypt_text(text).await;
         *text = plain.unwrap_or_else(|failure| format!("(encrypted; {})", failure.message));

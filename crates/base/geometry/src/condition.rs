@@ -7,14 +7,14 @@ use crate::geometry::{Geometry, Kind};
 pub enum SpatialCondition {
     /// The geometry of the row has this relation to the given one.
     Relates(Relation, Geometry),
-    /// It is at most so far from a point. X is the longitude and Y the latitude.
+    /// The row's geometry is within `metres` of `point`. X is the longitude and Y the latitude.
     DWithin {
         /// A [`Kind::Point`].
         point: Geometry,
         /// Finite and not negative.
         metres: f64,
     },
-    /// It is valid by the rules of the OGC's simple features.
+    /// The row's geometry is valid by the rules of the OGC's simple features.
     IsValid,
 }
 
@@ -24,14 +24,15 @@ impl SpatialCondition {
     /// The name of [`Self::IsValid`] in a filter.
     pub const IS_VALID: &str = "st_isvalid";
 
-    /// The name of the function that `word` is, in any letter case.
+    /// Returns the canonical name of the spatial function `word`, ignoring case, or `None` if there
+    /// is no such function.
     pub fn function_named(word: &str) -> Option<&'static str> {
         let relations = Relation::ALL.map(Relation::name);
         let mut names = relations.into_iter().chain([Self::DWITHIN, Self::IS_VALID]);
         names.find(|name| name.eq_ignore_ascii_case(word))
     }
 
-    /// The function of this name, with its arguments after the field.
+    /// Builds a condition from a function name and the arguments that follow the field name.
     ///
     /// # Errors
     /// What is wrong with the name or the arguments.
@@ -78,17 +79,18 @@ impl SpatialCondition {
 /// How the geometry of a row relates to another one, in the terms of DE-9IM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// They are the same set of points.
+    /// The geometries are the same set of points.
     Equals,
-    /// They meet, but their interiors don't.
+    /// The geometries meet, but their interiors don't.
     Touches,
-    /// They have one dimension and share a part of it, and neither covers the other.
+    /// The geometries and their intersection have the same dimension, and neither covers the other.
     Overlaps,
-    /// Their interiors meet in fewer dimensions than the larger has, and neither covers the other.
+    /// The interiors meet in fewer dimensions than the larger geometry has, and neither covers the
+    /// other.
     Crosses,
     /// The row covers the other, and their interiors meet.
     Contains,
-    /// They have a point in common.
+    /// The geometries have a point in common.
     Intersects,
     /// The other covers the row, and their interiors meet.
     Within,
@@ -106,7 +108,7 @@ impl Relation {
         Self::Within,
     ];
 
-    /// Its name in a filter.
+    /// The relation's function name in a filter.
     pub fn name(self) -> &'static str {
         match self {
             Self::Equals => "st_equals",

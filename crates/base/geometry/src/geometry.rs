@@ -1,10 +1,10 @@
 //! A geometry in memory, its limits, and the rules that hold whichever form it was read from.
 
-/// The longest text that is read. Whatever is within the other limits is printed shorter.
+/// The longest text that is parsed. Any geometry within the other limits prints as a shorter text.
 pub const MAX_TEXT_BYTES: usize = 32 << 20;
 /// The most points of one geometry. Each ring and each member of a collection counts as one more.
 pub const MAX_POINTS: usize = 250_000;
-/// The most geometry collections inside each other.
+/// The maximum nesting depth of geometry collections.
 pub const MAX_DEPTH: usize = 32;
 
 /// The most characters that a number between 1e-5 and 1e21 is printed with, including separators.
@@ -21,16 +21,17 @@ pub enum GeometryError {
     Syntax {
         /// What is wrong.
         problem: String,
-        /// Where, counted from 1.
+        /// The position of the character, counted from 1.
         at: usize,
     },
     /// The bytes are not WKB.
     #[error("malformed WKB: {0}")]
     Malformed(&'static str),
-    /// The text begins like GeoJSON, and is not a geometry of it.
+    /// The text begins like GeoJSON, but is not a GeoJSON geometry.
     #[error("syntax error: it is not a GeoJSON geometry: {0}")]
     GeoJson(String),
-    /// It names a coordinate system, which a field can't keep.
+    /// The input names a coordinate system other than longitude and latitude, which a field can't
+    /// store.
     #[error(
         "its coordinate system is {0}, and distances need longitude and latitude: convert it to \
          EPSG:4326 (to_crs(4326) in GeoPandas), or write plain WKT to keep the numbers as they are"
@@ -39,7 +40,7 @@ pub enum GeometryError {
     /// The text is longer than [`MAX_TEXT_BYTES`].
     #[error("the text has {0} bytes, and a geometry may have {MAX_TEXT_BYTES}; simplify it")]
     TooLong(usize),
-    /// There are more than [`MAX_POINTS`].
+    /// The geometry has more than [`MAX_POINTS`] points.
     #[error("a geometry may have {MAX_POINTS} points and parts; simplify it or divide it")]
     TooManyPoints,
     /// Collections are nested deeper than [`MAX_DEPTH`].
@@ -47,7 +48,7 @@ pub enum GeometryError {
     TooDeep,
 }
 
-/// The bytes to store for a text.
+/// Converts WKT to the WKB that is stored.
 ///
 /// # Errors
 /// The text is not WKT, or is beyond a limit.
@@ -55,7 +56,7 @@ pub fn wkt_to_wkb(text: &str) -> Result<Vec<u8>, GeometryError> {
     Ok(Geometry::from_wkt(text)?.to_wkb())
 }
 
-/// The text that Milvus prints for stored bytes.
+/// Converts stored WKB to WKT, formatted as Milvus prints it.
 ///
 /// # Errors
 /// The bytes are not WKB, or are beyond a limit.
@@ -96,7 +97,7 @@ pub struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// What it is. A ring is a [`Kind::LineString`].
+    /// The kind of this part. A ring is a [`Kind::LineString`].
     pub fn kind(self) -> Kind {
         self.node.kind
     }
@@ -128,7 +129,7 @@ pub enum Kind {
     Point = 1,
     /// Positions joined by straight lines.
     LineString = 2,
-    /// The area within a ring, without those within further rings.
+    /// The area within an outer ring, minus the areas within the inner rings.
     Polygon = 3,
     /// Any number of points.
     MultiPoint = 4,
@@ -151,7 +152,7 @@ impl Kind {
         Self::Collection,
     ];
 
-    /// Its keyword in WKT.
+    /// The kind's keyword in WKT.
     pub fn name(self) -> &'static str {
         match self {
             Self::Point => "POINT",
@@ -165,7 +166,7 @@ impl Kind {
     }
 }
 
-/// A rectangle along the axes, including its edges.
+/// An axis-aligned rectangle, including its edges.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bounds {
     /// The least X and Y.
@@ -192,7 +193,7 @@ impl Bounds {
         }
     }
 
-    /// Whether they have a point in common.
+    /// Whether the two rectangles have a point in common.
     pub fn intersects(&self, other: &Self) -> bool {
         (0..2).all(|axis| self.min[axis] <= other.max[axis] && other.min[axis] <= self.max[axis])
     }
@@ -203,8 +204,8 @@ impl Bounds {
     }
 }
 
-/// The numbers of each point. One layout holds for all parts of a geometry. The values are the
-/// thousands of a type in WKB.
+/// Which coordinates each point has. All parts of a geometry share one layout. The discriminants
+/// are the thousands digit of a WKB type code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
     Xy = 0,
@@ -234,13 +235,14 @@ impl Layout {
         }
     }
 
-    /// Why these numbers are not those of a line, if they are not.
+    /// Returns why these coordinates are not a valid line, or `None` if they are.
     pub(crate) fn fault_of_line(self, numbers: &[f64]) -> Option<&'static str> {
         (numbers.len() == self.stride())
             .then_some("non-empty linestring with only one point, the minimum is 2")
     }
 
-    /// Why these numbers are not those of a ring, if they are not. M may differ at its ends.
+    /// Returns why these coordinates are not a valid ring, or `None` if they are. M may differ
+    /// between the first and last point.
     pub(crate) fn fault_of_ring(self, numbers: &[f64]) -> Option<&'static str> {
         if numbers.len() < 4 * self.stride() {
             return Some("polygon ring doesn't have enough points, the minimum is 4");
@@ -273,8 +275,8 @@ impl Node {
     }
 }
 
-/// Counts towards [`MAX_POINTS`] while a geometry is read. Both readers count alike, so that what
-/// one accepts the other does.
+/// Counts points towards [`MAX_POINTS`] while a geometry is parsed. The WKT and WKB readers count
+/// alike, so that they accept the same geometries.
 #[derive(Debug, Default)]
 pub(crate) struct Size(usize);
 
@@ -283,7 +285,8 @@ impl Size {
         self.add(1)
     }
 
-    /// Numbers are printed without an exponent, so `1e300` counts for the points whose room it takes.
+    /// Counts a point. Numbers are printed without an exponent, so `1e300` counts as many points,
+    /// in proportion to its printed length.
     pub(crate) fn add_point(&mut self, numbers: &[f64]) -> Result<(), GeometryError> {
         let long = numbers
             .iter()

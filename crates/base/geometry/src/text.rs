@@ -5,16 +5,18 @@ use serde_json::value::RawValue;
 
 use crate::geometry::{Geometry, GeometryError, Kind, MAX_POINTS, MAX_TEXT_BYTES};
 
-/// The codes of WGS 84, ETRS89 and NAD83 in degrees, and 0, which PostGIS has for none.
+/// The codes of WGS 84, ETRS89 and NAD83 in degrees, and 0, which PostGIS uses for an unknown
+/// coordinate system.
 const LONGITUDE_LATITUDE: [&str; 7] = ["4326", "4979", "CRS84", "CRS84h", "4258", "4269", "0"];
 /// The most characters of a name or a cause that an error repeats.
 const QUOTED_CHARS: usize = 100;
 
 impl Geometry {
-    /// Reads any of the texts. Its first characters say which it is.
+    /// Parses WKT, hexadecimal WKB or GeoJSON. The first characters determine the format.
     ///
     /// # Errors
-    /// The text is none of them, names another coordinate system, or is beyond a limit.
+    /// Fails if the text is in none of these formats, names an unsupported coordinate system, or
+    /// exceeds a limit.
     pub fn from_text(text: &str) -> Result<Self, GeometryError> {
         if text.len() > MAX_TEXT_BYTES {
             return Err(GeometryError::TooLong(text.len()));
@@ -40,7 +42,7 @@ impl Geometry {
 /// Checks the name of a coordinate system, such as `4326`, `EPSG:4326` or `OGC:CRS84`.
 ///
 /// # Errors
-/// Its coordinates are not known to be longitude and latitude.
+/// Fails unless the system is known to use longitude and latitude.
 pub fn check_crs(name: &str) -> Result<(), GeometryError> {
     let code = name.rsplit([':', '/']).next().unwrap_or(name);
     if LONGITUDE_LATITUDE.contains(&code.trim()) {
@@ -73,7 +75,7 @@ fn quoted(text: &str) -> String {
     text.chars().take(QUOTED_CHARS).collect()
 }
 
-/// The bytes of a text that begins like WKB. Postgres writes `\x` before them.
+/// Decodes a text that begins like hexadecimal WKB, with or without Postgres's `\x` prefix.
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let text = text.strip_prefix("\\x").unwrap_or(text);
     let (pairs @ [[b'0', b'0' | b'1'], ..], []) = text.as_bytes().as_chunks::<2>() else {
@@ -96,7 +98,7 @@ struct GeoJson<'a> {
     crs: Option<&'a RawValue>,
 }
 
-/// It is translated to WKT, whose reader has the rules and the limits.
+/// Parses GeoJSON by translating it to WKT, whose reader enforces the rules and limits.
 fn from_geojson(text: &str) -> Result<Geometry, GeometryError> {
     if text.matches('{').count() > MAX_POINTS {
         return Err(GeometryError::TooManyPoints);
@@ -112,7 +114,7 @@ fn from_geojson(text: &str) -> Result<Geometry, GeometryError> {
 }
 
 impl GeoJson<'_> {
-    /// The JSON reader has limited the depth of this recursion.
+    /// Appends the geometry as WKT. The JSON parser has already limited the depth of the recursion.
     fn write(&self, wkt: &mut String) -> Result<(), GeometryError> {
         self.crs
             .map_or(Ok(()), |crs| check_geojson_crs(crs.get()))?;

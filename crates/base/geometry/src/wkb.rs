@@ -9,7 +9,7 @@ use crate::{
 
 const BIG_ENDIAN: u8 = 0;
 const LITTLE_ENDIAN: u8 = 1;
-/// A type is the number of the kind, plus this times the number of the layout.
+/// A WKB type code is `kind + LAYOUT_STEP * layout`.
 const LAYOUT_STEP: u32 = 1000;
 /// The flags in a type of the extended form.
 const HAS_Z: u32 = 1 << 31;
@@ -38,7 +38,7 @@ impl Geometry {
         })
     }
 
-    /// The bytes that are stored.
+    /// Encodes the geometry as WKB, the form in which it is stored.
     pub fn to_wkb(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(9 + 8 * self.root.numbers.len());
         write_geometry(&mut bytes, &self.root, self.layout);
@@ -56,7 +56,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A header and what follows it, inside `depth` collections.
+    /// Reads one geometry with its header, nested in `depth` collections.
     fn geometry(&mut self, wanted: Option<Kind>, depth: usize) -> Result<Node, GeometryError> {
         let (kind, layout) = self.header()?;
         if wanted.is_some_and(|wanted| wanted != kind) {
@@ -195,7 +195,7 @@ fn write_line(bytes: &mut Vec<u8>, line: &Node, layout: Layout) {
     write_numbers(bytes, &line.numbers);
 }
 
-/// No count is above `MAX_POINTS`.
+/// Appends a count, which is never above `MAX_POINTS`.
 fn write_count(bytes: &mut Vec<u8>, count: usize) {
     bytes.extend((count as u32).to_le_bytes());
 }

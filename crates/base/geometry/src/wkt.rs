@@ -40,7 +40,7 @@ impl Geometry {
 
 struct Reader<'a> {
     text: &'a str,
-    /// Only ASCII is before it.
+    /// The byte offset of the next character. All text before it is ASCII.
     at: usize,
     /// Known from the first suffix or the first point.
     layout: Option<Layout>,
@@ -48,7 +48,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A keyword and what follows it, inside `depth` collections.
+    /// Reads one geometry with its keyword, nested in `depth` collections.
     fn geometry(&mut self, depth: usize) -> Result<Node, GeometryError> {
         let kind = self.keyword()?;
         if kind == Kind::Collection && depth == MAX_DEPTH {

@@ -8,7 +8,7 @@ use prost_types::{
     field_descriptor_proto::{Label, Type},
 };
 
-/// Fields with a message as bytes, which the server decodes too.
+/// `bytes` fields that contain an encoded message, which the server also decodes.
 const EMBEDDED: [(&str, &str); 4] = [
     (
         ".milvus.proto.milvus.CreateCollectionRequest.schema",
@@ -43,14 +43,15 @@ struct Message<'s> {
     path: String,
 }
 
-/// The tables. A message gets its number when something is found to contain it.
+/// The layout tables being built. A message is numbered when it is first referred to.
 struct Tables<'s> {
     messages: BTreeMap<String, Message<'s>>,
     numbers: BTreeMap<String, usize>,
     waiting: Vec<String>,
 }
 
-/// The tables for everything that the services in `set` receive and answer, as Rust.
+/// Generates the Rust source of the layout tables for all requests and responses of the services in
+/// `set`.
 pub(crate) fn of_services(set: &FileDescriptorSet) -> String {
     let mut tables = Tables {
         messages: BTreeMap::new(),
@@ -212,7 +213,7 @@ impl<'s> Tables<'s> {
         is_entry.then_some(declared)
     }
 
-    /// A type of the size of the field's values.
+    /// Returns a Rust type that has the same size as one value of the field.
     fn rust_type(&self, field: &FieldDescriptorProto) -> &str {
         match field.r#type() {
             Type::Bool => "bool",

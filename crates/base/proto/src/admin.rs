@@ -14,5 +14,5 @@ tonic::include_proto!("holdfast.admin");
 /// The serialized `FileDescriptorSet` of these calls, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));
 
-/// The same with comments, and with the options that declare the calls.
+/// The admin calls' `FileDescriptorSet` including comments and the options that declare the calls.
 pub const DECLARATIONS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/declarations.bin"));

@@ -16,7 +16,7 @@ use holdfast_types::{
 use crate::admin as pb;
 pub use report::{job_from_wire, job_to_wire};
 
-/// The message of a task.
+/// Converts a backup task to protobuf.
 #[must_use]
 pub fn task_to_wire(task: BackupTask) -> pb::Task {
     use pb::task::Task;
@@ -169,7 +169,7 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
     pb::Task { task: Some(task) }
 }
 
-/// The task of a message.
+/// Converts a backup task from protobuf.
 ///
 /// # Errors
 /// `InvalidArgument` with the path of the field.

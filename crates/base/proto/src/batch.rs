@@ -16,13 +16,13 @@ use bytes::Bytes;
 /// request has few rows, and padding each buffer to 64 bytes would double the size of a small one.
 const ARROW_ALIGNMENT: usize = 8;
 
-/// The bytes are not rows.
+/// Why bytes could not be decoded as a record batch.
 #[derive(Debug, thiserror::Error)]
 pub enum BatchError {
-    /// They are not an Arrow stream.
+    /// The bytes are not an Arrow IPC stream.
     #[error("not an Arrow stream")]
     Stream(#[from] ArrowError),
-    /// They are an Arrow stream, but not one of exactly one batch.
+    /// The Arrow IPC stream does not contain exactly one batch.
     #[error("{0}")]
     NotOneBatch(&'static str),
 }

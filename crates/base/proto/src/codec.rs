@@ -19,7 +19,7 @@ const DECODED_BYTES_MAX: u64 = 4 * MAX_NODE_MESSAGE_BYTES as u64;
 /// Decodes a message, as [`SizedCodec`] does.
 ///
 /// # Errors
-/// The bytes are not such a message.
+/// Fails if the bytes are not a valid encoding of `M`.
 pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
@@ -27,7 +27,8 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
 /// Decodes a message, as [`BoundedCodec`] does.
 ///
 /// # Errors
-/// The bytes are not such a message, or it would take too much memory.
+/// Fails if the bytes are not a valid encoding of `M`, or the decoded message would take too much
+/// memory.
 pub fn decode_bounded<M: Message + Measured + Default>(bytes: Bytes) -> Result<M, Status> {
     check_size::<M>(&bytes)?;
     decode(bytes)
@@ -74,9 +75,9 @@ where
     }
 }
 
-/// Like [`SizedCodec`], for calls whose messages nobody measures before they are decoded. An empty
-/// element of a list has two bytes, and up to hundreds in memory, so the size of a message does not
-/// limit the memory that it takes.
+/// Like [`SizedCodec`], but also limits the decoded size, for calls whose messages are not measured
+/// elsewhere. An empty list element takes two bytes on the wire and up to hundreds in memory, so
+/// the wire size does not bound the memory.
 #[derive(Debug)]
 pub struct BoundedCodec<T, U>(PhantomData<(T, U)>);
 

@@ -1,4 +1,4 @@
-//! What a request takes in memory once it is decoded, found from its bytes before that.
+//! Estimates from a request's encoded bytes how much memory it will take once decoded.
 //!
 //! An empty element of a list has two bytes on the wire, and up to hundreds in memory. So the size
 //! of a request says nothing about the memory that it needs. Here its bytes are walked through
@@ -16,23 +16,24 @@ use prost::{
 
 use wire::Wire;
 
-/// How deep prost follows messages in messages.
+/// prost's recursion limit for nested messages.
 const DEPTH_MAX: u32 = 100;
-/// The maximum number of fields of a message that take memory outside it.
+/// The maximum number of heap-allocating fields in one message.
 const FIELDS_MAX: usize = 32;
 
-/// While its call runs, a name or a setting takes up to this many times its length: it is parsed,
-/// copied into definitions, and quoted in messages. `"",` in a list is a `String`.
+/// While its call runs, a name or a setting takes up to this many times its length in memory: it is
+/// parsed, copied into definitions, and quoted in messages. Even `"",` in a list becomes a whole
+/// `String`.
 const SETTING_COPIES: u64 = 16;
 
-/// A field that takes memory outside its message.
+/// A field that allocates memory on the heap when its message is decoded.
 struct Field {
     number: u32,
     holder: Holder,
     value: Value,
 }
 
-/// How a value is written.
+/// How a field's value is encoded on the wire.
 #[derive(Clone, Copy)]
 enum Value {
     Varint,
@@ -40,11 +41,11 @@ enum Value {
     Fixed(usize),
     /// A value of a row, or a filter.
     Text,
-    /// Any other text.
+    /// A string that is neither a row's value nor a filter, such as a name or a setting.
     Setting,
     /// Shared with the buffer of the request.
     Bytes,
-    /// By its number in the table.
+    /// A nested message, identified by its index in the layout table.
     Message(usize),
     /// Bytes that are decoded as this message later.
     Embedded(usize),
@@ -77,13 +78,13 @@ tables!(public, "/public.layouts.rs");
 tables!(admin, "/admin.layouts.rs");
 tables!(internal, "/internal.layouts.rs");
 
-/// A message that some call sends.
+/// A request or response whose decoded size can be estimated from its bytes.
 pub trait Measured {
-    /// Its type.
+    /// The message's entry in the layout tables.
     const TYPE: MessageType;
 }
 
-/// The type of a message.
+/// A message type's layout, from which the decoded size of its messages is estimated.
 #[derive(Clone, Copy)]
 pub struct MessageType {
     /// The fields of this and other messages.
@@ -98,14 +99,14 @@ type Declared = &'static [(&'static str, &'static [u32])];
 /// A field that a client has sent and this release does not know. Decoding drops it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct UnknownField {
-    /// The name of the message that has it.
+    /// The name of the message that contains the field.
     pub message: &'static str,
-    /// Its number.
+    /// The protobuf field number.
     pub number: u32,
 }
 
 impl MessageType {
-    /// That of the requests of a call of the public API, given as `/package.Service/Method`.
+    /// Returns the request type of a call of the public API, given as `/package.Service/Method`.
     #[must_use]
     pub fn of_request(call: &str) -> Option<Self> {
         let requests = public::REQUESTS;
@@ -117,11 +118,11 @@ impl MessageType {
         })
     }
 
-    /// The memory that a message takes once it is decoded, besides its bytes: as much as the
-    /// allocator gives out, and some more. `pieces` are its bytes.
+    /// Returns a slight overestimate of the memory that decoding a message allocates, including
+    /// allocator overhead but not the encoded bytes. `pieces` are the encoded bytes.
     ///
-    /// Ends early above `bytes_max`, and where prost can't decode the message. The result is then what
-    /// it takes up to there.
+    /// Stops early once the estimate exceeds `bytes_max`, or where prost would fail to decode. It
+    /// then returns the estimate so far.
     #[must_use]
     pub fn decoded_bytes<'a>(
         self,
@@ -131,8 +132,8 @@ impl MessageType {
         self.measure(pieces, bytes_max, 1).0
     }
 
-    /// Like [`Self::decoded_bytes`], with what a call derives from the names and settings in its
-    /// request. Also returns the first unknown field.
+    /// Like [`Self::decoded_bytes`], but includes the copies that a call makes of the names and
+    /// settings in its request. Also returns the first unknown field.
     #[must_use]
     pub fn served_bytes<'a>(
         self,
@@ -157,9 +158,10 @@ impl MessageType {
             declared: self.declared,
             unknown: None,
         };
-        // Whatever ends it early also ends the decoding.
+        // Any error that ends the walk early also ends the real decoding.
         drop(walk.message(self.number, &mut Wire::new(pieces), 0, DEPTH_MAX));
-        // The lists of messages that are merged can be as large as if each had doubled once more.
+        // When the parts of a message are merged, each of its lists may double its capacity once
+        // more.
         let bytes = if walk.has_merged {
             walk.bytes.saturating_mul(2)
         } else {
@@ -180,9 +182,9 @@ impl From<DecodeError> for Ended {
 
 struct Walk {
     messages: &'static [&'static [Field]],
-    /// How many times a setting counts.
+    /// The factor by which the length of a setting is multiplied.
     setting_copies: u64,
-    /// Found so far.
+    /// The memory counted so far.
     bytes: u64,
     bytes_max: u64,
     /// Whether a message was sent in parts.
@@ -192,8 +194,8 @@ struct Walk {
 }
 
 impl Walk {
-    /// Follows a message to where `end` bytes are left. Like prost, it notices only after a field
-    /// that the field was longer than its message.
+    /// Walks a message until `end` bytes of input are left. Like prost, it notices a field that
+    /// overruns its message only after reading the field.
     fn message<'a, I: Iterator<Item = &'a [u8]> + Clone>(
         &mut self,
         message: usize,
@@ -230,7 +232,7 @@ impl Walk {
         }
     }
 
-    /// Follows what comes after the key of a field. Returns the number of its values.
+    /// Walks the payload that follows a field's key. Returns the number of values in it.
     fn value<'a, I: Iterator<Item = &'a [u8]> + Clone>(
         &mut self,
         field: &Field,
@@ -264,7 +266,7 @@ impl Walk {
             Message(_) | Embedded(_) if depth == 0 => return Err(Ended),
             Message(message) => self.message(message, wire, end, depth - 1)?,
             Embedded(message) => {
-                // If it can't be decoded, the request still can.
+                // An invalid embedded message does not stop the outer request from being decoded.
                 drop(self.message(message, &mut wire.part(len), 0, depth - 1));
                 wire.skip(len);
                 self.add(0)?;

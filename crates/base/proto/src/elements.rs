@@ -26,7 +26,7 @@ pub(crate) fn check_finite(values: &[f32]) -> Result<(), String> {
 /// Decodes finite f32 elements. Bytes after the last complete element are ignored.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails on NaN or infinity. The caller prepends the field's path to the message.
 pub fn f32s(bytes: &[u8]) -> Result<Vec<f32>, String> {
     let (chunks, _) = bytes.as_chunks::<4>();
     let values: Vec<f32> = chunks.iter().map(|b| f32::from_le_bytes(*b)).collect();
@@ -37,7 +37,7 @@ pub fn f32s(bytes: &[u8]) -> Result<Vec<f32>, String> {
 /// Decodes finite binary16 elements. A byte after the last complete element is ignored.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails on NaN or infinity. The caller prepends the field's path to the message.
 pub fn f16s(bytes: &[u8]) -> Result<Vec<f16>, String> {
     let (chunks, _) = bytes.as_chunks::<2>();
     let values: Vec<f16> = chunks.iter().map(|b| f16::from_le_bytes(*b)).collect();
@@ -50,7 +50,7 @@ pub fn f16s(bytes: &[u8]) -> Result<Vec<f16>, String> {
 /// Decodes finite bfloat16 elements. A byte after the last complete element is ignored.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails on NaN or infinity. The caller prepends the field's path to the message.
 pub fn bf16s(bytes: &[u8]) -> Result<Vec<bf16>, String> {
     let (chunks, _) = bytes.as_chunks::<2>();
     let values: Vec<bf16> = chunks.iter().map(|b| bf16::from_le_bytes(*b)).collect();
@@ -100,7 +100,8 @@ fn narrowed<T: Copy>(
 /// values finite and not negative. A vector without entries is the zero vector.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the entries are malformed or break these rules. The caller prepends the field's path to
+/// the message.
 pub fn sparse(bytes: &[u8]) -> Result<Vec<(u32, f32)>, String> {
     let (chunks, rest) = bytes.as_chunks::<SPARSE_ENTRY_BYTES>();
     if !rest.is_empty() {

@@ -63,9 +63,9 @@ pub fn has_restored_rows(base: Option<&MsgBase>) -> bool {
     base.is_some_and(|base| base.properties.contains_key(RESTORED_ROWS))
 }
 
-/// The column of `field` for `rows` rows, in the layout that [`holdfast_types::columns`] describes.
-/// Rows without a value get the field's default, or null. Float vectors are moved, not copied.
-/// Times without an offset are in UTC.
+/// Converts a request's data for `field` to an Arrow column of `rows` rows, laid out as
+/// [`holdfast_types::columns`] describes. Rows without a value get the field's default, or null.
+/// Float vectors are moved, not copied. Times without an offset are in UTC.
 ///
 /// # Errors
 /// [`holdfast_types::Code::InvalidArgument`] with the field and the row: a type other than the
@@ -75,7 +75,7 @@ pub fn to_column(data: FieldData, field: &FieldSchema, rows: usize) -> Result<Ar
     to_column_in(data, field, rows, &Zone::UTC)
 }
 
-/// Like [`to_column`], with the zone of times that have no offset.
+/// Like [`to_column`], but times without an offset are read in `zone`.
 ///
 /// # Errors
 /// As [`to_column`].
@@ -173,7 +173,8 @@ fn convert(
     }
 }
 
-/// An array leaves its null elements out of its values, so they would vanish.
+/// Rejects arrays with null elements. The payload leaves such elements out, so they would silently
+/// vanish.
 fn check_no_null_elements(data: &FieldData, field: &FieldSchema) -> Result<(), Failure> {
     let row = match &data.field {
         Some(Field::Scalars(ScalarField {
@@ -197,7 +198,8 @@ fn check_no_null_elements(data: &FieldData, field: &FieldSchema) -> Result<(), F
     })
 }
 
-/// Clients send the list of present rows in one of two places, or in both.
+/// Returns the validity flags of the rows. Clients send them in the outer message, the inner one,
+/// or both.
 fn valid_data<'a>(
     field: &FieldSchema,
     outer: &'a [bool],

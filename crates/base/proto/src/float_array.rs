@@ -68,8 +68,8 @@ impl Message for FloatArray {
     }
 }
 
-/// The elements of the packed list at the start of `bytes`, and its size with its length. `None` if
-/// it is malformed or extends beyond `bytes`.
+/// Returns the elements of the packed list at the start of `bytes`, and its encoded size including
+/// the length prefix. `None` if the list is malformed or extends beyond `bytes`.
 fn packed(bytes: &[u8]) -> Option<(&[[u8; 4]], usize)> {
     let mut rest = bytes;
     let len = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;

@@ -18,7 +18,7 @@ pub mod node {
     tonic::include_proto!("holdfast.internal.node");
 
     impl Pair {
-        /// Keys and values as messages.
+        /// Converts key-value pairs to messages.
         #[must_use]
         pub fn list(pairs: Vec<(String, String)>) -> Vec<Self> {
             let pair = |(key, value)| Self { key, value };
@@ -46,7 +46,7 @@ pub mod node {
             }
         }
 
-        /// Its size.
+        /// Returns the resource group's configured size.
         #[must_use]
         pub fn size(&self) -> ResourceGroupSize {
             ResourceGroupSize {

@@ -1,4 +1,4 @@
-//! Values and rows that are written as JSON, as the messages of requests have them.
+//! Converts values and rows in JSON to the protobuf messages of requests.
 //!
 //! | module     | responsibility                          |
 //! |------------|-----------------------------------------|
@@ -18,7 +18,7 @@ mod structs;
 pub mod vector;
 pub mod write;
 
-/// The end of an error message.
+/// An error message to which the caller prepends the path of the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem(pub(crate) String);
 

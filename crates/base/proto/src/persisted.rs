@@ -26,7 +26,7 @@ pub mod manifest {
 pub mod member {
     tonic::include_proto!("holdfast.persisted.member");
 }
-/// Definitions as objects.
+/// The mirror: the catalog's copy in the object store.
 pub mod mirror {
     tonic::include_proto!("holdfast.persisted.mirror");
 }

@@ -28,9 +28,9 @@ pub fn decode(bytes: &[u8], field: &FieldSchema) -> Result<Vec<QueryVector>, Fai
 /// The queries of a search in the vectors of an array of structs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ArrayQueries {
-    /// For lists, each has the vectors of its list one after the other.
+    /// One entry per query. A query that is a list has its vectors concatenated.
     pub queries: Vec<QueryVector>,
-    /// Whether they are lists of vectors.
+    /// Whether each query is a list of vectors.
     pub are_lists: bool,
 }
 
@@ -76,7 +76,7 @@ fn lists(
     lists.collect()
 }
 
-/// The type of the vectors, if this is the number of a type of lists.
+/// Returns the vector type if `number` is the placeholder type of a list of vectors.
 fn list_type(number: i32) -> Option<VectorType> {
     let types = [
         (PlaceholderType::EmbListFloatVector, VectorType::Float),
@@ -196,7 +196,7 @@ fn to_texts(values: Vec<Bytes>, field: &FieldSchema) -> Result<Vec<String>, Fail
     texts.collect()
 }
 
-/// The number of the type of the queries, and the queries.
+/// Decodes a `PlaceholderGroup` into its placeholder type number and the bytes of each query.
 fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
     let mut group = PlaceholderGroup::decode(bytes).map_err(|e| {
         Failure::invalid(format!(
@@ -213,7 +213,7 @@ fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
         tag: _,
         r#type,
         values,
-        // The field and the type of the queries say it too.
+        // Redundant: the field and the type of the queries already imply it.
         element_level: _,
     } = placeholder;
     if values.is_empty() || values.len() > MAX_NQ {

@@ -27,7 +27,7 @@ struct PublicError {
     is_input_error: bool,
 }
 
-/// The numbers are those of Milvus, so that clients and test suites recognise them.
+/// Maps a code to Milvus's error numbers, so that clients and test suites recognise them.
 fn public_error(code: Code) -> PublicError {
     let request_error = |code, legacy| PublicError {
         code,
@@ -85,8 +85,8 @@ pub fn ok() -> Status {
     Status::default()
 }
 
-/// The failure as clients know it. Failures that a person must look into are logged here. The
-/// message of an internal failure is replaced.
+/// Converts a failure to Milvus's status. Logs failures that need an operator's attention, and
+/// replaces the message of an internal failure.
 #[must_use]
 pub fn from_failure(failure: &Failure) -> Status {
     let public_error = public_error(failure.code);

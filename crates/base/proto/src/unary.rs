@@ -36,7 +36,7 @@ impl<M: Message> Encode for M {
 }
 
 impl Outgoing {
-    /// Hides the type of a message.
+    /// Erases the type of a message.
     pub fn new(message: impl Message + 'static) -> Self {
         Self {
             bytes: message.encoded_len(),
@@ -44,7 +44,7 @@ impl Outgoing {
         }
     }
 
-    /// Its size when encoded.
+    /// The encoded size of the message.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -122,7 +122,7 @@ type Answering<A> = BoxFuture<Response<A>, Status>;
 pub struct Handler(Box<dyn FnMut(Request<Bytes>) -> Answering<Outgoing> + Send>);
 
 impl Handler {
-    /// Hides the types of a handler.
+    /// Erases the request and response types of a handler.
     pub fn new<Q: 'static, A: Message + 'static>(
         mut method: impl UnaryService<Q, Response = A, Future = Answering<A>> + Send + 'static,
         decode: Decode<Q>,

@@ -58,7 +58,7 @@ const CALLS: [(&str, Decode); 10] = [
     ),
 ];
 
-/// What a request takes, its peak, and what is expected from its bytes.
+/// Returns a decoded request's memory, the peak while decoding, and the estimate from its bytes.
 fn compare(call: &str, bytes: Vec<u8>) -> (u64, u64, u64) {
     let path = format!("/milvus.proto.milvus.MilvusService/{call}");
     let request = MessageType::of_request(&path).expect(call);

@@ -6,8 +6,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// Encoding or decoding a larger message takes more than a millisecond.
 pub const SHORT_MESSAGE_BYTES_MAX: usize = 2 << 20;
 
-/// Runs `work` on this async thread. If it `is_long`, another thread takes over the other tasks and
-/// the sockets of this one, so that they do not wait.
+/// Runs `work` on this async thread. If `is_long` is set, another thread first takes over this
+/// thread's other tasks and sockets, so that they do not wait.
 pub fn run_in_place<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     let has_other_threads = || {
         Handle::try_current()

@@ -9,8 +9,8 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-/// A source of time. The provided methods are those of a clock that is trusted as it is; a server
-/// has a [`SteadyClock`](crate::SteadyClock).
+/// A source of time. The default methods trust the wall clock; a server uses a
+/// [`SteadyClock`](crate::SteadyClock), which does not.
 pub trait Clock: Send + Sync + fmt::Debug {
     /// Wall-clock milliseconds since the Unix epoch. May jump forwards or backwards.
     fn unix_ms(&self) -> u64;
@@ -18,25 +18,25 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// Time since a fixed moment. Never goes back.
     fn monotonic(&self) -> Duration;
 
-    /// What the machine's own clock shows, and so the dates of its files.
+    /// The machine's own wall clock in Unix milliseconds, which also dates its files.
     fn machine_ms(&self) -> u64 {
         self.unix_ms()
     }
 
-    /// The earliest that it may be now. A date up to this one has passed.
+    /// A lower bound of the current time in Unix milliseconds. Any time up to it has passed.
     fn earliest_ms(&self) -> u64 {
         self.unix_ms()
     }
 
-    /// What was dated at or before this is at least `age` old, even if the time has jumped since.
-    /// Whatever expires is compared with this.
+    /// Returns a cutoff in Unix milliseconds: anything dated at or before it is at least `age` old,
+    /// even if the clock has jumped since. All expiry uses this cutoff.
     fn unix_ms_ago(&self, age: Duration) -> u64 {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         self.unix_ms().saturating_sub(age)
     }
 
-    /// Whether data may be deleted by [`Self::unix_ms_ago`]. Soon after a start, that rests on
-    /// nothing but a clock which may have been wrong all along.
+    /// Whether the clock has run long enough that data may be deleted based on
+    /// [`Self::unix_ms_ago`]. Soon after a start, the clock may have been wrong all along.
     fn is_proven(&self, _age: Duration) -> bool {
         true
     }

@@ -39,8 +39,8 @@ const QUEUED_PER_THREAD: usize = 64;
 const SHORT_BYTES_MAX: u64 = 128 << 10;
 /// A short job that took this long has held up its async thread, for example to wait for a disk.
 const SHORT_TIME_MAX: Duration = Duration::from_millis(5);
-/// After that, short jobs go to the pool for this many times as long as it took. So async threads
-/// lose at most a twentieth of their time to such jobs.
+/// After a short job was slow, short jobs go to the pool for this multiple of its duration. So
+/// async threads lose at most a twentieth of their time to such jobs.
 const BACKOFF_FACTOR: u32 = 20;
 
 /// The job gave no result: it panicked (the panic is logged), or the pool is shutting down.
@@ -81,7 +81,7 @@ impl CpuPool {
         Self::start(threads, None)
     }
 
-    /// The same for jobs that reserve memory while they run.
+    /// Like [`Self::new`], with a budget from which running jobs reserve memory.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -100,14 +100,14 @@ impl CpuPool {
         }))
     }
 
-    /// Where its jobs reserve memory.
+    /// The budget from which the pool's jobs reserve memory, if it has one.
     #[must_use]
     pub fn budget(&self) -> Option<&Arc<MemoryBudget>> {
         self.budget.as_ref()
     }
 
-    /// Runs a call, whose jobs count as those of `tenant`. Tenants take turns, and while several use
-    /// the pool, none gets all its threads.
+    /// Runs `call` and attributes its jobs to `tenant`. Tenants take turns, and while several use
+    /// the pool, none may occupy all threads.
     pub async fn serve<F: Future + Unpin>(&self, tenant: Option<i64>, call: F) -> F::Output {
         match tenant {
             Some(tenant) => self.threads.tenants().serve(tenant, call).await,
@@ -115,8 +115,8 @@ impl CpuPool {
         }
     }
 
-    /// Runs a job, inside the caller's tracing span. Those of one tenant start in order. A job
-    /// that takes longer than a few milliseconds gives way to all others from then on.
+    /// Runs a job inside the caller's tracing span. The jobs of one tenant start in order. A job
+    /// that takes longer than a few milliseconds continues with a lower priority.
     ///
     /// # Errors
     /// [`Cancelled`] if the job panicked.
@@ -132,7 +132,8 @@ impl CpuPool {
         Ok(*done.downcast().expect("a job returns its own type"))
     }
 
-    /// Not generic, because there are hundreds of types of jobs.
+    /// The body of [`Self::run`]. It is not generic, because it would be compiled for hundreds of
+    /// job types.
     async fn run_any(&self, job: AnyJob) -> Result<Box<dyn Any + Send>, Cancelled> {
         let pending = Pending::new();
         let tenant = self.threads.tenants().note_job();
@@ -184,7 +185,7 @@ impl CpuPool {
             let from = micros(before + took * BACKOFF_FACTOR);
             self.in_place_from.fetch_max(from, Ordering::Relaxed);
         }
-        // A task that runs many of them in a row yields to others.
+        // A task that runs many short jobs in a row must yield to other tasks.
         tokio::task::consume_budget().await;
         done
     }
@@ -213,7 +214,8 @@ impl CpuPool {
         }
     }
 
-    /// Runs a job that copies or converts at most this many bytes: as a short job if they are few.
+    /// Runs a job that copies or converts at most `bytes` bytes. A small job runs as in
+    /// [`Self::run_short`].
     ///
     /// # Errors
     /// As [`Self::run`].

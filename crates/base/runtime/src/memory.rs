@@ -47,7 +47,7 @@ pub enum MemoryKind {
 
 /// The part of the budget that a kind may use, in percent of the total.
 struct Share {
-    /// Upper limit.
+    /// The most that the kind may use.
     max: u64,
     /// Reserved: no other kind can use it.
     reserved: u64,
@@ -93,7 +93,7 @@ impl MemoryKind {
     }
 }
 
-/// The reservation does not fit at the moment, or never if `bytes` exceeds `limit`.
+/// A reservation does not fit into the budget now. It never will if `bytes` exceeds `limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "memory budget is used up: {} needs {bytes} more bytes, but uses {used} and can have {available} at the moment, {limit} at most", kind.name()
@@ -101,7 +101,7 @@ impl MemoryKind {
 pub struct OverBudget {
     /// The kind that needs memory.
     pub kind: MemoryKind,
-    /// How many more bytes it needs.
+    /// How many more bytes were requested.
     pub bytes: u64,
     /// What the kind uses already.
     pub used: u64,
@@ -153,7 +153,7 @@ impl MemoryBudget {
     /// Reserves `bytes` without waiting.
     ///
     /// # Errors
-    /// [`OverBudget`] if they do not fit.
+    /// [`OverBudget`] if the bytes do not fit.
     pub fn try_reserve(
         self: &Arc<Self>,
         kind: MemoryKind,
@@ -163,8 +163,8 @@ impl MemoryBudget {
         taken.inspect_err(|_| count_refusals(kind, 1))
     }
 
-    /// Reserves memory for up to `count` items of at most `bytes` each, and at least for one. Takes at
-    /// most half of what is free, so that others find some. Returns the number of items.
+    /// Reserves memory for between one and `count` items of at most `bytes` each. Takes at most
+    /// half of the free memory, to leave some for others. Returns the number of items.
     ///
     /// # Errors
     /// [`OverBudget`] if not even one fits.
@@ -280,8 +280,9 @@ impl MemoryBudget {
             .min(self.percent(max))
     }
 
-    /// Divides first, so that a budget of `u64::MAX` does not overflow. The remainder is added, so
-    /// that a small budget is not rounded down to nothing.
+    /// Returns `percent` percent of the total. Divides first, so that a budget of `u64::MAX` does
+    /// not overflow, and handles the remainder separately, so that a small budget is not rounded
+    /// down to zero.
     fn percent(&self, percent: u64) -> u64 {
         self.total / 100 * percent + self.total % 100 * percent / 100
     }
@@ -356,7 +357,7 @@ impl Reservation {
         self.bytes
     }
 
-    /// Sets what is really in use to `bytes`, whether they fit or not.
+    /// Sets the reservation to the `bytes` that are really in use, even if that exceeds the budget.
     pub fn resize(&mut self, bytes: u64) {
         match bytes.checked_sub(self.bytes) {
             Some(more) => self.budget.add(self.kind, more),

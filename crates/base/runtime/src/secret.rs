@@ -44,7 +44,7 @@ impl<'de> Deserialize<'de> for Secret {
 /// may be one.
 struct OnlyText;
 
-/// The refusal of anything that serde would echo.
+/// Returns an error that, unlike serde's, does not quote the value.
 fn not_text<E: Error>() -> Result<Secret, E> {
     Err(E::custom("a secret must be a text, in quotes"))
 }

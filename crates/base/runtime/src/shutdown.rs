@@ -13,19 +13,19 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// A signal that has not been given.
+    /// Creates a shutdown signal that is not triggered.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Gives the signal. Giving it again changes nothing.
+    /// Triggers the shutdown. Idempotent.
     pub fn trigger(&self) {
         self.token.cancel();
         self.tasks.close();
     }
 
-    /// Whether the signal has been given.
+    /// Whether the shutdown has been triggered.
     #[must_use]
     pub fn is_triggered(&self) -> bool {
         self.token.is_cancelled()
@@ -47,8 +47,8 @@ impl Shutdown {
         self.token.clone()
     }
 
-    /// A signal that is given together with this one, or earlier on its own. It tracks its own
-    /// tasks.
+    /// Returns a child signal, which is triggered with this one but can also be triggered alone. It
+    /// tracks its own tasks.
     #[must_use]
     pub fn child(&self) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl Shutdown {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        // Otherwise tokio's task code is compiled for each caller.
+        // Boxed, or tokio's task code would be compiled for each caller.
         let task: std::pin::Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(task);
         self.tasks.spawn(task)
     }

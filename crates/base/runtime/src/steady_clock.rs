@@ -1,4 +1,5 @@
-//! The time of a server: it follows monotonic time, and the clocks of machines only with evidence.
+//! A server's clock. It advances with monotonic time, and follows a jump of the machines' wall
+//! clocks only with evidence that they are right.
 //!
 //! - A machine's clock that jumps has no vote for [`SETTLE`].
 //! - The time steps to where more than half of the clocks of a cluster are, counting only those
@@ -25,13 +26,14 @@ use crate::Clock;
 pub const TOLERANCE: Duration = Duration::from_secs(1);
 /// How long a machine's clock must run evenly after a jump before it is trusted.
 pub const SETTLE: Duration = Duration::from_secs(15 * 60);
-/// A time that was wrong from the start is assumed to be corrected within this.
+/// A clock that was wrong from the start is assumed to be corrected within this time.
 const PROVEN_AFTER: Duration = Duration::from_secs(3_600);
 /// The processes of a cluster make the same step within this many milliseconds.
 const STEP_SPREAD_MS: i64 = 10_000;
 /// Processes that began to keep time within this many milliseconds are equally senior.
 const SENIORITY_MS: i64 = 2_000;
-/// A small difference shrinks by one millisecond in this many.
+/// The slew rate: a small clock difference is corrected by one millisecond per this many
+/// milliseconds.
 const SLEW: i64 = 1_000;
 /// What rounding to milliseconds can add to a difference between two processes.
 const ROUNDING_MS: i64 = 2;
@@ -43,9 +45,9 @@ const MS_MAX: i64 = 1 << 46;
 /// A jump of the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// The time right after it, in Unix milliseconds.
+    /// The time right after the jump, in Unix milliseconds.
     pub to_ms: u64,
-    /// Its size; negative if it went back.
+    /// The size of the jump; negative if the time went back.
     pub by_ms: i64,
 }
 
@@ -60,26 +62,27 @@ pub struct Reading {
     pub jumped_ms_ago: Option<u64>,
     /// For how long this time has been kept without a gap, by any process.
     pub kept_ms: u64,
-    /// Its steps, oldest first.
+    /// The jumps that the time has made, oldest first.
     pub steps: Vec<Step>,
 }
 
-/// The answer of another process.
+/// A clock reading obtained from another process.
 #[derive(Clone, Debug)]
 pub struct PeerReading {
-    /// Its name.
+    /// The peer's name.
     pub node: Arc<str>,
-    /// What it answered.
+    /// The peer's reading.
     pub reading: Reading,
-    /// When it was asked, by [`Clock::monotonic`] of this process.
+    /// When the peer was asked, by [`Clock::monotonic`] of this process.
     pub asked: Duration,
-    /// When its answer arrived.
+    /// When the peer's answer arrived, by the same monotonic clock.
     pub answered: Duration,
 }
 
 impl PeerReading {
-    /// The offset of a clock that showed `shown_ms` at some moment of the call. Of all that are
-    /// possible it is the nearest to `own`, so a slow call is not mistaken for a difference.
+    /// Estimates the offset of a clock that showed `shown_ms` at some moment during the call.
+    /// Returns the possible offset nearest to `own`, so that a slow call is not mistaken for clock
+    /// skew.
     fn offset(&self, shown_ms: u64, own: i64) -> i64 {
         let least = signed(shown_ms) - ms(self.answered) - ROUNDING_MS;
         let most = signed(shown_ms) - ms(self.asked) + ROUNDING_MS;
@@ -116,7 +119,7 @@ struct State {
 }
 
 impl SteadyClock {
-    /// A clock that begins at what the machine's shows.
+    /// Creates a clock that starts at the machine's wall-clock time.
     #[must_use]
     pub fn new(machine: Arc<dyn Clock>) -> Self {
         let now = ms(machine.monotonic());
@@ -135,8 +138,8 @@ impl SteadyClock {
         }
     }
 
-    /// A clock that continues an earlier one. `passed` is the time since its reading, if monotonic
-    /// time can tell. If not, there is only the machine's clock to go by.
+    /// Creates a clock that continues from the `last` reading of an earlier run. `passed` is the
+    /// monotonic time since that reading. If it is unknown, the clock starts at the machine's time.
     #[must_use]
     pub fn resume(machine: Arc<dyn Clock>, last: &Reading, passed: Option<Duration>) -> Self {
         let clock = Self::new(machine);
@@ -186,8 +189,8 @@ impl SteadyClock {
         }
     }
 
-    /// Sets the time by the rules of this module. `me` is the name of this process. `peers` are
-    /// the answers that came when `asked` other processes were asked.
+    /// Adjusts the time by the rules of this module. `me` is the name of this process, `asked` the
+    /// number of peers that were asked, and `peers` the answers that arrived.
     pub fn adjust(&self, me: &str, peers: &[PeerReading], asked: usize) {
         let mut state = self.state();
         let now = self.now();
@@ -196,7 +199,8 @@ impl SteadyClock {
         let leader = leader(me, state.kept_since, peers);
         if let Some(leader) = leader {
             if leader.kept_since() < state.kept_since - SENIORITY_MS {
-                // This process joins a time that is kept already. That time makes no step.
+                // This process adopts the cluster's established time, which does not count as a
+                // jump.
                 offset = leader.offset(leader.reading.unix_ms, offset);
                 state.steps.clone_from(&leader.reading.steps);
             }
@@ -240,7 +244,7 @@ impl SteadyClock {
         signed(self.machine.unix_ms()) - self.now()
     }
 
-    /// The time, or what half of the machines' clocks show if that is earlier.
+    /// Returns the earlier of this clock's time and the median of the machines' clocks.
     fn earliest(&self, state: &State) -> i64 {
         let mut machines = state.other_machines.clone();
         machines.push(self.machine_offset());
@@ -318,7 +322,8 @@ impl Clock for SteadyClock {
     }
 }
 
-/// The first by name of the processes that have kept time the longest; `None` if that is `me`.
+/// Returns the process that has kept time the longest, with ties broken by name, or `None` if that
+/// is `me`.
 fn leader<'p>(me: &str, kept_since: i64, peers: &'p [PeerReading]) -> Option<&'p PeerReading> {
     let first = peers.iter().map(PeerReading::kept_since);
     let first = first.fold(kept_since, i64::min);

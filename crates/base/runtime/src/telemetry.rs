@@ -42,11 +42,11 @@ pub enum TelemetryError {
     Filter {
         /// The filter.
         filter: String,
-        /// What is wrong with it.
+        /// The syntax error.
         #[source]
         source: tracing_subscriber::filter::ParseError,
     },
-    /// A word is where a level should be, and the rest of the filter lets no line through.
+    /// The filter has a misspelt level, and would let no line through.
     #[error(
         "log filter {filter:?}: {word:?} is no level; levels are error, warn, info, debug, trace and off"
     )]
@@ -78,7 +78,7 @@ impl LogFilter {
     /// Replaces the filter.
     ///
     /// # Errors
-    /// Those of [`check`].
+    /// The errors of [`check`].
     pub fn set(&self, filter: &str) -> Result<(), TelemetryError> {
         Ok((self.0)(parse(filter)?)?)
     }
@@ -99,7 +99,7 @@ pub fn init(format: LogFormat, filter: &str) -> Result<LogFilter, TelemetryError
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     tracing_subscriber::registry()
         .with(log_layer(format))
-        // On top of everything, so that a line that is not logged costs nothing.
+        // The filter is the outermost layer, so that a line that is not logged costs nothing.
         .with(filter)
         .try_init()
         .map_err(TelemetryError::AlreadySetUp)?;
@@ -203,8 +203,8 @@ impl<'w> FormatFields<'w> for EscapedFields {
     }
 }
 
-/// Standard error for lines of JSON, each of which arrives in one write. JSON itself allows
-/// characters in strings at which some readers end a line.
+/// Writes JSON lines to standard error, escaping characters that JSON allows in strings but some
+/// readers treat as line breaks. Each line must arrive in one write.
 struct EscapedJson;
 
 impl Write for EscapedJson {

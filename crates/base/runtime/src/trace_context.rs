@@ -21,7 +21,7 @@ pub fn is_on() -> bool {
     ON.load(Ordering::Relaxed)
 }
 
-/// Turns it on for the rest of the process.
+/// Enables trace propagation for the rest of the process's life.
 pub(crate) fn turn_on() {
     ON.store(true, Ordering::Relaxed);
 }

@@ -34,10 +34,10 @@ pub(crate) use files::read_cas;
 
 /// Time between two checks of the files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// What a port offers: HTTP/2 for gRPC, and HTTP/1.1.
+/// The ALPN protocols that a port offers: HTTP/2 for gRPC, and HTTP/1.1.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// A file that can't be used. Never quotes the file.
+/// A certificate or key file can't be used. The message never quotes the file's contents.
 #[derive(Debug, thiserror::Error)]
 #[error("{setting}: {}: {problem}", file.display())]
 pub struct CertificateError {
@@ -69,7 +69,7 @@ struct Loaded {
     certified: Arc<CertifiedKey>,
     validity: Validity,
     server: Arc<ServerConfig>,
-    /// For the HTTP port, which asks nobody for a certificate.
+    /// The configuration of the HTTP port, which never requests a client certificate.
     server_for_anybody: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
 }
@@ -84,7 +84,7 @@ impl fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// Reads those for clients. `None` if TLS is off.
+    /// Loads the certificates of the client-facing ports. Returns `None` if TLS is off.
     ///
     /// # Errors
     /// A file can't be read, or the files don't match.
@@ -100,7 +100,7 @@ impl Certificates {
         read.transpose()
     }
 
-    /// Reads those for calls between processes. `None` if TLS is off.
+    /// Loads the certificates for calls between processes. Returns `None` if TLS is off.
     ///
     /// # Errors
     /// A file can't be read, or the files don't match.
@@ -123,8 +123,8 @@ impl Certificates {
         }))
     }
 
-    /// Checks what does not keep a process from starting, but others from connecting to it: that the
-    /// certificate is valid today, and that it names `host`, if one is given.
+    /// Checks that the certificate is valid now, and that it names `host`, if given. These problems
+    /// don't keep a process from starting, but keep others from connecting to it.
     ///
     /// # Errors
     /// Why connections would be refused.
@@ -186,7 +186,8 @@ impl Certificates {
         }
     }
 
-    /// Reads the files, and uses them if they changed and match. Returns whether they did.
+    /// Reads the files, and uses them if they have changed and match each other. Returns whether
+    /// the certificates were replaced.
     pub(crate) fn reload(&self) -> Result<bool, CertificateError> {
         let contents = self.files.read()?;
         if contents.fingerprint() == self.current.load().fingerprint {

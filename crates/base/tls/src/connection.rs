@@ -22,7 +22,7 @@ use crate::opening::Opening;
 pub struct Connection {
     addresses: TcpConnectInfo,
     bytes: Bytes,
-    /// Set until a client has said what it speaks.
+    /// Set until the client's first bytes have revealed its HTTP version.
     opening: Option<Opening>,
     on_drop: Option<oneshot::Sender<()>>,
 }
@@ -67,7 +67,7 @@ impl Connection {
         }
     }
 
-    /// The same connection, which is closed if the other side does not begin to speak HTTP in time.
+    /// Adds a timeout: the connection is closed if the client does not begin to speak HTTP in time.
     pub(crate) fn of_client(self) -> Self {
         Self {
             opening: Some(Opening::new()),
@@ -82,7 +82,7 @@ impl Connection {
         receiver
     }
 
-    /// Whether it is encrypted.
+    /// Whether the connection uses TLS.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         matches!(self.bytes, Bytes::Tls(_))

@@ -24,7 +24,7 @@ const CERTIFICATE_DAYS: i64 = 365;
 /// Hosts that every server certificate has.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Why a set was not written.
+/// Why development certificates could not be written.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
     /// A file can't be read or written.
@@ -35,7 +35,7 @@ pub enum DevError {
         /// The system's reason.
         source: io::Error,
     },
-    /// A file exists and is not what it should be.
+    /// An existing CA file is invalid.
     #[error("{} can't be used; delete it to make a new CA, which clients then have to be told", file.display())]
     Ca {
         /// The file.
@@ -56,7 +56,7 @@ pub enum DevError {
 enum Use {
     Server,
     Client,
-    /// A process of a cluster is both.
+    /// A cluster process, which acts as both server and client.
     Peer,
 }
 
@@ -72,8 +72,8 @@ impl Use {
     }
 }
 
-/// Writes a set into `dir`, which is created if need be. The certificates of servers and processes
-/// are for this machine and `hosts`.
+/// Writes a set of development certificates into `dir`, creating it if needed. The server and peer
+/// certificates are valid for this machine and `hosts`.
 ///
 /// | file                      | what it is                                              |
 /// |---------------------------|---------------------------------------------------------|
@@ -104,7 +104,7 @@ pub fn write_set(dir: &Path, hosts: &[String]) -> Result<(), DevError> {
 
 type Ca = Issuer<'static, KeyPair>;
 
-/// The CA whose files exist, or a new one.
+/// Loads the CA from its files, or creates it if they don't exist.
 fn ca(dir: &Path, name: &str, title: &str) -> Result<Ca, DevError> {
     let (cert_file, key_file) = files(dir, name);
     if cert_file.exists() && key_file.exists() {
@@ -170,7 +170,7 @@ fn files(dir: &Path, name: &str) -> (PathBuf, PathBuf) {
 fn write(file: &Path, text: &str, mode: u32) -> Result<(), DevError> {
     let unfinished = file.with_extension("tmp");
     let writing = || {
-        // One that was left behind may be readable by others.
+        // A leftover temporary file may be readable by others, so it is not reused.
         match fs::remove_file(&unfinished) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

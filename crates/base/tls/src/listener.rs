@@ -53,19 +53,20 @@ struct TlsPort {
 }
 
 impl Acceptor {
-    /// For the public port.
+    /// Creates the acceptor of the public port.
     #[must_use]
     pub fn public(certificates: Option<Arc<Certificates>>, mode: Mode) -> Self {
         Self::new(certificates, true, mode == Mode::Allow)
     }
 
-    /// For the HTTP port. It asks for no certificates, because probes have none.
+    /// Creates the acceptor of the HTTP port. It requests no client certificates, because health
+    /// probes have none.
     #[must_use]
     pub fn http(certificates: Option<Arc<Certificates>>, mode: Mode) -> Self {
         Self::new(certificates, false, mode == Mode::Allow)
     }
 
-    /// For calls of other processes.
+    /// Creates the acceptor of the port for calls between processes.
     #[must_use]
     pub fn peers(certificates: Option<Arc<Certificates>>, mode: PeerMode) -> Self {
         Self::new(certificates, true, mode != PeerMode::Require)
@@ -197,7 +198,8 @@ impl Listener {
         }
     }
 
-    /// The next connection of the socket. `None` if it needs a handshake, which is begun.
+    /// Polls for the next connection. Returns `None` if the connection needs a TLS handshake, which
+    /// this starts.
     fn poll_socket(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Connection>>> {
         let connection = match &self.socket {
             Socket::Unix(socket) => Some(Connection::unix(ready!(socket.poll_accept(cx))?.0)),
@@ -217,8 +219,8 @@ impl Listener {
         Poll::Ready(Ok(connection))
     }
 
-    /// Connections that ended before they were accepted are nothing special. After anything else,
-    /// the port pauses.
+    /// Handles an accept error. Ignores connections that closed before they were accepted, and
+    /// pauses the port after any other error.
     fn note_refusal(&mut self, error: &io::Error) {
         use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
         if !matches!(

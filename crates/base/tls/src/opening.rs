@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::{Sleep, sleep};
 
-/// How HTTP/2 begins.
+/// The HTTP/2 connection preface.
 const HTTP2: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Time limit for the first bytes. The server has the same for the head of an HTTP/1 request.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection whose version of HTTP is not known yet.
 #[derive(Debug)]
 pub(crate) struct Opening {
-    /// The part of [`HTTP2`] that has not come yet. Everything before it has.
+    /// The rest of the [`HTTP2`] preface that has not arrived yet.
     expected: &'static [u8],
     deadline: Pin<Box<Sleep>>,
 }

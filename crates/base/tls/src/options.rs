@@ -58,9 +58,9 @@ pub struct PeerOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PeerMode {
-    /// Accepts both, and calls without TLS.
+    /// Accepts connections with and without TLS, and connects without TLS.
     Allow,
-    /// Accepts both, and calls with TLS.
+    /// Accepts connections with and without TLS, and connects with TLS.
     Prefer,
     /// Accepts and makes only calls with TLS.
     #[default]
@@ -74,10 +74,10 @@ impl Options {
         is_set(&self.cert_file)
     }
 
-    /// Checks that the keys belong together. Does not read the files.
+    /// Checks that the settings are consistent. Does not read the files.
     ///
     /// # Errors
-    /// The key and what is wrong with it.
+    /// The name of the invalid setting, and what is wrong with it.
     pub fn validate(&self) -> Result<(), String> {
         check_pair(&self.cert_file, &self.key_file)?;
         needs_certificate(self.is_on(), "client_ca_file", &self.client_ca_file)?;
@@ -92,10 +92,10 @@ impl PeerOptions {
         is_set(&self.cert_file)
     }
 
-    /// Checks that the keys belong together. Does not read the files.
+    /// Checks that the settings are consistent. Does not read the files.
     ///
     /// # Errors
-    /// The key and what is wrong with it.
+    /// The name of the invalid setting, and what is wrong with it.
     pub fn validate(&self) -> Result<(), String> {
         check_pair(&self.cert_file, &self.key_file)?;
         needs_certificate(self.is_on(), "ca_file", &self.ca_file)?;

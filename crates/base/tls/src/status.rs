@@ -65,14 +65,14 @@ impl StatusClient {
         }
     }
 
-    /// Whether it checks certificates. Without that, nothing secret may be sent.
+    /// Whether the client verifies certificates. If not, it must send nothing secret.
     #[must_use]
     pub fn checks(&self) -> bool {
         self.checks
     }
 
-    /// Whether nothing may be asked without TLS: a client that checks certificates must not accept
-    /// an answer from a process that presents none.
+    /// Whether plain-text requests are forbidden: a client that verifies certificates must not
+    /// accept an answer from a process that presents none.
     #[must_use]
     pub fn requires_tls(&self) -> bool {
         self.requires_tls

@@ -55,7 +55,7 @@ impl Builder {
         self
     }
 
-    /// The type that encodes and decodes messages. It takes those of the request and of the response as parameters.
+    /// Sets the codec type, which is generic over the request and response types.
     #[must_use]
     pub fn codec_path(mut self, path: impl Into<String>) -> Self {
         self.codec = path.into();

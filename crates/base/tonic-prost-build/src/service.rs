@@ -30,8 +30,9 @@ impl Generator {
         }
     }
 
-    /// tonic has no hook for this. If it changes these two expressions, its messages don't fit the
-    /// codec, and the generated code does not compile.
+    /// Renders the code, and redirects unary calls to the shared module by text replacement,
+    /// because tonic has no hook for it. If tonic changes the two replaced expressions, the
+    /// generated code does not compile.
     fn text(&self, code: &TokenStream) -> String {
         let text = code.to_string();
         let Some(SharedUnary { module, decode }) = self.unary else {

@@ -14,22 +14,22 @@ pub struct BackupName {
     pub name: String,
 }
 
-/// A part of what a server has.
+/// A database or collection to back up or restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupScope {
     /// A database with all its collections.
     Database(String),
     /// One collection.
     Collection {
-        /// Its database.
+        /// The collection's database.
         database: String,
-        /// Its name.
+        /// The collection's name.
         collection: String,
     },
 }
 
 impl BackupScope {
-    /// Its database, and its collection if it is only one.
+    /// Returns the database name, and the collection name if the scope is one collection.
     #[must_use]
     pub fn names(&self) -> (&str, Option<&str>) {
         match self {
@@ -57,26 +57,26 @@ impl BackupScope {
 /// A backup to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewBackup {
-    /// Where it is created, and its name.
+    /// The location and name of the new backup.
     pub backup: BackupName,
-    /// What is in it; empty means everything.
+    /// What to back up; empty means everything.
     pub scopes: Vec<BackupScope>,
-    /// Whether users, roles, privilege groups and API keys are in it.
+    /// Whether to include users, roles, privilege groups and API keys.
     pub with_users: bool,
-    /// Whether all objects are copied, even those that the place has.
+    /// Whether to copy all objects, even those that the location already has.
     pub is_full: bool,
     /// Maximum bytes that are copied per second.
     pub bytes_per_second: Option<u64>,
 }
 
-/// A restore.
+/// A request to restore from a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// The backup.
     pub backup: BackupName,
     /// What is restored; `None` means everything.
     pub scope: Option<BackupScope>,
-    /// The database that gets it, instead of the one in the backup.
+    /// The target database, instead of the one named in the backup.
     pub to_database: Option<String>,
     /// The name that the collection gets, instead of the one in the backup.
     pub to_collection: Option<String>,
@@ -93,26 +93,26 @@ pub struct Restore {
 pub struct Branch {
     /// The database of the collection.
     pub database: String,
-    /// Its name or alias.
+    /// The source collection's name or alias.
     pub collection: String,
     /// The database of the branch.
     pub to_database: String,
     /// The name of the branch, which must be free.
     pub to_collection: String,
-    /// The moment that it begins with; `None` means the present.
+    /// The point in time to branch from; `None` means now.
     pub at: Option<Timestamp>,
     /// Whether rows stop expiring: the new collection has no time to live.
     pub drops_ttl: bool,
 }
 
-/// A restore to a moment.
+/// A request for point-in-time recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreAt {
-    /// The moment.
+    /// The point in time to restore.
     pub at: Timestamp,
     /// What is restored; `None` means everything.
     pub scope: Option<BackupScope>,
-    /// The database that gets it, instead of its own.
+    /// The target database, instead of the original one.
     pub to_database: Option<String>,
     /// The name that the collection gets, instead of its own.
     pub to_collection: Option<String>,
@@ -120,20 +120,20 @@ pub struct RestoreAt {
     pub drops_ttl: bool,
 }
 
-/// A restore of some rows to a moment, within their collection.
+/// A request to restore some rows of a collection, in place, to a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreRows {
     /// The database of the collection.
     pub database: String,
-    /// Its name or alias.
+    /// The collection's name or alias.
     pub collection: String,
-    /// Selects among the rows as they were then.
+    /// Selects the rows to restore, by their values at `at`.
     pub filter: String,
-    /// The moment.
+    /// The point in time to restore.
     pub at: Timestamp,
     /// Whether the rows are only counted.
     pub is_dry_run: bool,
-    /// The limit for writing rows.
+    /// Maximum bytes of rows that are written per second.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -142,24 +142,25 @@ pub struct RestoreRows {
 pub struct UndoDelete {
     /// The database of the collection.
     pub database: String,
-    /// Its name or alias.
+    /// The collection's name or alias.
     pub collection: String,
     /// The delete.
     pub id: DeleteId,
     /// Whether the rows are only counted.
     pub is_dry_run: bool,
-    /// The limit for writing rows.
+    /// Maximum bytes of rows that are written per second.
     pub bytes_per_second: Option<u64>,
 }
 
-/// A delete as the history shows it: the large requests, or the small ones, of a period.
+/// Identifies a delete event in a collection's history: either the large or the small delete
+/// requests of a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeleteId {
-    /// The timestamp of its first record.
+    /// The timestamp of the event's first log record.
     pub first: Timestamp,
-    /// That of its last one.
+    /// The timestamp of the event's last log record.
     pub last: Timestamp,
-    /// Whether it consists of the large requests.
+    /// Whether the event consists of the period's large requests, rather than its small ones.
     pub is_large: bool,
 }
 
@@ -199,9 +200,9 @@ pub struct NewSnapshot {
     pub id: i64,
     /// The collection.
     pub collection: CollectionId,
-    /// Its name, unique in the collection.
+    /// The snapshot's name, unique in the collection.
     pub name: String,
-    /// As the client gave it.
+    /// The client's description of the snapshot.
     pub description: String,
 }
 
@@ -232,7 +233,7 @@ pub enum BackupTask {
     },
     /// Reads a whole backup and looks for damage.
     Verify(BackupName),
-    /// The same, and then does a test restore, compares all rows, and drops them again.
+    /// Verifies a backup, then does a test restore, compares all rows, and drops the restored copy.
     VerifyByRestore(BackupName),
     /// Deletes a backup, and the objects that no other backup needs.
     Delete(BackupName),
@@ -240,9 +241,9 @@ pub enum BackupTask {
     Restore(Restore),
     /// Exchanges a collection that was restored in place with its previous state.
     Undo {
-        /// Its database.
+        /// The collection's database.
         database: String,
-        /// Its name.
+        /// The collection's name.
         collection: String,
     },
     /// Makes a branch.
@@ -268,7 +269,7 @@ pub enum BackupTask {
         scope: BackupScope,
         /// Only this partition of the collection was dropped.
         partition: Option<String>,
-        /// The database that gets it, instead of its own.
+        /// The target database, instead of the original one.
         to_database: Option<String>,
         /// The name that the collection gets, instead of its own.
         to_collection: Option<String>,
@@ -277,11 +278,11 @@ pub enum BackupTask {
     },
     /// Says to which moments a collection can be restored, and what happened when.
     History {
-        /// Its database.
+        /// The collection's database.
         database: String,
-        /// Its name.
+        /// The collection's name.
         collection: String,
-        /// Large deletes are looked for from here on.
+        /// The timestamp from which to search for large deletes.
         deletes_since: Timestamp,
     },
 }
@@ -291,22 +292,22 @@ pub enum BackupTask {
 pub struct BackupJobRequest {
     /// The number of the job.
     pub id: u64,
-    /// Whether to end it.
+    /// Whether to cancel the job.
     pub cancel: bool,
 }
 
-/// How far a task is.
+/// The progress of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupProgress {
-    /// What it is doing, for people.
+    /// A human-readable name of the current phase.
     pub phase: String,
-    /// Number of objects that it has to look at, as far as known.
+    /// Number of objects to process, as far as known.
     pub objects: u64,
-    /// Those that it has done.
+    /// Number of objects processed so far.
     pub objects_done: u64,
-    /// Size of these objects.
+    /// Total size of the objects to process.
     pub bytes: u64,
-    /// Size of those that are done.
+    /// Size of the objects processed so far.
     pub bytes_done: u64,
     /// Bytes that had to be copied.
     pub bytes_copied: u64,
@@ -317,20 +318,20 @@ pub struct BackupProgress {
 /// A task that was started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupJob {
-    /// Its number.
+    /// The job's id.
     pub id: u64,
-    /// How far it is.
+    /// The job's progress.
     pub progress: BackupProgress,
-    /// How it ended; `None` while it runs.
+    /// How the job ended; `None` while it runs.
     pub outcome: Option<BackupOutcome>,
 }
 
 /// How a task ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupOutcome {
-    /// It did its work.
+    /// The task succeeded.
     Done(BackupReport),
-    /// It failed.
+    /// The task failed.
     Failed {
         /// Name of the [`crate::Code`].
         code: String,
@@ -342,17 +343,17 @@ pub enum BackupOutcome {
 /// What a task did or found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupReport {
-    /// The backups that it was about.
+    /// The backups that the task worked on.
     pub backups: Vec<BackupSummary>,
     /// The collections that were restored.
     pub restored: Vec<RestoredCollection>,
     /// Damage that was found.
     pub damage: Vec<String>,
-    /// What differs from what may be expected.
+    /// Remarks about results that the user may not expect.
     pub notes: Vec<String>,
-    /// Of a restore: whether the server of the backup required logins.
+    /// For a restore: whether the backed-up server required logins.
     pub source_logins: Option<Logins>,
-    /// Of a restore of rows: what it changed, or would change.
+    /// For a restore of rows: how many rows it changed, or would change.
     pub rows: Option<RestoredRows>,
     /// The history that was asked for.
     pub history: Option<History>,
@@ -363,26 +364,27 @@ pub struct BackupReport {
 /// A dropped collection that can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DroppedCollection {
-    /// Its database.
+    /// The name of the collection's database.
     pub database: String,
-    /// Tells that from a later database of the same name.
+    /// Distinguishes the database from a later one of the same name.
     pub database_id: DatabaseId,
-    /// Its name.
+    /// The collection's name.
     pub name: String,
-    /// When it was dropped.
+    /// When the collection was dropped.
     pub dropped: Timestamp,
-    /// When that leaves the recovery window.
+    /// When the drop leaves the recovery window, so that the collection can no longer be restored.
     pub kept_until: Timestamp,
 }
 
-/// The rows that matched a filter at a moment, by what has happened to them since.
+/// Counts of the rows that matched a filter at a point in time, by what has happened to them since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestoredRows {
-    /// They were deleted, and come back.
+    /// Rows that were deleted since, and are restored.
     pub deleted: u64,
-    /// They have other values, and get the old ones back. The undo of a delete leaves them alone.
+    /// Rows that have changed since, and get their old values back. Undoing a delete leaves them
+    /// alone.
     pub changed: u64,
-    /// They are as they were, and are not written.
+    /// Rows that have not changed, and are not written.
     pub unchanged: u64,
 }
 
@@ -400,11 +402,11 @@ pub struct History {
 /// Something that happened to a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEvent {
-    /// When it happened.
+    /// When the event happened.
     pub ts: Timestamp,
     /// What happened, for people.
     pub what: String,
-    /// Of a delete that can be undone.
+    /// The id of the delete, if the event is a delete that can be undone.
     pub delete: Option<DeleteId>,
     /// The database that the collection was in.
     pub database: DatabaseId,
@@ -413,12 +415,12 @@ pub struct HistoryEvent {
 /// Whether the server of a backup required logins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Logins {
-    /// The backup is of a release that did not record it.
+    /// The backup was made by a release that did not record this.
     #[default]
     Unknown,
-    /// It never did.
+    /// The server never required logins.
     Off,
-    /// It did, then or earlier.
+    /// The server required logins, at the time of the backup or earlier.
     On,
 }
 
@@ -469,51 +471,52 @@ impl fmt::Display for UserCounts {
 /// What a backup contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSummary {
-    /// Its name.
+    /// The backup's name.
     pub name: String,
     /// Everything written up to this timestamp is in the backup, and nothing else.
     pub ts: Timestamp,
-    /// The version of Holdfast that created it.
+    /// The version of Holdfast that created the backup.
     pub release: String,
-    /// Size of all its objects.
+    /// Total size of the backup's objects.
     pub bytes: u64,
-    /// Number of its objects.
+    /// Number of objects in the backup.
     pub objects: u64,
-    /// Its databases.
+    /// The databases in the backup.
     pub databases: Vec<String>,
-    /// Its collections.
+    /// The collections in the backup.
     pub collections: Vec<CollectionSummary>,
-    /// Whether its server required logins.
+    /// Whether the backed-up server required logins.
     pub logins: Logins,
-    /// Its users; `None` if it does not include them.
+    /// Counts of the users, roles, groups and keys in the backup; `None` if it does not include
+    /// them.
     pub users: Option<UserCounts>,
 }
 
 /// A collection in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CollectionSummary {
-    /// Its database.
+    /// The collection's database.
     pub database: String,
-    /// Its name.
+    /// The collection's name.
     pub name: String,
-    /// Its aliases.
+    /// The collection's aliases.
     pub aliases: Vec<String>,
-    /// Names of its partitions.
+    /// Names of the collection's partitions.
     pub partitions: Vec<String>,
-    /// Names of its indexes.
+    /// Names of the collection's indexes.
     pub indexes: Vec<String>,
     /// Number of rows.
     pub rows: u64,
-    /// Size of its objects.
+    /// Total size of the collection's objects.
     pub bytes: u64,
 }
 
 /// A collection that was restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoredCollection {
-    /// Its database.
+    /// The collection's database.
     pub database: String,
-    /// Its name.
+    /// The collection's name.
     pub name: String,
     /// Number of rows.
     pub rows: u64,

@@ -16,7 +16,7 @@ pub struct Bm25Params {
     pub b: f32,
 }
 
-/// Both are numbers in a range ([`Bm25Params::check`]), and never NaN.
+/// `k1` and `b` are range-checked ([`Bm25Params::check`]), so they are never NaN.
 impl Eq for Bm25Params {}
 
 impl Default for Bm25Params {

@@ -124,8 +124,8 @@ impl DataType {
         ]
     }
 
-    /// The type's number in the protobuf messages of the public API. All arrays of scalars have the
-    /// same, and so have all arrays of vectors.
+    /// The type's number in the protobuf messages of the public API. All arrays of scalars share
+    /// one number, and all arrays of vectors another.
     #[must_use]
     pub fn wire_number(&self) -> i32 {
         self.identity().0
@@ -156,7 +156,7 @@ impl DataType {
         Some(Self::find(number)?.identity().1)
     }
 
-    /// Which types this one acts like.
+    /// Returns the group of types that behave like this one.
     #[must_use]
     pub fn category(&self) -> Category {
         match self {
@@ -181,13 +181,13 @@ impl DataType {
         Some(element)
     }
 
-    /// The type of the elements of an array; any other type itself.
+    /// Returns the element type of an array, or the type itself otherwise.
     #[must_use]
     pub fn element_or_self(&self) -> &Self {
         self.element().unwrap_or(self)
     }
 
-    /// Which vector this is, if it is one.
+    /// Returns the vector type, or `None` if this is not a vector.
     #[must_use]
     pub fn vector(&self) -> Option<VectorType> {
         let Self::Vector(vector) = self else {
@@ -328,7 +328,7 @@ impl VectorType {
         }
     }
 
-    /// Whether the elements are 16-bit floats, which clients may also send with 32.
+    /// Whether the elements are 16-bit floats, which clients may also send as 32-bit floats.
     #[must_use]
     pub fn is_half(self) -> bool {
         match self {

@@ -186,7 +186,8 @@ pub trait Coded: std::error::Error {
     }
 }
 
-/// The innermost cause of an error. Those of HTTP clients themselves only say which step has failed.
+/// Returns the innermost cause of an error. The outer errors of HTTP clients only say which step
+/// failed.
 pub fn root_cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }

@@ -17,7 +17,7 @@ pub const MAX_JSON_BYTES: usize = 65_536;
 pub const MAX_ARRAY_CAPACITY: u32 = 4_096;
 /// Maximum hits of a search, or rows of a query, offset included.
 pub const MAX_TOP_K: u64 = 16_384;
-/// The same in a collection whose `query_mode` is `large_topk`.
+/// Replaces [`MAX_TOP_K`] in a collection whose `query_mode` is `large_topk`.
 pub const MAX_LARGE_TOP_K: u64 = 1_000_000;
 /// Maximum query vectors of one search.
 pub const MAX_NQ: usize = 16_384;

@@ -29,18 +29,19 @@ pub enum Metric {
     /// Compares lists of vectors: the sum, over the vectors of the query, of the largest cosine with
     /// a vector of the row.
     MaxSimCosine,
-    /// The same with the largest inner product.
+    /// Like [`Self::MaxSimCosine`], with the largest inner product.
     MaxSimIp,
-    /// The same with the smallest squared Euclidean distance.
+    /// Like [`Self::MaxSimCosine`], with the smallest squared Euclidean distance.
     MaxSimL2,
-    /// The same with the smallest Hamming distance.
+    /// Like [`Self::MaxSimCosine`], with the smallest Hamming distance.
     MaxSimHamming,
-    /// The same with the smallest Jaccard distance.
+    /// Like [`Self::MaxSimCosine`], with the smallest Jaccard distance.
     MaxSimJaccard,
 }
 
 impl Metric {
-    /// What single vectors are compared by: for a metric of lists, that of their vectors.
+    /// Returns the metric that compares single vectors: the underlying metric of a MaxSim metric,
+    /// and otherwise `self`.
     #[must_use]
     pub fn of_vectors(self) -> Self {
         match self {
@@ -59,7 +60,7 @@ impl Metric {
         }
     }
 
-    /// Whether it compares lists of vectors.
+    /// Whether the metric compares lists of vectors.
     #[must_use]
     pub fn is_max_sim(self) -> bool {
         self.of_vectors() != self
@@ -108,7 +109,7 @@ impl Metric {
         }
     }
 
-    /// The same for lists of vectors.
+    /// The metric used for lists of vectors when a client names none.
     #[must_use]
     pub fn default_for_lists(vector: VectorType) -> Self {
         match Self::default_for(vector) {

@@ -9,15 +9,15 @@ pub struct MinHashFunction {
     pub hashes: usize,
     /// Number of consecutive tokens that are hashed together.
     pub shingle_size: usize,
-    /// What hashes a shingle.
+    /// The hash function for shingles.
     pub hash: ShingleHash,
-    /// What a token is.
+    /// Whether tokens are words or bytes.
     pub tokens: TokenLevel,
     /// Determines the permutations.
     pub seed: u64,
 }
 
-/// What hashes a shingle.
+/// The hash function for shingles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShingleHash {
     /// XXH3, which clients call `xxhash64`.

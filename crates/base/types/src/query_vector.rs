@@ -48,7 +48,8 @@ impl QueryVector {
         }
     }
 
-    /// The vectors of `dim` dimensions that this one holds one after the other. None of a sparse one.
+    /// Splits concatenated vectors into vectors of `dim` dimensions. Returns an empty list for a
+    /// sparse vector.
     ///
     /// # Panics
     /// If `dim` is less than one element or byte.

@@ -19,9 +19,10 @@ pub const FIRST_FUNCTION: FunctionId = FunctionId(100);
 pub const TIMESTAMP_FIELD: FieldId = FieldId(1);
 /// Name of the column of a segment that holds the rows' timestamps.
 pub const TIMESTAMP_COLUMN: &str = "$ts";
-/// Arrays of vectors are planned with at most this many bytes.
+/// Memory planning assumes that an array of vectors has at most this many bytes.
 const VECTOR_ARRAY_BYTES: u64 = 2 << 20;
-/// The same for a `Text`. By its limit, reads would fetch one row at a time.
+/// Memory planning assumes that a `Text` value has at most this many bytes. With the real limit,
+/// reads would fetch one row at a time.
 const TEXT_BYTES_PLANNED: u64 = 2 << 20;
 
 /// A field of a collection, or of one of its structs.
@@ -29,9 +30,10 @@ const TEXT_BYTES_PLANNED: u64 = 2 << 20;
 pub struct FieldSchema {
     /// Unique within the collection, never reused.
     pub id: FieldId,
-    /// Unique within the collection. That of a field of a struct is a [`struct_field_name`].
+    /// Unique within the collection. A field of a struct is named by [`struct_field_name`].
     pub name: String,
-    /// The struct that it belongs to. Then it is an array, with one element for each of the struct.
+    /// The struct that the field belongs to, if any. Such a field is an array with one value per
+    /// element of the array of structs.
     pub parent: Option<FieldId>,
     /// Free text.
     pub description: String,
@@ -98,13 +100,14 @@ impl FieldSchema {
         }
     }
 
-    /// The name within its struct; that of any other field as it is.
+    /// Returns the field's name without the name of its struct.
     #[must_use]
     pub fn short_name(&self) -> &str {
         split_struct_field_name(&self.name).map_or(&self.name, |(_, short)| short)
     }
 
-    /// The key under which a row has the value: the name of its struct, or its own.
+    /// Returns the top-level key of the field in a row: its struct's name if it has one, otherwise
+    /// its own.
     #[must_use]
     pub fn top_name(&self) -> &str {
         split_struct_field_name(&self.name).map_or(&self.name, |(parent, _)| parent)
@@ -170,13 +173,13 @@ impl FieldSchema {
 /// collection. In a row they all have the same length, or are all null.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StructSchema {
-    /// No field has the same.
+    /// Unique among the ids of the collection's fields and structs.
     pub id: FieldId,
     /// Unique among fields and structs.
     pub name: String,
     /// Free text.
     pub description: String,
-    /// Whether a row may have null in place of the array. Its fields say the same.
+    /// Whether a row may have null in place of the array. The struct's fields have the same flag.
     pub nullable: bool,
     /// The type parameters as the client sent them.
     pub type_params: Vec<(String, String)>,
@@ -209,8 +212,9 @@ pub enum FunctionKind {
 }
 
 impl FunctionKind {
-    /// Whether the output follows from the row alone. Any node can then compute it, also for rows
-    /// that are older than the function. Such a function comes and goes with its output field.
+    /// Whether the output depends on the row alone. Any node can then compute it, also for rows
+    /// that are older than the function. Such a function is added and dropped together with its
+    /// output field.
     #[must_use]
     pub fn is_local(self) -> bool {
         match self {
@@ -240,11 +244,11 @@ pub struct FunctionSchema {
     pub name: String,
     /// Free text.
     pub description: String,
-    /// What it computes.
+    /// What the function computes.
     pub kind: FunctionKind,
-    /// The field that it reads.
+    /// The field that the function reads.
     pub input: FieldId,
-    /// The field that it fills. Clients cannot write it.
+    /// The field that the function fills. Clients cannot write it.
     pub output: FieldId,
     /// The parameters as the client sent them.
     pub params: Vec<(String, String)>,
@@ -307,7 +311,8 @@ impl CollectionSchema {
             .collect()
     }
 
-    /// The number of fields that limits apply to: all but the dynamic one, and the structs.
+    /// The count that the limit on fields applies to: the structs, plus all fields except the
+    /// dynamic one.
     #[must_use]
     pub fn declared_count(&self) -> usize {
         self.fields.iter().filter(|f| !f.is_dynamic).count() + self.structs.len()

@@ -8,7 +8,8 @@ use std::{
 use crate::timestamptz::{TimeError, parse_instant};
 
 const LOGICAL_BITS: u32 = 18;
-/// Maximum length of a time. It can be part of a collection's name, which is logged.
+/// Maximum length of the text of a time. The text can be part of a collection's name, which is
+/// logged.
 const TEXT_BYTES_MAX: usize = 40;
 
 /// `physical unix milliseconds << 18 | logical counter`, the form that Milvus clients expect.
@@ -49,8 +50,8 @@ impl Timestamp {
         Self(Self::from_unix_ms(ms).0 | ((1 << LOGICAL_BITS) - 1))
     }
 
-    /// The end of the millisecond that a text names, in any form of [`crate::Zone::parse`] that has
-    /// an offset.
+    /// Parses a time with an offset, in any form of [`crate::Zone::parse`]. Returns the last
+    /// timestamp of that millisecond.
     ///
     /// # Errors
     /// [`TimeError`].
@@ -62,7 +63,8 @@ impl Timestamp {
         Ok(Self::end_of_unix_ms(micros / 1_000))
     }
 
-    /// A time as people give it: as for [`Self::from_text`], `now`, or like `10 minutes ago`.
+    /// Parses a time in a form of [`Self::from_text`], or `now`, or a relative time like `10
+    /// minutes ago`.
     ///
     /// # Errors
     /// [`TimeError`].

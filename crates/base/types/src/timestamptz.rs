@@ -30,39 +30,39 @@ const LAST_CYCLE_SECONDS: i64 = 17 * CYCLE_SECONDS;
 /// Why a text is not a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimeError {
-    /// It has another form, or names a day or an hour that there is not.
+    /// The text has an unknown format, or names a day or an hour that does not exist.
     #[error(
         "Does not match any known format: write a date that exists, with the year first, like 2025-05-01T23:59:59+08:00"
     )]
     Form,
-    /// It is a number, whose unit is unknown.
+    /// The text is a number, whose unit is unknown.
     #[error(
         "Does not match any known format: a number may count days, seconds or milliseconds. Write it like 2025-05-01T23:59:59Z (with date_format=\"iso\" in to_json of pandas and datasets), or put @ before seconds since 1970"
     )]
     Number,
-    /// It has no offset, and there is no collection whose zone would apply.
+    /// The text has no offset, and there is no collection whose time zone would apply.
     #[error(
         "it has no time zone: end it with a time of day and Z for UTC, or an offset like +01:00"
     )]
     NoZone,
-    /// It ends with `ago`, but what comes before is not a clear duration.
+    /// The text ends with `ago`, but what comes before is not an unambiguous duration.
     #[error(
         "write a number and the whole name of its unit, like '10 minutes ago' or '2 months ago'"
     )]
     Age,
-    /// It is earlier than any [`crate::Timestamp`].
+    /// The time is earlier than any [`crate::Timestamp`].
     #[error("it is before 1970")]
     BeforeEpoch,
-    /// No place on earth has its offset.
+    /// The offset is outside the range of real time zones.
     #[error("UTC offset hour {0} is out of the valid range [-12, 14]")]
     Offset(i64),
-    /// It is outside of [`RANGE`].
+    /// The time is outside of [`RANGE`].
     #[error("it is not in the years 0 to 9999")]
     Range,
 }
 
 impl TimeError {
-    /// The message about this text, which may be long.
+    /// Returns the error message for `text`, which is shortened if it is long.
     #[must_use]
     pub fn about(self, text: &str) -> String {
         format!("invalid timestamp string: '{}'. {self}", shortened(text))
@@ -92,7 +92,7 @@ impl Zone {
     /// The zone with exactly this name, such as `Asia/Shanghai`.
     ///
     /// # Errors
-    /// `InvalidArgument`: there is none.
+    /// `InvalidArgument` if there is no such zone.
     pub fn named(name: &str) -> Result<Self, Failure> {
         let found = TimeZoneDatabase::bundled().get(shortened(name)).ok();
         let found = found.filter(|zone| zone.iana_name() == Some(name));
@@ -104,18 +104,18 @@ impl Zone {
         })
     }
 
-    /// Its name in the database.
+    /// The zone's IANA name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.0.iana_name().unwrap_or("UTC")
     }
 
-    /// Reads a time. One without an offset is what clocks in this zone show. Digits beyond microseconds
-    /// are cut off.
+    /// Parses a time as microseconds since the Unix epoch. A time without an offset is local time
+    /// in this zone. Digits beyond microseconds are truncated.
     ///
-    /// When clocks are changed, a time may not occur, or occur twice. As in Milvus, it then gets the
-    /// offset before the change in a zone west of Greenwich if it occurs twice, and east of it if it
-    /// does not occur; otherwise the one after.
+    /// Around a daylight saving change, a local time may be skipped or repeated. As in Milvus, a
+    /// repeated time west of Greenwich and a skipped time east of it get the offset from before the
+    /// change. The other cases get the offset from after it.
     ///
     /// # Errors
     /// [`TimeError`].
@@ -134,8 +134,8 @@ impl Zone {
 
     /// The time in RFC 3339, as clocks in this zone show it: `2025-05-01T23:59:59.25+08:00`.
     ///
-    /// The form has no place for the seconds that some offsets had before 1972, so the text names
-    /// the same instant with the next offset that can be read back. Rounding up keeps midnight in its day.
+    /// RFC 3339 can't express the seconds that some offsets had before 1972, so the same instant is
+    /// shown with the next offset that can be parsed again. Rounding up keeps midnight in its day.
     #[must_use]
     pub fn format(&self, micros: i64) -> String {
         let seconds = micros.div_euclid(MICROS);
@@ -173,7 +173,7 @@ impl fmt::Debug for Zone {
     }
 }
 
-/// A number on the calendar or the clock.
+/// A component of a date and time, such as the year or the hour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum TimePart {
@@ -207,9 +207,9 @@ impl TimePart {
 /// How an answer shows times. The default is text in UTC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeFormat {
-    /// Whose clocks count.
+    /// The time zone in which times are shown.
     pub zone: Zone,
-    /// If there are any, a time is a list of these numbers instead of text.
+    /// If not empty, a time is shown as a list of these components instead of as text.
     pub parts: Vec<TimePart>,
 }
 

@@ -1,28 +1,28 @@
 //! Which rows have outlived their time to live.
 //!
-//! A collection has one for all its rows, which counts from when each was written, or a `Timestamptz`
-//! field that says when each row expires.
+//! A collection has either one TTL for all rows, which counts from when each was written, or a
+//! `Timestamptz` field that says when each row expires.
 
 use crate::{FieldId, Timestamp};
 
 /// The rows that a read leaves out, or a merge drops, because they have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TtlCutoff {
-    /// Those that were written at or before this.
+    /// Rows written at or before this timestamp have expired.
     pub written: Option<Timestamp>,
-    /// Those whose value in this `Timestamptz` field is at or before this time, in microseconds. A
-    /// row without a value never expires.
+    /// Rows whose value in this `Timestamptz` field is at or before this time, in microseconds,
+    /// have expired. A row without a value never expires.
     pub field: Option<(FieldId, i64)>,
 }
 
 impl TtlCutoff {
-    /// The cutoff with these parts; `None` without any.
+    /// Creates a cutoff, or returns `None` if both parts are `None`.
     #[must_use]
     pub fn new(written: Option<Timestamp>, field: Option<(FieldId, i64)>) -> Option<Self> {
         (written.is_some() || field.is_some()).then_some(Self { written, field })
     }
 
-    /// The rows whose time in this field has come at this millisecond since the Unix epoch.
+    /// Returns the cutoff that expires rows whose value in `field` is at or before `unix_ms`.
     #[must_use]
     pub fn by_field(field: FieldId, unix_ms: u64) -> Self {
         let micros = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
@@ -48,13 +48,12 @@ impl From<Timestamp> for TtlCutoff {
 pub struct TimeDeciles {
     /// The field.
     pub field: FieldId,
-    /// The earliest time, then those at or before which one tenth, two tenths … of the rows are, up
-    /// to the latest. Null counts as `i64::MAX`.
+    /// The minimum, the nine deciles and the maximum of the times. Null counts as `i64::MAX`.
     pub times: [i64; 11],
 }
 
 impl TimeDeciles {
-    /// The deciles of these times, one for each row. `None` without any.
+    /// Computes the deciles of `times`, which has one entry per row. Returns `None` if it is empty.
     #[must_use]
     pub fn of(field: FieldId, mut times: Vec<i64>) -> Option<Self> {
         times.first()?;

@@ -8,18 +8,18 @@ use tonic::Status;
 
 /// A call with the request `Q` and the answer `A`.
 pub struct Method<Q, A> {
-    /// Its path in gRPC.
+    /// The call's gRPC path.
     pub path: &'static str,
     types: PhantomData<fn(Q) -> A>,
 }
 
 impl<Q: Message + Default, A: Message> Method<Q, A> {
-    /// Decodes its request.
+    /// Decodes the call's request.
     pub fn request(&self, bytes: Bytes) -> Result<Q, Status> {
         crate::codec::decode(bytes)
     }
 
-    /// Encodes its answer.
+    /// Encodes the call's response.
     pub fn answer(&self, answer: &A) -> Bytes {
         answer.encode_to_vec().into()
     }

@@ -1,4 +1,4 @@
-//! Jobs, and what they report.
+//! Converts backup jobs and their reports to and from protobuf.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use crate::admin as pb;
 
-/// The message of a job.
+/// Converts a backup job to protobuf.
 #[must_use]
 pub fn job_to_wire(job: BackupJob) -> pb::Job {
     let BackupJob {
@@ -48,7 +48,7 @@ pub fn job_to_wire(job: BackupJob) -> pb::Job {
     }
 }
 
-/// The job of a message.
+/// Converts a backup job from protobuf.
 #[must_use]
 pub fn job_from_wire(wire: pb::Job) -> BackupJob {
     let pb::Job {

@@ -6,10 +6,10 @@ const ALLOCATED_MIN: u64 = 32;
 const ALLOCATED_HEAD: u64 = 8;
 /// The largest element size for which a list starts with a capacity of four.
 const SMALL_ELEMENT: usize = 1024;
-/// What a hash table has at its end.
+/// The extra bytes at the end of a hash table's allocation.
 const TABLE_END: u64 = 32;
 
-/// Where the values of a field are. The number is the size of one of them.
+/// The container of a field's values. Each payload is the size of one value in bytes.
 #[derive(Clone, Copy)]
 pub(super) enum Holder {
     /// In the message itself.
@@ -20,7 +20,8 @@ pub(super) enum Holder {
 }
 
 impl Holder {
-    /// The additional memory when it has `after` values instead of `before`.
+    /// Returns the additional bytes that the container takes when it grows from `before` to `after`
+    /// values.
     pub(super) fn growth(self, before: u32, after: u32) -> u64 {
         let has_room = matches!(self, Self::List(_)) && before > 0 && !before.is_power_of_two();
         if has_room && after - before <= 1 {
@@ -30,7 +31,7 @@ impl Holder {
         }
     }
 
-    /// What it takes with this many values.
+    /// Returns the heap bytes that the container takes with `count` values.
     fn bytes(self, count: u32) -> u64 {
         let count = u64::from(count);
         match self {
@@ -55,7 +56,7 @@ impl Holder {
     }
 }
 
-/// What the allocator takes for this many bytes.
+/// Returns the real size of an allocation of `bytes`, including allocator overhead.
 pub(super) fn allocated(bytes: u64) -> u64 {
     match bytes {
         0 => 0,

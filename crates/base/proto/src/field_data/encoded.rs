@@ -26,7 +26,7 @@ mod number {
     pub(super) const SCALARS: u32 = 3;
     pub(super) const VECTORS: u32 = 4;
     pub(super) const STRUCT_ARRAYS: u32 = 8;
-    /// Of `StructArrayField`.
+    /// The field number of `StructArrayField.fields`.
     pub(super) const FIELDS: u32 = 1;
 }
 
@@ -35,7 +35,8 @@ mod number {
 pub struct EncodedColumn {
     /// The column without its values.
     head: FieldData,
-    /// Numbers of the fields that hold the values: that of [`FieldData`], and the one inside it.
+    /// The protobuf field numbers that lead to the values: first in [`FieldData`], then in the
+    /// nested message.
     place: (u32, u32),
     rows: usize,
     /// Dimensions of vectors.
@@ -83,7 +84,7 @@ impl EncodedColumn {
         self.pieces.iter().map(Bytes::len).sum()
     }
 
-    /// The column as the field with this number of a message.
+    /// Encodes the column as protobuf field `number` of an enclosing message.
     #[must_use]
     pub fn into_field(self, number: u32) -> Vec<Bytes> {
         let (outer, inner) = self.place;
@@ -110,7 +111,8 @@ impl EncodedColumn {
         nested(number, self.head.encode_to_vec(), values)
     }
 
-    /// The values as bytes that can follow those of other pieces, and the numbers of their fields.
+    /// Encodes values so that they can be appended to earlier pieces. Also returns the protobuf
+    /// field numbers under which they belong.
     fn encode(&mut self, values: Field) -> Option<((u32, u32), Bytes)> {
         fn message(number: u32, values: &impl Message) -> (u32, Bytes) {
             (number, values.encode_to_vec().into())
@@ -159,7 +161,7 @@ impl EncodedColumn {
     }
 }
 
-/// Columns of a struct together, as the field with this number of a message.
+/// Encodes the columns of a struct as protobuf field `number` of an enclosing message.
 #[must_use]
 pub fn struct_field(number: u32, parent: &StructSchema, columns: Vec<EncodedColumn>) -> Vec<Bytes> {
     let fields = columns.into_iter().flat_map(|mut column| {
@@ -178,8 +180,8 @@ pub fn struct_field(number: u32, parent: &StructSchema, columns: Vec<EncodedColu
     nested(number, head.encode_to_vec(), fields)
 }
 
-/// A message as the field with this number of another one: `head`, then `rest`, which are parts of
-/// its encoding.
+/// Wraps an encoded message, given as `head` followed by `rest`, as protobuf field `number` of an
+/// enclosing message.
 #[must_use]
 pub fn nested(number: u32, head: Vec<u8>, rest: Vec<Bytes>) -> Vec<Bytes> {
     let length = head.len() + rest.iter().map(Bytes::len).sum::<usize>();

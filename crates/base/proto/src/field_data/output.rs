@@ -21,8 +21,8 @@ const NO_JSON: &str = "null";
 /// Placeholder for a row without dynamic keys.
 const NO_KEYS: &str = "{}";
 
-/// The column of a result. The oneof always has the case of the field's type, even if there are no
-/// rows: clients read the type from it. Times are in UTC.
+/// Converts an Arrow column for a response. The oneof always has the case of the field's type, even
+/// if there are no rows: clients read the type from it. Times are in UTC.
 ///
 /// # Errors
 /// [`holdfast_types::Code::Internal`]: the column does not have the field's type.

@@ -3,14 +3,14 @@
 use arrow_buffer::NullBuffer;
 use holdfast_types::{Failure, FieldSchema};
 
-/// The rows of one field, some of them without a value. That was checked: only rows of a field that
-/// has a default or can be null may lack one.
+/// Which rows of one field have a value. It has been checked that values are missing only if the
+/// field is nullable or has a default.
 pub(super) struct Presence<'a> {
     pub(super) field: &'a FieldSchema,
     pub(super) rows: usize,
     /// One flag per row. Empty if every row has a value.
     valid: &'a [bool],
-    /// If the rows are the elements of arrays: the offsets of those. Otherwise empty.
+    /// The offsets of the arrays, if the rows here are really array elements. Otherwise empty.
     offsets: &'a [i32],
 }
 
@@ -60,7 +60,7 @@ impl<'a> Presence<'a> {
         }
     }
 
-    /// The row of the request that has this row, or this element.
+    /// Returns the index of the request's row that contains the row or array element `at`.
     pub(super) fn request_row(&self, at: usize) -> usize {
         let starts_before = |start: &i32| usize::try_from(*start).is_ok_and(|start| start <= at);
         let next = self.offsets.partition_point(starts_before);

@@ -28,7 +28,8 @@ use super::{
 };
 use crate::milvus::schema::{ScalarField, scalar_field::Data};
 
-/// The keys of the dynamic field must not be in `declared`. Times without an offset are in `zone`.
+/// Converts a scalar payload to an Arrow column. Dynamic keys must not be in `declared`. Times
+/// without an offset are read in `zone`.
 pub(super) fn to_column(
     data: Option<&Data>,
     presence: &Presence<'_>,
@@ -201,7 +202,7 @@ impl<'a> Reader<'a> {
                 Some(position) => column.append_value(read(row, &values[position])?),
                 None => column.append_option(fill.as_deref()),
             }
-            // The bytes may be several times as many as their text.
+            // WKB may be several times as large as its text.
             check_size(field, 1, column.values_slice().len())?;
         }
         Ok(Arc::new(column.finish()))

@@ -18,8 +18,8 @@ use crate::milvus::schema::{
     vector_field::Data,
 };
 
-/// The columns of the fields of a struct, for `rows` rows. None if the data says nothing about any
-/// row, which is how some clients leave a struct out.
+/// Converts a request's struct data to one column of `rows` rows for each of the struct's fields.
+/// Returns no columns if the data is empty, which is how some clients omit a struct.
 ///
 /// # Errors
 /// As [`to_column`], and if the fields are not those of the struct, or differ in which rows are null
@@ -72,8 +72,8 @@ pub fn struct_to_columns(
     Ok(columns.into_iter().map(|(f, c)| (f.id, c)).collect())
 }
 
-/// A struct as a request has it. `values` has a list for each of its fields, with the elements of each
-/// row that is `valid`.
+/// Builds the request data of a struct. `values` has one list per field of the struct, with the
+/// elements of each row that is `valid`.
 #[must_use]
 pub fn struct_data(
     parent: &StructArrayFieldSchema,
@@ -88,7 +88,7 @@ pub fn struct_data(
             match row {
                 Field::Scalars(elements) => scalars.push(elements),
                 Field::Vectors(elements) => vectors.push(elements),
-                // Structs are not nested. The number of rows gives it away.
+                // Structs can't be nested. The check of the row count rejects this later.
                 Field::StructArrays(_) => {}
             }
         }

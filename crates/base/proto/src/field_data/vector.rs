@@ -16,7 +16,8 @@ use holdfast_types::{Failure, VectorType, columns::arrow_type};
 use super::{bad_row, check_size, presence::Presence, wrong_payload};
 use crate::{elements, milvus::schema::vector_field::Data};
 
-/// `given_dim` is the dimension that the request states.
+/// Converts a vector payload to an Arrow column. `given_dim` is the dimension that the request
+/// states.
 pub(super) fn to_column(
     kind: VectorType,
     given_dim: Option<i64>,
@@ -80,7 +81,7 @@ pub(super) fn to_column(
     }
 }
 
-/// What a client gets that sends `None` for a field that can't be null.
+/// Returns the error for a client that sends `None` for a vector field that is not nullable.
 fn no_vectors(kind: VectorType, field: &str) -> Failure {
     let kind = match kind {
         VectorType::Float => "float",
@@ -95,7 +96,7 @@ fn no_vectors(kind: VectorType, field: &str) -> Failure {
     ))
 }
 
-/// Milvus's words for data that does not consist of whole vectors.
+/// Returns Milvus's error message if the data is not a whole number of vectors.
 fn remainder(data: &Data, dim: usize) -> Option<String> {
     let (what, length, of, whole) = match data {
         Data::FloatVector(floats) => ("float", floats.data.len(), "dim", dim),

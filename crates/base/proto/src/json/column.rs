@@ -24,7 +24,7 @@ pub(super) struct Column<'s> {
     values: Values,
     /// Rows so far.
     rows: usize,
-    /// Which of them have a value. Empty while all have one.
+    /// Which rows have a value. Empty as long as every row has one.
     valid: Vec<bool>,
     /// Whether a row may leave the field out.
     is_optional: bool,
@@ -44,7 +44,7 @@ impl<'s> Column<'s> {
     /// rows must name the same fields.
     ///
     /// # Errors
-    /// The end of an error message, for a type that is not built.
+    /// Fails if the field's type is not supported.
     pub(super) fn new(field: &'s FieldSchema, is_partial: bool) -> Result<Self, String> {
         let dim = kv::get(&field.type_params, "dim").and_then(|dim| dim.parse().ok());
         let data_type = DataType::from_wire(field.data_type, field.element_type)
@@ -60,7 +60,8 @@ impl<'s> Column<'s> {
         })
     }
 
-    /// Adds the value of a row. Returns the memory that it takes, or the end of an error message.
+    /// Adds the value of a row. Returns the bytes of memory added. The caller prepends the path to
+    /// an error.
     pub(super) fn push(&mut self, row: usize, value: &str) -> Result<usize, String> {
         if self.rows > row {
             return Err("it is given twice".to_owned());
@@ -79,7 +80,7 @@ impl<'s> Column<'s> {
         Ok(skipped + 1 + self.add(value)?)
     }
 
-    /// Leaves out the rows before `row`. Returns the memory that they take.
+    /// Marks the rows skipped before `row` as having no value. Returns the bytes of memory added.
     fn skip_to(&mut self, row: usize) -> Result<usize, String> {
         if self.rows == row {
             return Ok(0);
@@ -102,7 +103,7 @@ impl<'s> Column<'s> {
         added
     }
 
-    /// Adds a value to those of the rows that have one.
+    /// Appends a non-null value. Returns the bytes of memory added.
     fn add(&mut self, value: &str) -> Result<usize, String> {
         let check = |given: usize, expected: usize, unit: &str| {
             if given == expected {
@@ -140,7 +141,7 @@ impl<'s> Column<'s> {
         }
     }
 
-    /// The column of this many rows, or the end of an error message.
+    /// Finishes the column with `rows` rows. The caller prepends the path to an error.
     pub(super) fn finish(mut self, rows: usize) -> Result<FieldData, String> {
         self.skip_to(rows)?;
         let vectors = match self.values {
@@ -218,7 +219,7 @@ impl Values {
     }
 }
 
-/// Adds one value. Returns the memory that it takes, or the end of an error message.
+/// Appends one scalar. Returns the bytes of memory added. The caller prepends the path to an error.
 fn add_scalar(data_type: &DataType, values: &mut Scalars, value: &str) -> Result<usize, String> {
     match values {
         // GeoJSON.

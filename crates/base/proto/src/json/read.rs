@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 /// Calls `each` with the elements of a list and their positions.
 ///
 /// # Errors
-/// The first failure of `each`, or that of the text.
+/// The first error of `each`, or a JSON parse error.
 pub fn each_item<'a, E: From<serde_json::Error>>(
     text: &'a str,
     each: impl FnMut(usize, &'a str) -> Result<(), E>,
@@ -31,7 +31,7 @@ pub fn each_item<'a, E: From<serde_json::Error>>(
 /// Calls `each` with the members of an object: keys without quotes, values as text.
 ///
 /// # Errors
-/// The first failure of `each`, or that of the text.
+/// The first error of `each`, or a JSON parse error.
 pub fn each_member<'a, E: From<serde_json::Error>>(
     text: &'a str,
     each: impl FnMut(Cow<'a, str>, &'a str) -> Result<(), E>,
@@ -158,7 +158,8 @@ impl<'de, E, F: FnMut(Cow<'de, str>, &'de str) -> Result<(), E>> Visitor<'de>
     }
 }
 
-/// Keeps a refusal alongside the error that aborts the read, which carries only a message.
+/// Saves a callback's error in `refused`, because the serde error that aborts the parse can carry
+/// only a message.
 fn keep<R, E: Error>(refused: &mut Option<R>, done: Result<(), R>) -> Result<(), E> {
     done.map_err(|refusal| {
         *refused = Some(refusal);

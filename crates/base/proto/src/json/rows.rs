@@ -1,4 +1,4 @@
-//! Rows that are written as JSON objects, as columns.
+//! Converts rows given as JSON objects to columns.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use crate::milvus::schema::{
     scalar_field::Data,
 };
 
-/// What an object of dynamic keys takes besides its text.
+/// The memory overhead of one row's object of dynamic keys, in addition to its text.
 const ENTRY_BYTES: usize = 32;
 
 /// Which fields rows have to name.
@@ -21,8 +21,9 @@ pub enum RowForm {
     Whole,
     /// All rows name the same fields, because those that are left out keep their values.
     Partial,
-    /// Like `Whole`. The dynamic keys may also be in an object under `$meta`, as files have them, and
-    /// what only looks like a primary key or like the name of a field is refused.
+    /// Like `Whole`, for imported files. Dynamic keys may also be in an object under `$meta`.
+    /// Primary keys that a spreadsheet has rounded, and keys that nearly match the name of a
+    /// missing field, are rejected.
     File,
 }
 
@@ -32,7 +33,7 @@ pub struct JsonRows<'s> {
     form: RowForm,
     /// The name of the primary key, if the rows are those of a file.
     checked_key: Option<&'s str>,
-    /// Those that some row has, by name.
+    /// The columns of the fields that occur in at least one row, by field name.
     columns: HashMap<&'s str, Column<'s>>,
     structs: HashMap<&'s str, StructColumn<'s>>,
     /// The dynamic keys of each row, for the rows that have any.
@@ -42,7 +43,7 @@ pub struct JsonRows<'s> {
 }
 
 impl<'s> JsonRows<'s> {
-    /// No rows.
+    /// Creates an empty set of rows.
     #[must_use]
     pub fn new(schema: &'s CollectionSchema, form: RowForm) -> Self {
         let mut fields = schema.fields.iter();
@@ -67,7 +68,7 @@ impl<'s> JsonRows<'s> {
     /// Adds a row. Rows are numbered from 0.
     ///
     /// # Errors
-    /// The end of an error message. It begins with a dot and the key that it is about, if there is one.
+    /// A message to append to the row's path. It begins with `.key` if it is about one key.
     pub fn add(&mut self, row: usize, value: &str) -> Result<(), String> {
         let mut dynamic = String::new();
         // Fields, each with a key that resembles its name.
@@ -161,10 +162,10 @@ impl<'s> JsonRows<'s> {
         }
     }
 
-    /// The columns of this many rows.
+    /// Finishes all columns with `rows` rows each.
     ///
     /// # Errors
-    /// The end of an error message that begins with the name of a field.
+    /// A message that begins with the name of the invalid field.
     pub fn finish(mut self, rows: usize) -> Result<Vec<FieldData>, String> {
         let mut columns = Vec::with_capacity(self.columns.len() + 1);
         for field in &self.schema.fields {

@@ -1,7 +1,7 @@
 //! Single values: numbers, booleans and text.
 //!
 //! As in Milvus, a number may also be written as text. Clients that read all numbers as doubles
-//! send their large integers that way. Problems are the end of an error message.
+//! send their large integers that way. Callers prepend the value's path to error messages.
 
 use std::{fmt::Display, str::FromStr};
 
@@ -10,13 +10,13 @@ use holdfast_types::DataType;
 use super::read;
 use crate::milvus::schema::{DataType as Wire, ValueField, value_field::Data};
 
-/// Integers below this value have exactly one double.
+/// Integers below this value are represented exactly by a double.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// `true` or `false`.
+/// Parses a boolean.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not a boolean.
 pub fn boolean(value: &str) -> Result<bool, String> {
     match &*plain(value)? {
         "true" | "True" | "TRUE" | "t" | "T" | "1" => Ok(true),
@@ -28,11 +28,11 @@ pub fn boolean(value: &str) -> Result<bool, String> {
 /// From this power of ten on, spreadsheets save only the first digits of a number.
 const SHORTENED_EXPONENT_MIN: usize = 11;
 
-/// An integer with all its digits. `1.0` and `1e3` are integers too, but not the text that a
-/// spreadsheet produces for a long one.
+/// Parses an integer without losing digits. Accepts `1.0` and `1e3`, but not the rounded text that
+/// a spreadsheet produces for a long integer.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not an exact 64-bit integer.
 pub fn integer(value: &str) -> Result<i64, String> {
     let text = plain(value)?;
     if let Ok(number) = text.parse() {
@@ -82,27 +82,27 @@ fn shortened(value: &str) -> String {
     )
 }
 
-/// A 32-bit integer.
+/// Parses a 32-bit integer.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not an integer, or is out of range.
 pub fn int32(value: &str) -> Result<i32, String> {
     let number = integer(value)?;
     i32::try_from(number).map_err(|_| unfit(value, "a whole number of 32 bits"))
 }
 
-/// A finite number.
+/// Parses a double.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not a finite number.
 pub fn double(value: &str) -> Result<f64, String> {
     finite(value, f64::is_finite)
 }
 
-/// A finite number in the range of a 32-bit float.
+/// Parses a 32-bit float.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not a finite number in the range of `f32`.
 pub fn float(value: &str) -> Result<f32, String> {
     finite(value, f32::is_finite)
 }
@@ -114,10 +114,10 @@ fn finite<T: FromStr + Copy>(value: &str, is_finite: impl Fn(T) -> bool) -> Resu
     }
 }
 
-/// Text. A number or boolean becomes the text that it is written as.
+/// Parses a string. A number or boolean is taken as its literal text.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is a list, an object, null, or malformed.
 pub fn string(value: &str) -> Result<String, String> {
     plain(value).map(String::from)
 }
@@ -130,7 +130,8 @@ fn plain(value: &str) -> Result<std::borrow::Cow<'_, str>, String> {
     read::plain(value).map_err(|error| error.to_string())
 }
 
-/// The beginning of an error message about a value, which may be long.
+/// Returns the error message for a value that is not what was `expected`. A long value is
+/// shortened.
 fn unfit(value: &str, expected: impl Display) -> String {
     const CHARS_MAX: usize = 40;
     let end = value.char_indices().nth(CHARS_MAX).map(|(end, _)| end);
@@ -138,10 +139,10 @@ fn unfit(value: &str, expected: impl Display) -> String {
     format!("{shown}{more} is not {expected}")
 }
 
-/// The default value of a field of this type.
+/// Parses the default value of a field of the type `given`.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not a valid default for the type.
 pub fn default_value(given: Wire, value: &str) -> Result<ValueField, String> {
     let refused = || {
         format!(
@@ -151,7 +152,7 @@ pub fn default_value(given: Wire, value: &str) -> Result<ValueField, String> {
     };
     let data_type = match DataType::from_wire(given.into(), 0) {
         Some(data_type) => data_type,
-        // The proxy refuses it, and says why.
+        // The proxy rejects this type later, with an explanation.
         None if given == Wire::String => DataType::VarChar,
         None => return Err(refused()),
     };

@@ -15,9 +15,9 @@ const LIST_BYTES: usize = 128;
 /// The values of one struct.
 pub(super) struct StructColumn<'s> {
     schema: &'s StructArrayFieldSchema,
-    /// For each of its fields, one that holds a single element.
+    /// For each field of the struct, a schema that describes a single element.
     elements: Vec<FieldSchema>,
-    /// For each of its fields, the elements of the rows that are not null.
+    /// For each field of the struct, the elements of the rows that are not null.
     lists: Vec<Vec<Field>>,
     /// Which of the rows so far have a value.
     valid: Vec<bool>,
@@ -43,7 +43,8 @@ impl<'s> StructColumn<'s> {
         }
     }
 
-    /// Adds the value of a row. Returns the memory that it takes, or the end of an error message.
+    /// Adds the value of a row. Returns the bytes of memory added. The caller prepends the path to
+    /// an error.
     pub(super) fn push(&mut self, row: usize, value: &str) -> Result<usize, String> {
         if self.valid.len() > row {
             return Err("it is given twice".to_owned());
@@ -58,7 +59,7 @@ impl<'s> StructColumn<'s> {
         Ok(skipped + 1 + added)
     }
 
-    /// Leaves out the rows before `row`. Returns the memory that they take.
+    /// Marks the rows skipped before `row` as having no value. Returns the bytes of memory added.
     fn skip_to(&mut self, row: usize) -> Result<usize, String> {
         let rows = self.valid.len();
         if rows < row && !self.is_optional {
@@ -101,7 +102,7 @@ impl<'s> StructColumn<'s> {
         Ok(bytes)
     }
 
-    /// The column of this many rows, or the end of an error message.
+    /// Finishes the column with `rows` rows. The caller prepends the path to an error.
     pub(super) fn finish(mut self, rows: usize) -> Result<FieldData, String> {
         self.skip_to(rows)?;
         Ok(struct_data(self.schema, self.lists, &self.valid))
@@ -127,8 +128,8 @@ fn each_element(
     Ok(count)
 }
 
-/// Calls `each` with the members of an object, which must be exactly the `fields`, and their positions
-/// among those.
+/// Calls `each` with each member of an object and its position in `fields`. The members must be
+/// exactly `fields`.
 fn each_field(
     fields: &[FieldSchema],
     object: &str,

@@ -1,6 +1,6 @@
-//! Vectors, as the bytes that gRPC requests have.
+//! Converts vectors in JSON to their bytes in gRPC requests.
 //!
-//! Problems are the end of an error message.
+//! Callers prepend the value's path to error messages.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use half::{bf16, f16};
@@ -11,11 +11,11 @@ use super::{Problem, read, scalar};
 /// Maximum length of the text of one vector, in bytes. That is 64 for each entry of the longest sparse one.
 const TEXT_BYTES_MAX: usize = 4 << 20;
 
-/// The bytes of one vector of this type. A list of numbers is converted to the type; text is the
-/// bytes in base64. Nobody checks the number of dimensions here.
+/// Encodes one JSON vector as bytes of `data_type`. A list of numbers is converted; a string is
+/// decoded as base64. Does not check the dimension.
 ///
 /// # Errors
-/// The end of an error message.
+/// Fails if the value is not a vector of this type.
 pub fn encode(data_type: VectorType, value: &str) -> Result<Vec<u8>, String> {
     if value.len() > TEXT_BYTES_MAX {
         return Err(format!(

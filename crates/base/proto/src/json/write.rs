@@ -5,11 +5,12 @@ use std::io;
 use serde::{Serialize, Serializer as _};
 use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
-/// Most readers round a number twice, to 64 bits and then to 32. Of all floats, only the shortest text
-/// of this one, 7.038531e-26, then becomes its neighbour.
+/// The bits of 7.038531e-26, the only `f32` whose shortest text becomes a neighbouring value when
+/// it is rounded to 64 bits and then to 32, as most JSON readers do.
 const ROUNDED_TWICE: u32 = 0x15ae_43fd;
 
-/// Writes a number, a text or a list of them. A float gets the shortest text that reads back as it.
+/// Writes a number, a string or a list of them as JSON. A float gets the shortest text that parses
+/// back to the same value.
 pub fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     let written = value.serialize(&mut Serializer::with_formatter(out, ExactFloats));
     written.expect("numbers, text and lists of them are always JSON");

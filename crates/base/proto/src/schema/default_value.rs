@@ -9,11 +9,11 @@ use holdfast_types::{
 
 use crate::milvus::schema::{FieldSchema as WireField, ValueField, value_field::Data};
 
-/// Reads the default of a `Timestamptz` field in the zone of its collection. Without this, one that has
-/// no offset is in UTC.
+/// Interprets the default of a `Timestamptz` field in its collection's time zone. Without this
+/// call, a default that has no offset is in UTC.
 ///
 /// # Errors
-/// `InvalidArgument`: it is no time.
+/// `InvalidArgument` if the default is not a valid time.
 pub fn read_default_in(field: &mut WireField, zone: &Zone) -> Result<(), Failure> {
     let name = field.name.clone();
     if let Some(data) = default_time(field)
@@ -122,7 +122,8 @@ pub(super) fn to_domain(wire: &ValueField, field: &FieldSchema) -> Result<Option
             }
         }
         (DataType::Geometry, Data::StringData(text)) => match wkt_to_wkb(text) {
-            // Rows that are older than the field all get it, like that of a VarChar.
+            // Every row older than the field gets a copy of the default, so it is limited like a
+            // VarChar.
             Ok(bytes) if bytes.len().max(text.len()) > MAX_VARCHAR_LENGTH as usize => refused(
                 &format!("a default geometry may have {MAX_VARCHAR_LENGTH} bytes"),
             ),

@@ -10,7 +10,7 @@ pub(super) struct Queue<J>(Vec<Jobs<J>>);
 struct Jobs<J> {
     tenant: Tenant,
     waiting: VecDeque<J>,
-    /// On ordinary threads.
+    /// The number of the tenant's jobs that run on normal-priority threads.
     short: usize,
     long: usize,
 }
@@ -18,7 +18,7 @@ struct Jobs<J> {
 /// How many jobs of one tenant may run.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
-    /// On ordinary threads. Work without a tenant may have them all.
+    /// The limit on normal-priority threads. It does not apply to work without a tenant.
     pub(super) short: usize,
     pub(super) all: usize,
 }
@@ -42,7 +42,7 @@ impl<J> Queue<J> {
         }
     }
 
-    /// Whether a job lacks only a thread.
+    /// Whether a queued job could start if a thread were free.
     pub(super) fn can_start(&self, limits: Limits) -> bool {
         self.next(limits).is_some()
     }
@@ -62,7 +62,7 @@ impl<J> Queue<J> {
         }
     }
 
-    /// Those who have arrived meanwhile come before the tenant's next job.
+    /// Records that a job has ended, and moves its tenant behind the other waiting tenants.
     pub(super) fn note_end(&mut self, tenant: Tenant, was_long: bool) {
         let Some(at) = self.0.iter().position(|jobs| jobs.tenant == tenant) else {
             return;
@@ -78,7 +78,8 @@ impl<J> Queue<J> {
         }
     }
 
-    /// Long jobs do not count against a tenant, whose short ones would starve otherwise.
+    /// Returns the index of the tenant whose job starts next. Long jobs do not lower a tenant's
+    /// rank, or its short jobs would starve.
     fn next(&self, limits: Limits) -> Option<usize> {
         let ready = self.0.iter().enumerate().filter(|(_, jobs)| {
             !jobs.waiting.is_empty()

@@ -1,6 +1,6 @@
 //! Whom a job is for, and whether several tenants use the pool.
 //!
-//! While there is only one, its calls and short jobs just read two numbers here.
+//! With a single tenant, the overhead for calls and short jobs is reading two numbers.
 
 use std::{
     collections::HashMap,
@@ -20,10 +20,10 @@ use super::QUEUED_PER_THREAD;
 
 /// The pool counts as shared for this long after a job of one tenant has followed that of another.
 const SHARED_FOR: Duration = Duration::from_secs(2);
-/// The last tenant before the first job.
+/// Placeholder for the most recent tenant until the first job arrives.
 const NOBODY: i64 = i64::MIN;
 
-/// `None` for work that no call waits for.
+/// The tenant that a job runs for, or `None` for background work that no call waits for.
 pub(super) type Tenant = Option<i64>;
 
 tokio::task_local! {
@@ -35,17 +35,17 @@ pub(super) struct Tenants {
     threads: usize,
     started: Instant,
     last: AtomicI64,
-    /// In milliseconds after `started`; 0 if that has passed.
+    /// Until when the pool counts as shared, in milliseconds after `started`; 0 if that has passed.
     shared_until: AtomicU64,
     permits: Mutex<HashMap<Tenant, Arc<Permits>>>,
 }
 
-/// What a tenant waits for, without holding up another.
+/// One tenant's semaphores, so that a waiting tenant does not block others.
 #[derive(Debug)]
 pub(super) struct Permits {
     /// Places in the queue.
     pub(super) slots: Arc<Semaphore>,
-    /// Async threads on which its calls may begin.
+    /// Limits on how many async threads the tenant's calls may start at once.
     turns: Semaphore,
 }
 
@@ -90,7 +90,7 @@ impl Tenants {
 
     pub(super) fn permits(&self, tenant: Tenant) -> Arc<Permits> {
         let mut all = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
-        // Those of idle tenants go before the map would grow.
+        // Drop the permits of idle tenants instead of growing the map.
         if all.len() == all.capacity() && !all.contains_key(&tenant) {
             all.retain(|_, permits| Arc::strong_count(permits) > 1);
         }
@@ -102,8 +102,9 @@ impl Tenants {
         }))
     }
 
-    /// A short search runs on an async thread from start to end, and those take tasks in order. So in a
-    /// shared pool a call needs a turn of its tenant, which it keeps until it first waits.
+    /// Runs a tenant's call. In a shared pool, the call first takes one of the tenant's turns and
+    /// holds it until it first waits. A short search runs entirely on an async thread, and async
+    /// threads take tasks in order, so one tenant could otherwise occupy them all.
     pub(super) async fn serve<F: Future + Unpin>(&self, tenant: i64, mut call: F) -> F::Output {
         if self.is_shared() {
             let permits = self.permits(Some(tenant));

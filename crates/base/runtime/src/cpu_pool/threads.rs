@@ -28,10 +28,10 @@ use super::{
     tenants::{Tenant, Tenants, share_of},
 };
 
-/// A job that has taken this long is a long one.
+/// A job counts as long, and gets a lower priority, after running for this time.
 const LONG_AFTER: Duration = Duration::from_millis(10);
-/// The same in a shared pool, unless another job needs the thread. Each long job makes room for one
-/// more of its tenant, which would soon fill the core that is kept free.
+/// Replaces [`LONG_AFTER`] in a shared pool, unless another job needs the thread. Each long job
+/// lets its tenant start another, which would soon fill the core that is kept free.
 const LONG_AFTER_SHARED: Duration = Duration::from_millis(100);
 /// Time between two checks of the running jobs.
 const WATCH_PERIOD: Duration = Duration::from_millis(5);

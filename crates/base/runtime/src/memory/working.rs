@@ -1,10 +1,11 @@
-//! Memory that a job on the CPU pool finds out about while it runs.
+//! Memory that a job on the CPU pool reserves while it runs, because the amount is not known
+//! earlier.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use super::{MemoryBudget, MemoryKind, OverBudget, Reservation, count_refusals};
 
-/// How many jobs have such memory.
+/// Counts the jobs that hold a [`WorkingMemory`].
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     count: Mutex<usize>,
@@ -16,11 +17,13 @@ pub(super) struct Holders {
 pub struct WorkingMemory(Reservation);
 
 impl MemoryBudget {
-    /// Reserves memory for a read. Blocks while other jobs have theirs, because they only compute and
-    /// so will end. Otherwise the segments of one read would refuse each other.
+    /// Reserves query memory from within a CPU job. If it does not fit, blocks while other jobs
+    /// hold working memory: they only compute, so they will release it. Otherwise the segments of
+    /// one read would make each other fail.
     ///
     /// # Errors
-    /// [`OverBudget`] if there is no job to wait for, or the read `is_cancelled`.
+    /// [`OverBudget`] if the bytes can never fit, there is no job to wait for, or `is_cancelled`
+    /// returns true.
     pub fn reserve_in_job(
         self: &Arc<Self>,
         bytes: u64,

@@ -16,7 +16,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::{CertificateError, provider, validity::Validity};
 
-/// The files of one set. Each has the name of its setting.
+/// The paths of a certificate, its key and its CAs.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     pub(super) cert: PathBuf,
@@ -32,7 +32,7 @@ pub(super) struct Contents {
     cas: Option<Vec<u8>>,
 }
 
-/// What the files say.
+/// The parsed contents of the certificate files.
 pub(super) struct Identity {
     pub(super) certified: Arc<CertifiedKey>,
     pub(super) cas: Option<Arc<RootCertStore>>,
@@ -83,7 +83,7 @@ impl Files {
 }
 
 impl Contents {
-    /// Tells whether the files changed without keeping their contents.
+    /// Hashes the contents, so that a change can be detected without keeping them.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.cert, &self.key, &self.cas).hash(&mut hasher);

@@ -46,8 +46,8 @@ impl Validity {
         i64::try_from(soon).is_ok_and(|soon| soon > self.until)
     }
 
-    /// What there is to report changes with this: whether the certificate is valid, and whether it
-    /// expires soon.
+    /// Returns whether the certificate is valid and whether it expires soon. A change of either is
+    /// worth reporting.
     pub(super) fn stage(self, now: UnixTime) -> (bool, bool) {
         (self.problem(now).is_none(), self.ends_soon(now))
     }

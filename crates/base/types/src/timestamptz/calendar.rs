@@ -6,10 +6,10 @@
 use jiff::{civil::DateTime, tz::Offset};
 
 const CYCLE_YEARS: i64 = 400;
-/// After this, dates and days of the week repeat.
+/// The length of the 400-year cycle after which dates and weekdays repeat.
 pub(super) const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 
-/// What a calendar and a clock show.
+/// A date and time of day, without a time zone.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Civil {
     pub(super) year: i64,
@@ -21,7 +21,7 @@ pub(super) struct Civil {
 }
 
 impl Civil {
-    /// This many seconds after 1970 began.
+    /// Converts seconds since the Unix epoch.
     pub(super) fn of(seconds: i64) -> Self {
         let time = jiff::Timestamp::from_second(seconds.rem_euclid(CYCLE_SECONDS));
         let shown = Offset::UTC.to_datetime(time.expect("it is in the years 1970 to 2369"));
@@ -52,7 +52,7 @@ impl Civil {
         Some(time.as_second() + CYCLE_SECONDS * cycles)
     }
 
-    /// The number of its month, counted from January of the year 0.
+    /// Returns the number of months since January of the year 0.
     pub(super) fn month_number(self) -> i64 {
         12 * self.year + self.month - 1
     }

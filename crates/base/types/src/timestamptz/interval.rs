@@ -10,8 +10,8 @@ use super::{
     calendar::{Civil, start_of_month},
 };
 
-/// Maximum of the months of an interval, and of the rest. No two times are further apart, and nothing
-/// overflows.
+/// The limit in years, applied separately to an interval's months and to its remaining part. No two
+/// times are further apart, and nothing overflows.
 const YEARS_MAX: i64 = 20_000;
 const DAY_SECONDS: i64 = 86_400;
 
@@ -22,24 +22,26 @@ pub struct Interval {
     seconds: i64,
 }
 
-/// What `time + interval` is to a limit, the time itself is to one of these thresholds.
+/// Thresholds such that comparing `time` with one of them is equivalent to comparing `time +
+/// interval` with a limit.
 ///
-/// One would not do, because the sum is not always later for a later time: a month after 1 February
+/// One threshold is not enough, because adding months is not monotonic: a month after 1 February
 /// 2025 is before a month after 31 January.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// The month that the interval moves to that of the limit.
+    /// The month that becomes the limit's month when the interval is added, in microseconds.
     pub month: Range<i64>,
-    /// For times before that month.
+    /// The threshold for times before `month`.
     pub before: i64,
-    /// For times in it.
+    /// The threshold for times in `month`.
     pub within: i64,
-    /// For times after it.
+    /// The threshold for times after `month`.
     pub after: i64,
 }
 
 impl Thresholds {
-    /// The one that holds for all times, if there is one. That is so except near the ends of months.
+    /// Returns a single threshold that is valid for all times. There is one except near the end of
+    /// a month.
     #[must_use]
     pub fn only(&self) -> Option<i64> {
         (self.before >= self.month.start && self.within < self.month.end).then_some(self.within)
@@ -61,8 +63,8 @@ impl Interval {
             .then_some(Self { months, seconds })
     }
 
-    /// Turns comparisons of `time + self` with `limit` into those of the time alone, which indexes
-    /// answer. The limit is in [`super::RANGE`].
+    /// Rewrites a comparison of `time + self` with `limit` as comparisons of `time` alone, which
+    /// indexes can answer. `limit` must be in [`super::RANGE`].
     #[must_use]
     pub fn thresholds(self, limit: i64) -> Thresholds {
         let limit = limit - self.seconds * MICROS;

@@ -17,11 +17,11 @@ pub(super) const OFFSETS: RangeInclusive<i64> = -12 * 3_600..=14 * 3_600;
 
 /// A time as it was written.
 pub(super) struct Written {
-    /// Seconds since 1970 began on the same clock.
+    /// The local time as seconds since 1970, with no offset applied.
     pub(super) seconds: i64,
     /// The fraction of the second.
     pub(super) micros: i64,
-    /// How many seconds that clock is ahead of UTC, if the text says so.
+    /// The UTC offset in seconds, if the text has one.
     pub(super) offset: Option<i64>,
 }
 
@@ -115,7 +115,7 @@ impl Rest<'_> {
 
     /// Seconds since 1970 began in UTC.
     fn unix_time(mut self) -> Option<Written> {
-        /// The end of the year 9999 has this many.
+        /// The number of digits of the Unix time at the end of the year 9999.
         const DIGITS_MAX: usize = 12;
         let count = self.0.iter().take_while(|c| c.is_ascii_digit()).count();
         let written = Written {
