@@ -17,7 +17,7 @@ pub(crate) struct Certificates {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last files that matched.
+    /// The configuration from the last set of files that was usable.
     usable: Option<ClientTlsConfig>,
     /// Why the files can't be used now, so that it is logged once.
     problem: Option<String>,
@@ -33,7 +33,7 @@ impl Certificates {
     /// previous ones are kept.
     ///
     /// # Errors
-    /// If there were none before.
+    /// Fails if the files can't be used and there is no previous configuration.
     pub(crate) async fn apply(&self, endpoint: &Endpoint) -> Result<Endpoint, MetaError> {
         let options = self.options.clone();
         let reading = tokio::task::spawn_blocking(move || read_all(&options));

@@ -66,7 +66,7 @@ impl Mark {
             .into()
     }
 
-    /// `None` for any other value. Then a new mark is written.
+    /// Decodes a mark. Returns `None` for an invalid value, which is then replaced by a new mark.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (revision, at_ms) = bytes.split_first_chunk::<8>()?;
         Some(Self {
@@ -112,7 +112,8 @@ struct DatabaseSize {
 }
 
 impl DatabaseSize {
-    /// `quota` is used for members that do not report their own.
+    /// Reads the sizes from a member's status. `quota` applies if the member does not report its
+    /// own.
     fn of(status: &StatusResponse, quota: u64) -> Self {
         let bytes = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
         Self {
@@ -166,7 +167,7 @@ impl EtcdStore {
         };
         let mut own = None;
         let mut reported = Vec::new();
-        // Another process reports it once this one has stopped.
+        // The gauge is reset when this task stops; another process then reports it.
         let denied = metrics::CompactionDenied::new();
         loop {
             let compaction = if retention.is_zero() {
@@ -189,7 +190,7 @@ impl EtcdStore {
                 sizes.iter().map(|(_, size)| (size.file, size.quota)),
                 sizes.iter().filter(|(_, size)| size.is_full).count(),
             );
-            // Log again when it has changed by 5 % of the quota.
+            // Log again when the size has changed by 5 % of the quota.
             let level = |size: &DatabaseSize| (size.is_full, size.percent() / 5);
             let levels: Vec<_> = sizes.iter().map(|(_, size)| level(size)).collect();
             if levels != reported {
@@ -200,8 +201,9 @@ impl EtcdStore {
         }
     }
 
-    /// `own` is the last mark of this process. It is needed when etcd is full: then no new mark can
-    /// be stored, but a compaction is most urgent.
+    /// Compacts the history before the mark if the mark is old enough. `own` is this process's last
+    /// mark, kept in memory because a full etcd can't store a new one, just when compaction is most
+    /// urgent.
     async fn compact_history(
         &self,
         own: &mut Option<Mark>,

@@ -47,12 +47,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Every message about an outdated etcd begins with this.
 const OUTDATED_MESSAGE: &str = "etcd is older than";
 
-/// A change that etcd has made. Its history is recognised by it.
+/// A committed put, which serves as a fingerprint of etcd's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownChange {
     /// The revision of the change.
     pub revision: u64,
-    /// A key that it put.
+    /// A key that the change put.
     pub key: String,
     /// CRC-32C of the key's new value.
     pub checksum: u32,
@@ -97,9 +97,9 @@ impl KnownChange {
 /// Whether the history of an etcd contains a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeStatus {
-    /// It does.
+    /// The history contains the change.
     Present,
-    /// It does not: this etcd lacks the change and everything after it.
+    /// This etcd lacks the change and everything after it.
     Missing,
     /// Unknown, because the history of that revision was compacted.
     Compacted,
@@ -180,7 +180,7 @@ impl History {
     /// Compares the timeline of an etcd with the known one.
     ///
     /// # Errors
-    /// It is another one, or etcd does not answer.
+    /// Fails if the timelines differ, or etcd does not answer.
     async fn check_timeline(&self, client: &Client) -> Result<u64, Fault> {
         let found = client.kv_client().get(self.keys.full(TIMELINE), None).await;
         let found = found.map_err(|e| Fault::from(&e))?;
@@ -375,8 +375,8 @@ impl EtcdStore {
             .map_err(|fault| fault.into_meta(members.name()))
     }
 
-    /// Says that this process certainly knows the right history. If an etcd with another history
-    /// answers, it is marked as outdated for all processes.
+    /// Declares that this process knows the right history. If an etcd with another history answers,
+    /// this process then marks it as outdated for all processes.
     pub fn set_authoritative(&self) {
         let history = self.shared().members.history();
         history.authoritative.store(true, Ordering::Relaxed);
@@ -409,7 +409,7 @@ impl EtcdStore {
         Ok(())
     }
 
-    /// How often the metadata had been bootstrapped when this process connected.
+    /// Returns how many times the metadata had been bootstrapped when this process connected.
     #[must_use]
     pub fn timeline(&self) -> u64 {
         self.shared().members.history().timeline().unwrap_or(0)
@@ -469,7 +469,8 @@ impl EtcdStore {
         while let Some(change) = changes.next().await {
             let events = change?.events;
             let changes = |key: &str| events.iter().any(|event| event.key == key);
-            // With the format level, the timeline is written again only to stop processes of level 1.
+            // Raising the format level also rewrites the timeline key, but only to stop processes
+            // of level 1.
             if changes(TIMELINE) && !changes(FORMAT_LEVEL) {
                 return Ok(BOOTSTRAPPED.to_owned());
             }

@@ -61,9 +61,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Whether a request may be sent twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeatable {
-    /// Yes: it only reads, or doing it twice has the same result as doing it once.
+    /// The request is read-only or idempotent.
     Always,
-    /// Only if it is certain that the first one was not applied.
+    /// The request may be resent only if the first attempt was certainly not applied.
     IfNotApplied,
 }
 
@@ -88,7 +88,7 @@ struct Member {
     client: Mutex<Option<Connection>>,
     /// Whether the last attempt failed, so that a failure is logged once.
     failing: AtomicBool,
-    /// Time of its last answer.
+    /// When the member last answered.
     last_answer: std::sync::Mutex<Option<Instant>>,
 }
 

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use metrics::{Gauge, counter, gauge, histogram};
 
-/// An operation has ended. `result` is `ok` or the name of a [`Code`](holdfast_types::Code).
+/// Records a finished operation. `result` is `ok` or the name of a [`Code`](holdfast_types::Code).
 pub(crate) fn operation(operation: &'static str, result: &'static str, took: Duration) {
     histogram!("holdfast_meta_etcd_operation_seconds", "operation" => operation).record(took);
     counter!("holdfast_meta_etcd_operations_total", "operation" => operation, "result" => result)
         .increment(1);
 }
 
-/// A member failed a request, and the next one is asked.
+/// Counts a request that a member failed, and that goes to the next member.
 pub(crate) fn member_failed(operation: &'static str) {
     counter!("holdfast_meta_etcd_member_failures_total", "operation" => operation).increment(1);
 }
 
-/// A watch has opened a stream: its first one, or another one after a break.
+/// Counts a watch stream that was opened, for the first time or after a break.
 pub(crate) fn watch_opened() {
     counter!("holdfast_meta_etcd_watch_streams_total").increment(1);
 }
@@ -26,7 +26,8 @@ pub(crate) fn outdated(outdated: bool) {
     gauge!("holdfast_meta_etcd_outdated").set(f64::from(u8::from(outdated)));
 }
 
-/// Whether old history stays because this user may not compact it. Reset when it is dropped.
+/// A gauge that shows that old history remains because this user may not compact it. Dropping it
+/// resets the gauge.
 pub(crate) struct CompactionDenied(Gauge);
 
 impl CompactionDenied {

@@ -89,7 +89,7 @@ impl Options {
     /// Checks what the types can't express.
     ///
     /// # Errors
-    /// The key and what is wrong with its value.
+    /// The name of the invalid setting, and what is wrong with its value.
     pub fn validate(&self) -> Result<(), String> {
         if self.endpoints.is_empty() {
             return Err("endpoints: names no member".to_owned());

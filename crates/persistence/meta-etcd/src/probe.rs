@@ -17,7 +17,7 @@ use tokio::{sync::watch, task::AbortHandle, time::sleep};
 
 use crate::{Options, fault::Fault};
 
-/// Checks a member until it is dropped.
+/// Monitors whether a member still answers, until the probe is dropped.
 pub(crate) struct Probe {
     heard: Arc<AtomicBool>,
     failure: watch::Receiver<Option<Fault>>,
@@ -43,7 +43,8 @@ impl Probe {
         }
     }
 
-    /// A watch has received something. The probe's answer may be queued behind more of that.
+    /// Records that a watch received a message, which shows that the member is alive. The probe's
+    /// own answer may be queued behind more such messages.
     pub(crate) fn note_message(&self) {
         self.heard.store(true, Ordering::Relaxed);
     }

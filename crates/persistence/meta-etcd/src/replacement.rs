@@ -13,7 +13,8 @@ impl EtcdStore {
     /// directory. After a failure, a second call does what is left.
     ///
     /// # Errors
-    /// The other members have no quorum, or etcd refuses the change because it would risk that.
+    /// Fails if the other members have no quorum, or etcd refuses the change because it would
+    /// endanger the quorum.
     pub async fn replace_member(&self, peer_url: &str) -> Result<(), MetaError> {
         let members = &self.shared().members;
         let error = |fault: Fault| fault.into_meta(members.name());

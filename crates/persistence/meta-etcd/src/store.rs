@@ -26,7 +26,7 @@ use crate::{
 /// small.
 const PAGE_KEYS: i64 = 256;
 const PAGE_KEYS_MAX: i64 = 4_096;
-/// After a page of more bytes, the next one gets no more keys.
+/// Once a page is larger than this, the number of keys per page stops growing.
 const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of an answer. A page that would be larger is requested again with half the keys.
 const ANSWER_BYTES_MAX: usize = 64 << 20;

@@ -88,7 +88,7 @@ pub struct Certificates {
     pub ca: PathBuf,
     /// The certificate, for `127.0.0.1` and `localhost`.
     pub cert: PathBuf,
-    /// Its key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 

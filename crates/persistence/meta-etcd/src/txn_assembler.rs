@@ -46,7 +46,7 @@ impl TxnAssembler {
         i64::try_from(self.delivered_up_to.max(1)).unwrap_or(i64::MAX)
     }
 
-    /// The stream has sent everything up to this revision.
+    /// Records that the stream has sent everything up to this revision.
     pub(crate) fn progress(&mut self, revision: u64) {
         if self.partial.is_none() {
             self.delivered_up_to = self.delivered_up_to.max(revision);

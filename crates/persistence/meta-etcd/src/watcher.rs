@@ -209,9 +209,9 @@ impl Watcher {
         Ok(())
     }
 
-    /// The member's revision is lower than what this watch has already delivered. The member may
-    /// lag behind the others. But if etcd itself has lost its last revisions, it gives them out
-    /// again, and this watch would wait for later ones.
+    /// Called when the member's revision is lower than what this watch has delivered, to tell a
+    /// lagging member from an etcd that lost its last revisions. The latter reuses those revisions,
+    /// and this watch would miss their changes.
     async fn check_for_lost_revisions(&mut self) -> Result<(), MetaError> {
         let prefix = &self.prefix;
         let ask = |client: Arc<Client>| async move {

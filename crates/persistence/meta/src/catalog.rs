@@ -136,8 +136,8 @@ impl Catalog {
         self.newest.snapshot()
     }
 
-    /// The catalog at a moment at which no definition is being changed through it, and the result
-    /// of `f` at that moment.
+    /// Runs `f` while no DDL is in progress through this catalog. Returns the snapshot of that
+    /// moment and the result of `f`.
     pub async fn at_rest<T>(&self, f: impl FnOnce() -> T) -> (Arc<CatalogSnapshot>, T) {
         let _ddl = self.ddl.lock().await;
         (self.snapshot(), f())
@@ -146,7 +146,7 @@ impl Catalog {
     /// Takes a lock that is held while definitions are changed.
     ///
     /// # Errors
-    /// `Unavailable`: meanwhile another call found that definitions can't be changed.
+    /// `Unavailable` if another call finds the store unavailable while this one waits.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -154,8 +154,9 @@ impl Catalog {
         self.outages.lock(lock).await
     }
 
-    /// Returns once the store confirms what the snapshot shows of a collection. For a call that
-    /// finds its change already applied: the call that made it may not have been acknowledged.
+    /// Reads a collection from the store, to confirm what the snapshot shows. A call that finds its
+    /// change already applied needs this, because the call that made the change may not have been
+    /// acknowledged.
     ///
     /// # Errors
     /// Any error of the store.
@@ -212,7 +213,8 @@ impl Catalog {
     /// # Errors
     /// The store is unreachable.
     pub async fn latest(&self, id: CollectionId) -> Result<Option<Arc<CollectionMeta>>, Failure> {
-        // Listed, as a follower does: `get` may wait until changes of this process are mirrored.
+        // Use `range`, as a follower does, because `get` may wait until this process's changes are
+        // mirrored.
         let Some(found) = self.store.range(&keys::collection(id)).await?.items.pop() else {
             return Ok(None);
         };

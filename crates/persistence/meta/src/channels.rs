@@ -13,19 +13,19 @@ pub const CHANNELS_MAX: u32 = 64;
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The present channels. Clones share them.
+/// A live view of the set of channels. Clones see the same set.
 #[derive(Clone, Debug)]
 pub struct Channels(watch::Receiver<u32>);
 
 impl Channels {
-    /// This many channels, for good.
+    /// Returns a set of `count` channels that never grows.
     #[must_use]
     pub fn fixed(count: u32) -> Self {
         Self(watch::channel(count).1)
     }
 
-    /// The channels that the store records, and at least `least`. They follow the store for as long
-    /// as a clone exists.
+    /// Returns the channels that the store records, but at least `least`. The set follows the store
+    /// for as long as a clone exists.
     ///
     /// # Errors
     /// Any error of the store.
@@ -50,13 +50,13 @@ impl Channels {
         Ok(Self(channels))
     }
 
-    /// Their number.
+    /// Returns the current number of channels.
     #[must_use]
     pub fn count(&self) -> u32 {
         *self.0.borrow()
     }
 
-    /// All of them, in order.
+    /// Returns the ids of the current channels, in order.
     #[must_use]
     pub fn now(&self) -> Vec<ChannelId> {
         (0..self.count()).map(ChannelId).collect()
@@ -72,9 +72,9 @@ impl Channels {
         }
     }
 
-    /// The same channels, but one after the first `ready` appears only once `prepare` has succeeded
-    /// for it. `prepare` also gets the number of all channels, and is tried again if it fails. The
-    /// returned future does that work, and never ends.
+    /// Returns a view in which each channel beyond the first `ready` appears only after `prepare`
+    /// has succeeded for it. `prepare` also gets the total number of channels, and is retried if it
+    /// fails. The returned future does that work and never ends.
     pub fn after<P, F>(
         mut self,
         ready: u32,
@@ -104,7 +104,7 @@ impl Channels {
     }
 }
 
-/// Passes on every higher number, until the store is closed.
+/// Publishes each increase of the channel count to `latest`, until the store is closed.
 async fn watch_store(store: &dyn MetaStore, latest: &watch::Sender<u32>) -> Result<(), MetaError> {
     let revision = store.range(keys::CHANNEL_COUNT).await?.revision;
     let mut changes = store.watch(keys::CHANNEL_COUNT, revision).await?;
@@ -126,7 +126,8 @@ async fn watch_store(store: &dyn MetaStore, latest: &watch::Sender<u32>) -> Resu
 /// # Errors
 /// Any error of the store, and [`MetaError::Damaged`].
 pub async fn recorded(store: &dyn MetaStore) -> Result<Option<u32>, MetaError> {
-    // Listed, as a follower does: `get` may wait until changes of this process are mirrored.
+    // Use `range`, as a follower does, because `get` may wait until this process's changes are
+    // mirrored.
     let found = store.range(keys::CHANNEL_COUNT).await?.items;
     let found = found.iter().find(|item| item.key == keys::CHANNEL_COUNT);
     found.map(|item| decode(&item.value)).transpose()
@@ -146,8 +147,8 @@ pub fn decode(value: &[u8]) -> Result<u32, MetaError> {
 /// Adds channels until there are `count`. `least` is the number that the caller knows to be in use.
 ///
 /// # Errors
-/// `InvalidArgument` if there are more, or `count` is above [`CHANNELS_MAX`]; `Unsupported` until an
-/// upgrade is finished; any error of the store.
+/// `InvalidArgument` if there are already more than `count` channels, or `count` is above
+/// [`CHANNELS_MAX`]; `Unsupported` until an upgrade is finished; any error of the store.
 pub async fn grow(store: &dyn MetaStore, least: u32, count: u32) -> Result<(), Failure> {
     if !(1..=CHANNELS_MAX).contains(&count) {
         let problem = format!("channels: {count} is not in 1..={CHANNELS_MAX}");

@@ -69,7 +69,7 @@ pub(crate) struct NameEntry {
 pub struct EpochClaim {
     /// The epoch that was claimed.
     pub epoch: Epoch,
-    /// The process that claimed it, for people to read.
+    /// A human-readable name of the process that claimed the epoch.
     pub owner: String,
 }
 
@@ -188,7 +188,8 @@ impl Stored for CollectionMeta {
         collection::from_wire(wire)
     }
 
-    /// Without its functions, a collection would take rows that no text search finds.
+    /// A collection with functions needs version 2. A reader that ignored them would accept rows
+    /// that no text search finds.
     fn version(&self) -> envelope::Version {
         if self.schema.functions.is_empty() {
             envelope::Version::V1
@@ -229,7 +230,7 @@ impl Stored for NameEntry {
 pub(crate) struct Replaced {
     /// The collection that had the name before.
     pub(crate) collection: CollectionId,
-    /// The aliases that it had.
+    /// The aliases that the replaced collection had.
     pub(crate) aliases: Vec<String>,
     /// The aliases that only the backup had.
     pub(crate) revived: Vec<String>,
@@ -269,9 +270,9 @@ impl Stored for Replaced {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renaming {
     pub(crate) database: DatabaseId,
-    /// The collections among which they move.
+    /// The collections among which the names move.
     pub(crate) collections: Vec<CollectionId>,
-    /// Whether all of these have their new names.
+    /// Whether all `collections` have their new names.
     pub(crate) is_decided: bool,
 }
 
@@ -381,7 +382,7 @@ fn pairs_from_wire<C: FromIterator<(String, String)>>(mut pairs: Vec<pb::Propert
         let pb::Property { key, value } = property;
         (key, value)
     };
-    // A vector that is collected takes over this allocation.
+    // `collect` reuses this allocation, including any spare capacity.
     pairs.shrink_to_fit();
     pairs.into_iter().map(pair).collect()
 }

@@ -21,11 +21,11 @@ const HEADER_BYTES: usize = 5;
 /// The oldest format version that a reader must know to understand a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    /// Every reader understands it.
+    /// Every reader understands the payload.
     V1 = 1,
     /// The payload is a collection with functions.
     V2 = 2,
-    /// The payload is an import with a text for null.
+    /// The payload is an import job that sets a text to stand for null.
     V3 = 3,
 }
 

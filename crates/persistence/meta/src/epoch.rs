@@ -83,7 +83,7 @@ pub async fn claim_from(
     }
 }
 
-/// The value with which the next claim at `key` gets an epoch above `epoch`.
+/// Returns the value to store at `key` so that the next claim gets an epoch above `epoch`.
 ///
 /// # Errors
 /// [`MetaError::Refused`] if it is too large.

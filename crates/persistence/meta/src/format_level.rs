@@ -19,7 +19,7 @@ use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;
 
-/// Which formats may be written to a store. Once that has data, it only rises.
+/// Which formats may be written to a store. Once the store has data, its level only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FormatLevel {
     /// What release 0.2.0 reads. A store that names no level has this one.
@@ -40,7 +40,7 @@ impl FormatLevel {
 
     /// All levels that this release knows, the lowest first.
     const ALL: [Self; 4] = [Self::V1, Self::V2, Self::V3, Self::V4];
-    /// What waits for the newest level, as `holdfast upgrade status` lists it.
+    /// The features that need the newest level, as `holdfast upgrade status` lists them.
     pub const NEW_FEATURES: [&str; 3] = [
         "a new timeline each time that a site is seeded",
         "archive and history files that name their server",
@@ -68,7 +68,8 @@ impl FormatLevel {
     /// # Errors
     /// [`MetaError::UnknownLevel`], and any error of the store.
     pub async fn of(store: &dyn MetaStore) -> Result<Self, MetaError> {
-        // Listed, as a follower does: `get` may wait until changes of this process are mirrored.
+        // Use `range`, as a follower does, because `get` may wait until this process's changes are
+        // mirrored.
         let found = store.range(keys::FORMAT_LEVEL).await?.items;
         let found = found.iter().find(|item| item.key == keys::FORMAT_LEVEL);
         Self::decode(found.map(|item| &item.value))

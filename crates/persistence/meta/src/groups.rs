@@ -44,7 +44,7 @@ pub struct GroupNodes<'a> {
     pub group: &'a str,
     /// Copies of each segment that these nodes keep.
     pub copies: usize,
-    /// The nodes of the group. While it has none, those of other groups.
+    /// The nodes of the group, or those of other groups while it has none.
     pub nodes: Vec<&'a str>,
 }
 
@@ -103,7 +103,7 @@ impl ResourceGroups {
             }
         }
         for node in free {
-            // The first of those with equally many free slots.
+            // Among groups with equally many free slots, the first wins.
             let freest = groups
                 .iter_mut()
                 .rev()

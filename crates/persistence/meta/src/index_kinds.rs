@@ -16,20 +16,20 @@ impl IndexKind {
         nlist: None,
         refine: false,
     };
-    /// What it usually builds.
+    /// What `AUTOINDEX` usually builds for dense vectors.
     pub const AUTO_COMPACT: Self = Self::Hnsw {
         m: 16,
         ef_construction: 200,
         fast: false,
     };
-    /// What it builds if there is memory to spare.
+    /// What `AUTOINDEX` builds for dense vectors if there is memory to spare.
     pub const AUTO_FAST: Self = Self::Hnsw {
         m: 16,
         ef_construction: 200,
         fast: true,
     };
 
-    /// Its name in the public API.
+    /// The kind's name in the public API.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl IndexKind {
         }
     }
 
-    /// Whether segments have a file for it.
+    /// Whether segments have an index file for this kind.
     #[must_use]
     pub fn has_files(&self) -> bool {
         !matches!(self, Self::Flat | Self::BinFlat)
@@ -65,7 +65,7 @@ impl IndexKind {
         params(self).is_some() && params(self) == params(other)
     }
 
-    /// Its name with all parameters, as it is stored.
+    /// Encodes the kind's name and all parameters as the text that is stored.
     #[must_use]
     pub fn encode(&self) -> String {
         let params = match self {
@@ -140,7 +140,7 @@ impl IndexKind {
     }
 }
 
-/// As a description of the index shows it.
+/// Formats the kind as it appears in the description of an index.
 impl fmt::Display for IndexKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
@@ -183,13 +183,13 @@ impl IndexMeta {
             && !is_nested("\"layout\"")
     }
 
-    /// The kind with which it was created.
+    /// The kind with which the index was created.
     #[must_use]
     pub fn first_kind(&self) -> &IndexKind {
         self.original.as_ref().unwrap_or(&self.kind)
     }
 
-    /// The label of a file of this kind.
+    /// Returns the label that a manifest stores for an index file of this kind.
     #[must_use]
     pub fn label_of(&self, kind: &IndexKind) -> String {
         if kind == self.first_kind() {

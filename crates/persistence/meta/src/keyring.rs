@@ -14,7 +14,8 @@ use crate::{DatabaseMeta, MetaError, codec, keys, property::is_on};
 pub const CIPHER_ENABLED: &str = "cipher.enabled";
 /// Property of a database: its root keys, separated by commas.
 pub const CIPHER_KEY: &str = "cipher.key";
-/// All root keys of a keyring may have to be tried before a revocation is noticed.
+/// Maximum root keys per keyring. It is small, because all may have to be tried before a revocation
+/// is noticed.
 const ROOT_KEYS_MAX: usize = 4;
 
 /// The data keys of a database, encrypted with the keyring's own key, which root keys wrap.
@@ -22,11 +23,11 @@ const ROOT_KEYS_MAX: usize = 4;
 pub struct Keyring {
     /// Never changes.
     pub id: KeyringId,
-    /// The database that it was made for.
+    /// The database that the keyring was created for.
     pub database: DatabaseId,
-    /// Any one of them is enough to unwrap it.
+    /// The keyring's key, wrapped once by each root key. Any one of them can unlock the keyring.
     pub wrappings: Vec<Wrapping>,
-    /// From the oldest to the newest.
+    /// The data keys, oldest first.
     pub keys: Vec<WrappedDataKey>,
     /// The version that encrypts new rows. `None` while encryption is being turned on.
     pub current: Option<u32>,
@@ -35,9 +36,9 @@ pub struct Keyring {
 /// The key of a keyring, as one root key has encrypted it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wrapping {
-    /// `provider/name`.
+    /// The root key's name, as `provider/name`.
     pub root_key: String,
-    /// What the provider has returned.
+    /// The wrapped key, as the key provider returned it.
     pub ciphertext: Bytes,
 }
 
@@ -46,9 +47,9 @@ pub struct Wrapping {
 pub struct WrappedDataKey {
     /// See [`KeyId::version`].
     pub version: u32,
-    /// An encrypted message.
+    /// The data key as an encrypted message.
     pub ciphertext: Bytes,
-    /// When it was made, in Unix milliseconds.
+    /// When the key was created, in Unix milliseconds.
     pub created_ms: u64,
 }
 
@@ -67,7 +68,7 @@ impl Keyring {
         position.filter(|_| key.keyring == self.id)
     }
 
-    /// The names of its root keys.
+    /// The names of the root keys that wrap the keyring.
     #[must_use]
     pub fn root_keys(&self) -> Vec<String> {
         self.wrappings
@@ -85,37 +86,40 @@ impl Keyring {
 /// What the last attempt of a process to unwrap a keyring has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyringHealth {
-    /// Whether the process lacks its keys.
+    /// Whether the keyring's data keys are unavailable to the process.
     pub is_locked: bool,
     /// Why the attempt failed. During an outage, that does not lock the keyring at once.
     pub problem: Option<String>,
 }
 
-/// Does for a catalog what needs root keys. It stores nothing, and leaves [`Keyring::current`] alone.
+/// Performs the keyring operations that need root keys on behalf of a catalog. It stores nothing,
+/// and leaves [`Keyring::current`] alone.
 #[async_trait]
 pub trait KeyManager: Send + Sync {
-    /// The root keys of a new database that names none. Empty if such a database is plain.
+    /// The root keys of a new database that names none. Empty if such a database is not encrypted.
     fn default_root_keys(&self) -> Vec<String>;
 
-    /// A keyring with one data key. Every root key has wrapped it, and unwrapped it again.
+    /// Creates a keyring with one data key, and checks that every root key can wrap and unwrap it.
     async fn create(&self, database: DatabaseId, root_keys: &[String]) -> Result<Keyring, Failure>;
 
-    /// The same data keys under these root keys.
+    /// Returns the keyring with the same data keys, wrapped by `root_keys`.
     async fn rewrap(&self, keyring: &Keyring, root_keys: &[String]) -> Result<Keyring, Failure>;
 
     /// The keyring with one more data key.
     async fn add_key(&self, keyring: &Keyring) -> Result<Keyring, Failure>;
 
-    /// Waits only if this process has not tried the keyring yet.
+    /// Returns the result of the last attempt to unwrap the keyring. Waits only if this process has
+    /// not tried yet.
     async fn health(&self, keyring: &Keyring) -> KeyringHealth;
 
-    /// Asks the root keys to unwrap exactly this value of a keyring, whatever keys the process has.
+    /// Checks that the root keys can unwrap exactly this version of the keyring, ignoring cached
+    /// keys.
     async fn try_unwrap(&self, keyring: &Keyring) -> Result<(), Failure>;
 
     /// Refuses a database that is known to be locked.
     ///
     /// # Errors
-    /// It is locked.
+    /// Fails if the database is locked.
     fn check_unlocked(&self, database: DatabaseId) -> Result<(), Locked>;
 }
 
@@ -172,15 +176,16 @@ pub(crate) fn set_root_keys(properties: &mut Vec<(String, String)>, root_keys: &
 }
 
 impl DatabaseMeta {
-    /// Whether its properties say that it is encrypted.
+    /// Whether the database's properties say that it is encrypted.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         Cipher::of(&self.properties).is_enabled == Some(true)
     }
 }
 
-/// What a standby site must store when it replaces `ours` by its primary's value. A former primary
-/// may have data keys that never reached its successor, and its salvage needs them.
+/// Returns the extra key and value that preserve the keyring `ours` when a standby site replaces it
+/// by the primary's, or `None` if no data key would be lost. A former primary may have data keys
+/// that never reached its successor, and its salvage needs them.
 ///
 /// # Errors
 /// [`MetaError::Damaged`].

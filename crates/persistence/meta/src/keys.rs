@@ -96,7 +96,8 @@ pub const SEEDED_TIMELINE: &str = "cluster/timeline";
 pub const ORIGIN: &str = "cluster/origin";
 /// Key of the number of channels, as decimal text.
 pub const CHANNEL_COUNT: &str = "cluster/channels";
-/// Key that exists while the metadata are being bootstrapped. What log-nodes have is below it.
+/// Key that exists while the metadata are being bootstrapped. Keys below it record what the
+/// log-nodes have.
 pub const BOOTSTRAP: &str = "cluster/rebuild";
 /// Key of the cluster's identity.
 pub const CLUSTER_ID: &str = "wal/cluster";

@@ -4,12 +4,12 @@
 
 use crate::{CollectionMeta, DatabaseMeta, property::is_on};
 
-/// Of a collection: the disk quota of each of its partitions, in MiB.
+/// Collection property: the disk quota of each partition, in MiB.
 pub const PARTITION_QUOTA: &str = "partition.diskProtection.diskQuota.mb";
-/// Of a database: stands for every [`Denial`] but those of writing and reading.
+/// Database property: turns on every [`Denial`] except those of writing and reading.
 pub const DENY_DDL: &str = "database.force.deny.ddl";
 
-/// What a database or a collection can have too much of.
+/// A rate limit or quota of a database or a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Limit {
     /// MiB of inserts and upserts per second.
@@ -29,7 +29,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// Its property of a collection.
+    /// The collection property that sets this limit.
     #[must_use]
     pub const fn of_collection(self) -> &'static str {
         match self {
@@ -43,7 +43,7 @@ impl Limit {
         }
     }
 
-    /// Its property of a database. Milvus has only that of [`Self::Disk`].
+    /// The database property that sets this limit. Milvus has one only for [`Self::Disk`].
     #[must_use]
     pub const fn of_database(self) -> &'static str {
         match self {
@@ -61,15 +61,15 @@ impl Limit {
 /// Calls that a database can refuse altogether.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
-    /// Those that change rows.
+    /// Calls that change rows.
     Writing,
-    /// Those that read rows.
+    /// Calls that read rows.
     Reading,
-    /// Those that create, change, drop, load or release a collection.
+    /// Calls that create, change, drop, load or release a collection.
     CollectionDdl,
-    /// The same for a partition.
+    /// Calls that create, change, drop, load or release a partition.
     PartitionDdl,
-    /// Those that create, change or drop an index.
+    /// Calls that create, change or drop an index.
     Index,
     /// Flushes on request.
     Flush,
@@ -78,7 +78,7 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// Its property of a database.
+    /// The database property that turns on this denial.
     #[must_use]
     pub const fn key(self) -> &'static str {
         match self {
@@ -93,7 +93,8 @@ impl Denial {
     }
 }
 
-/// The number in the value of a limit, unless it is negative: then the default applies.
+/// Parses the value of a limit property. Returns `None` if it is negative or invalid; the default
+/// then applies.
 #[must_use]
 pub fn parse_limit(value: &str) -> Option<f64> {
     let number = value.trim().parse::<f64>().ok();
@@ -101,7 +102,7 @@ pub fn parse_limit(value: &str) -> Option<f64> {
 }
 
 impl CollectionMeta {
-    /// The number that the property of a limit has, if it is set.
+    /// Returns the value of the limit property `key`, if it is set.
     #[must_use]
     pub fn limit(&self, key: &str) -> Option<f64> {
         parse_limit(self.properties.get(key)?)
@@ -109,7 +110,7 @@ impl CollectionMeta {
 }
 
 impl DatabaseMeta {
-    /// The number that the property of a limit has, if it is set.
+    /// Returns the value of the limit property `key`, if it is set.
     #[must_use]
     pub fn limit(&self, key: &str) -> Option<f64> {
         parse_limit(&self.properties.iter().find(|(k, _)| k == key)?.1)

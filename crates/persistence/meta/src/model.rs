@@ -35,7 +35,7 @@ pub struct DatabaseMeta {
 pub enum CollectionState {
     /// In use.
     Active,
-    /// Clients do not see it any more, and it has lost its name. Its data is being removed.
+    /// Clients no longer see the collection, and its name is free. Its data is being removed.
     Dropping,
 }
 
@@ -44,14 +44,14 @@ pub enum CollectionState {
 pub struct CollectionMeta {
     /// Never changes and is never reused.
     pub id: CollectionId,
-    /// The database that has its name. A rename can change it.
+    /// The database that the collection is in. A rename can change it.
     pub database: DatabaseId,
     /// Unique in its database, also among aliases. For a collection that is being dropped, its last
     /// name.
     pub name: String,
     /// Other names in the same database, sorted.
     pub aliases: Vec<String>,
-    /// The fields of its rows.
+    /// The collection's schema.
     pub schema: Arc<CollectionSchema>,
     /// The channel of each shard, in order of shards.
     pub shards: Vec<ChannelId>,
@@ -78,13 +78,13 @@ pub struct CollectionMeta {
     pub redefined: Timestamp,
     /// Id of the next field that is added. Ids of dropped fields are never reused.
     pub next_field_id: FieldId,
-    /// Whether it is in use or is being dropped.
+    /// Whether the collection is in use or is being dropped.
     pub state: CollectionState,
     /// Rows written at or before this timestamp were removed by a truncate; zero when there was
     /// none.
     pub truncated: Timestamp,
-    /// What it shows, if it is a hidden branch. Such a branch only answers reads of the past: no name
-    /// leads to it, and neither lists nor the recovery window have it.
+    /// For a hidden branch, the collection and timestamp that it shows. Such a branch only answers
+    /// reads of the past: it has no name, is not listed, and is not in the recovery window.
     pub moment: Option<Moment>,
 }
 
@@ -140,7 +140,8 @@ impl CollectionMeta {
         self.segment_indexes().find(|index| index.id() == id)
     }
 
-    /// A restored collection that gets its name at `ts`, which may be hours after its copy began.
+    /// Sets a restored collection's timestamps to `ts`, when it is published, which may be hours
+    /// after its copy began.
     #[must_use]
     pub fn published_at(mut self, ts: Timestamp) -> Self {
         (self.created, self.updated, self.redefined) = (ts, ts, ts);
@@ -211,12 +212,12 @@ pub enum IndexKind {
         m: u32,
         /// Size of the candidate list during the build.
         ef_construction: u32,
-        /// Whether searches are faster and the index is several times as large.
+        /// Whether to use the layout that is faster to search but several times as large.
         fast: bool,
     },
     /// Lists of dense vectors around centroids, with 1-bit codes.
     Ivf {
-        /// Lists of a segment. `None` means as many as suit its rows.
+        /// Number of lists per segment. `None` chooses it from the segment's row count.
         nlist: Option<u32>,
         /// Whether the index also has 8-bit codes.
         refine: bool,
@@ -241,7 +242,7 @@ pub enum IndexKind {
     Ngram {
         /// Characters of the shortest n-grams, at least 1.
         min_gram: u32,
-        /// Characters of the longest, at least `min_gram`.
+        /// Characters of the longest n-grams, at least `min_gram`.
         max_gram: u32,
     },
 }
@@ -264,9 +265,9 @@ pub struct IndexMeta {
     pub field: FieldId,
     /// Unique in its collection.
     pub name: String,
-    /// What is built for it.
+    /// The kind of index that is built.
     pub kind: IndexKind,
-    /// The kind with which it was created, if that was replaced.
+    /// The kind with which the index was created, if it was later replaced by another.
     pub original: Option<IndexKind>,
     /// The parameters as the client gave them, in the same order, to be shown again.
     pub asked: Vec<(String, String)>,
@@ -279,9 +280,9 @@ pub struct IndexMeta {
 }
 
 impl IndexMeta {
-    /// The key under which a description names the index that is built, if another type was asked
-    /// for. Clients may send it back when they copy a definition. Among the stored parameters it has
-    /// the reason for which the server chose the kind, if it did.
+    /// The parameter in an index description that names the kind really built, if another type was
+    /// requested. Clients may send it back when they copy a definition. In the stored parameters,
+    /// it holds the server's reason for choosing the kind, if the server chose it.
     pub const SERVED_BY: &str = "served_by";
 }
 
@@ -329,17 +330,17 @@ pub struct LoadSpec {
     pub new_partitions: bool,
     /// Number of replicas; at least 1, or [`Self::ON_ALL_NODES`].
     pub replicas: u32,
-    /// The resource groups whose nodes serve it: one group that has all replicas, or one group for
-    /// each replica. Empty means the default group.
+    /// The resource groups whose nodes serve the collection: one group for all replicas, or one
+    /// group per replica. Empty means the default group.
     pub groups: Vec<String>,
     /// Segments that were moved by hand, with their nodes.
     pub placed: Arc<PinnedSegments>,
 }
 
 impl LoadSpec {
-    /// As `replicas`: one on every query-node of the group, however many there are.
+    /// The value of `replicas` that means one replica on every query-node of the group.
     pub const ON_ALL_NODES: u32 = u32::MAX;
-    /// The same as the value of a property.
+    /// [`Self::ON_ALL_NODES`] as the value of a property.
     pub const ON_ALL_NODES_VALUE: &str = "all";
     /// The property of a collection that names its number of replicas.
     pub const REPLICAS_PROPERTY: &str = "collection.replica.number";
@@ -372,7 +373,7 @@ impl LoadSpec {
         self.partitions.is_empty() || self.partitions.contains(&partition)
     }
 
-    /// The names of its resource groups; at least one.
+    /// The names of the resource groups that the collection is loaded into; at least one.
     #[must_use]
     pub fn group_names(&self) -> Vec<&str> {
         match &*self.groups {

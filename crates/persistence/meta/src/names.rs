@@ -97,8 +97,8 @@ pub fn check_name(of: NameOf, name: &str) -> Result<(), Failure> {
     }))
 }
 
-/// Like [`check_name`], for a name that is only looked up. The message begins like that for one that
-/// does not exist, because clients expect it there.
+/// Like [`check_name`], for a name that is only looked up. The message begins like a "not found"
+/// error, because clients expect that.
 ///
 /// # Errors
 /// `InvalidArgument`.
@@ -118,7 +118,7 @@ pub fn check_sought_name(of: NameOf, name: &str) -> Result<(), Failure> {
     })
 }
 
-/// As much of a name as gets into a message.
+/// Shortens a name for an error message.
 fn shown(name: &str) -> &str {
     &name[..name.floor_char_boundary(2 * (MAX_NAME_LENGTH + 1))]
 }

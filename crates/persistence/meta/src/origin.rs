@@ -16,13 +16,15 @@ use crate::{
 /// The value of [`keys::ORIGIN`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The topology of the source, for as long as this server can take its place there.
+    /// The source server's topology, kept for as long as this server can replace the source in it.
     pub topology: Option<Topology>,
     /// Where the logs ended at the bootstrap, without the empty records that it added.
     pub positions: BTreeMap<ChannelId, Lsn>,
-    /// Whether the server has run alone since, and so may have changes that no other site has.
+    /// Whether the server has run alone since the bootstrap, and so may have changes that no other
+    /// site has.
     pub has_run: bool,
-    /// Tells an isolated server from its source, which has the same cluster id. Empty in others.
+    /// Distinguishes an isolated server from its source, which has the same cluster id. Empty if
+    /// the server is not isolated.
     pub isolated_id: String,
     /// The backup locations of the source, if the server is isolated.
     pub locations: Vec<String>,
@@ -52,7 +54,8 @@ impl Origin {
         !self.isolated_id.is_empty()
     }
 
-    /// Keeps the server from the sites and the second bucket of its source, and from these locations.
+    /// Cuts the server off from its source's sites and second bucket, and from writing to these
+    /// backup locations.
     pub fn isolate(&mut self, locations: impl IntoIterator<Item = String>) {
         self.isolated_id = new_identity();
         self.topology = None;
@@ -61,8 +64,8 @@ impl Origin {
         self.locations.dedup();
     }
 
-    /// Keeps the server from following this group of its source, until it has salvaged what it has
-    /// after [`Self::positions`] and was seeded.
+    /// Fences a group of the source, so that this server does not follow it until it has salvaged
+    /// its records after [`Self::positions`] and was seeded.
     pub fn fence(&self, group: &mut Group) {
         (group.phase, group.freshness) = (Phase::Fenced, Freshness::Stale);
         group.failover.diverged.get_or_insert_with(|| Fork {

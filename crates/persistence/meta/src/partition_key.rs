@@ -1,4 +1,5 @@
-//! The partitions of a partition key: which one has a value, and which ones may be in one segment.
+//! The partitions of a partition key: which partition a value belongs to, and which partitions may
+//! share a segment.
 //!
 //! No call can name these partitions, and a read leaves some out only if its filter rules their rows
 //! out anyway. So a **mixed** segment can have rows of several. The partitions form a tree of ranges,
@@ -19,10 +20,11 @@ const NAME_PREFIX: &str = "_default_";
 pub struct KeyPartitions(Vec<PartitionId>);
 
 impl KeyPartitions {
-    /// Those of a collection with a partition key.
+    /// Returns the partitions of a collection that has a partition key.
     ///
     /// # Errors
-    /// `Internal` if one is missing: the same value would go to another partition than before.
+    /// `Internal` if a partition is missing, because values would then map to other partitions than
+    /// before.
     pub fn of(meta: &CollectionMeta) -> Result<Self, Failure> {
         let number = |name: &str| name.strip_prefix(NAME_PREFIX)?.parse::<u32>().ok();
         let partitions = meta.partitions.iter();
@@ -51,8 +53,9 @@ impl KeyPartitions {
 }
 
 impl CollectionMeta {
-    /// Whether flushes and merges write mixed segments. They help where each segment adds a fixed cost
-    /// to a search of all rows. With a clustering key, its ranges decide which rows are together.
+    /// Whether flushes and merges write segments with rows of several partitions. That helps if
+    /// each segment adds a fixed cost to a search of all rows. With a clustering key, its ranges
+    /// group the rows instead.
     #[must_use]
     pub fn mixes_partitions(&self) -> bool {
         let is_approximate = |index: &IndexMeta| {
@@ -76,7 +79,7 @@ impl CollectionMeta {
     }
 }
 
-/// The parts of a range of partitions.
+/// Splits a range of partitions into up to four parts.
 pub fn quarters(range: &[PartitionId]) -> Chunks<'_, PartitionId> {
     range.chunks(range.len().div_ceil(4).max(1))
 }

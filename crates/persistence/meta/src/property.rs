@@ -12,40 +12,41 @@ use holdfast_types::{
 
 use crate::{CollectionMeta, DatabaseMeta};
 
-/// Of a collection: each search has to name exactly one value of the partition key.
+/// Collection property: each search must name exactly one value of the partition key.
 pub const ISOLATION: &str = "partitionkey.isolation";
-/// Of a collection: whether it has a dynamic field. Clients set it, but it is not stored: the
-/// schema says it.
+/// Collection property: whether there is a dynamic field. Clients set it, but it is stored in the
+/// schema, not among the properties.
 pub const DYNAMIC: &str = "dynamicfield.enabled";
-/// Of a collection: generated keys are not below this number. Rows that bring their keys raise it.
+/// Collection property: generated keys are not below this number. Client-supplied keys raise it.
 pub const KEY_FLOOR: &str = "auto_id.floor";
-/// Maximum [`KEY_FLOOR`]. It leaves as many ids again that JavaScript holds exactly.
+/// Maximum [`KEY_FLOOR`]. It leaves another 2^52 ids that JavaScript can represent exactly.
 pub const KEY_FLOOR_MAX: i64 = 1 << 52;
-/// Of a collection: a range like `5..9` in which no key is generated. It has the keys from
-/// [`KEY_FLOOR_MAX`] to [`GENERATED_KEYS_END`] that rows have brought.
+/// Collection property: a range like `5..9` in which no key is generated. It covers the
+/// client-supplied keys between [`KEY_FLOOR_MAX`] and [`GENERATED_KEYS_END`].
 pub const HIGH_KEYS: &str = "auto_id.reserved";
 /// All generated keys are below this.
 pub const GENERATED_KEYS_END: i64 = 1 << 53;
-/// Of a collection: with the value [`LARGE_TOP_K`], reads may have much larger limits.
+/// Collection property: with the value [`LARGE_TOP_K`], reads may have much larger limits.
 pub const QUERY_MODE: &str = "query_mode";
 /// The only value of [`QUERY_MODE`].
 pub const LARGE_TOP_K: &str = "large_topk";
-/// Of a collection: in filters, a missing JSON key differs from every value, instead of being unknown.
+/// Collection property: in filters, a missing JSON key differs from every value, instead of being
+/// unknown.
 pub const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
-/// Of a collection: the recall target of searches that name none.
+/// Collection property: the default recall target of searches.
 pub const RECALL: &str = "search.recall";
-/// Of a collection: the time to live of all rows, in seconds.
+/// Collection property: the time to live of all rows, in seconds.
 pub const TTL: &str = "collection.ttl.seconds";
-/// Of a collection: the name of the `Timestamptz` field that says when each row expires.
+/// Collection property: the name of the `Timestamptz` field that says when each row expires.
 pub const TTL_FIELD: &str = "ttl_field";
-/// Of a collection: the zone in which times are read and shown. Of a database: that of its new
-/// collections.
+/// Collection property: the zone in which times are read and shown. On a database, it is the
+/// default for new collections.
 pub const TIMEZONE: &str = "timezone";
-/// Of a field: a load that lists no fields does not fetch it in advance.
+/// Field property: a load that lists no fields does not prefetch this field.
 pub const SKIP_LOAD: &str = "field.skipLoad";
-/// Of a database: maximum number of collections.
+/// Database property: the maximum number of collections.
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
-/// Of a collection: its own recovery window.
+/// Collection property: the collection's own recovery window.
 pub const WINDOW: &str = "recovery.window";
 
 /// Whether the text means "yes", in any spelling that clients use.
@@ -112,14 +113,14 @@ impl CollectionMeta {
         (field.data_type == DataType::Timestamptz).then_some(field)
     }
 
-    /// Whether rows expire, in either way.
+    /// Whether rows expire, by a collection-wide TTL or by a TTL field.
     #[must_use]
     pub fn has_ttl(&self) -> bool {
         self.ttl().is_some() || self.ttl_field().is_some()
     }
 
-    /// The rows that have expired. `unix_ms_ago` gives the time that was so long before the moment in
-    /// question.
+    /// Returns the cutoff for expired rows, or `None` if rows don't expire. `unix_ms_ago(d)` must
+    /// return the time `d` before the moment of evaluation.
     #[must_use]
     pub fn expired(&self, unix_ms_ago: impl Fn(Duration) -> u64) -> Option<TtlCutoff> {
         match self.ttl_field() {
@@ -158,7 +159,7 @@ impl CollectionMeta {
         set
     }
 
-    /// Whether its query mode is [`LARGE_TOP_K`].
+    /// Whether the collection's query mode is [`LARGE_TOP_K`].
     #[must_use]
     pub fn has_large_top_k(&self) -> bool {
         let mode = self.properties.get(QUERY_MODE);
@@ -184,7 +185,7 @@ impl CollectionMeta {
 }
 
 impl DatabaseMeta {
-    /// The zone of its new collections, if it names one.
+    /// The default time zone of the database's new collections, if one is set.
     #[must_use]
     pub fn zone(&self) -> Option<Zone> {
         let (_, name) = self.properties.iter().find(|(k, _)| k == TIMEZONE)?;

@@ -16,51 +16,53 @@ pub use timing::Timing;
 
 use crate::check_no_secret;
 
-/// Maximum length of the name of a schedule. Those of its backups are longer.
+/// Maximum length of a schedule's name. The names of its backups are longer.
 const NAME_LENGTH_MAX: usize = 64;
 /// Time after which a backup that has failed is tried again, if the next one is not due before.
 const BACKUP_RETRY_MS: u64 = 15 * 60_000;
-/// The same for a trial or a transition, which cost more.
+/// Time after which a failed test restore or storage class transition is retried. These cost more
+/// than a backup.
 const TRIAL_RETRY_MS: u64 = 60 * 60_000;
 /// Maximum time between two transitions. Each costs a request for every object of the old backups.
 const TRANSITION_EVERY_MS: u64 = 24 * 60 * 60_000;
 /// Maximum length of the name of a storage class.
 const CLASS_LENGTH_MAX: usize = 32;
 
-/// A schedule. It is a definition, so the mirror has it.
+/// A backup schedule. It counts as a definition, so it is mirrored to the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     /// The contents and location of each backup. The name is that of the schedule.
     pub template: NewBackup,
     /// When backups are due.
     pub timing: Timing,
-    /// Which of them stay.
+    /// Which backups are kept.
     pub retention: Retention,
     /// Milliseconds between two test restores, if there are any.
     pub trial_every_ms: Option<u64>,
-    /// Where old backups go, if they don't stay where they are.
+    /// The storage class that old backups move to, if any.
     pub tiering: Option<Tiering>,
-    /// When it was added, in Unix milliseconds.
+    /// When the schedule was added, in Unix milliseconds.
     pub created_ms: u64,
 }
 
 /// A cheaper storage class for the objects that only old backups need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tiering {
-    /// Its name.
+    /// The name of the storage class.
     pub class: String,
     /// The age at which a backup is old, in milliseconds.
     pub after_ms: u64,
 }
 
 impl Tiering {
-    /// `None` if no class is named.
+    /// Creates the setting, or returns `None` if `class` is empty.
     #[must_use]
     pub fn new(class: String, after_ms: u64) -> Option<Self> {
         (!class.is_empty()).then_some(Self { class, after_ms })
     }
 
-    /// Whether the bucket has the class is for the job to find out: only it knows the location.
+    /// Validates the class name, the age and the kind of location. Only the job can check that the
+    /// bucket has the class, because only it resolves the location.
     fn check(&self, location: &str) -> Result<(), Failure> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let problem = if location.is_empty() {
@@ -81,17 +83,19 @@ impl Tiering {
 /// What a schedule has done. It is not a definition: without it, the schedule starts over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScheduleStatus {
-    /// Making backups.
+    /// The status of the jobs that make backups.
     pub backup: ScheduleStep,
-    /// A test restore of the newest one.
+    /// The status of the test restores of the newest backup.
     pub trial: ScheduleStep,
-    /// Deleting backups. Its `good_ms` is that of the backup after which nothing was left to do.
+    /// The status of the jobs that delete expired backups. Its `good_ms` is that of the backup
+    /// after which nothing was left to delete.
     pub deletion: ScheduleStep,
-    /// Moving objects to a cheaper storage class.
+    /// The status of the jobs that move objects to a cheaper storage class.
     pub transition: ScheduleStep,
-    /// The rows of the newest backup that had not shrunk.
+    /// The row count of the newest backup that did not have less than half of the previous count.
     pub rows: u64,
-    /// When the first backup with less than half of [`Self::rows`] began. Such backups displace no earlier ones.
+    /// When the first backup with less than half of [`Self::rows`] began. Such backups do not cause
+    /// earlier ones to expire.
     pub shrunk_ms: Option<u64>,
 }
 
@@ -114,20 +118,21 @@ pub struct ScheduleStep {
     pub job: Option<i64>,
     /// When the last job began.
     pub started_ms: u64,
-    /// When the last successful one began.
+    /// When the last successful job began.
     pub good_ms: u64,
-    /// Why the last one has failed.
+    /// Why the last job failed, if it did.
     pub problem: Option<String>,
 }
 
 impl Schedule {
-    /// Its name.
+    /// The schedule's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.template.backup.name
     }
 
-    /// Refuses a name that its backups could not have, and a place that must not be stored.
+    /// Rejects a schedule whose name is not valid for backups, or whose location must not be
+    /// stored.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
         let name = self.name();
@@ -141,7 +146,8 @@ impl Schedule {
         self.tiering.iter().try_for_each(|it| it.check(location))
     }
 
-    /// Its backup that began at this time, with a name such as `hourly-20270105T100000Z`.
+    /// Returns the name of this schedule's backup that began at `started_ms`, such as
+    /// `hourly-20270105T100000Z`.
     #[must_use]
     pub fn backup_at(&self, started_ms: u64) -> BackupName {
         let time = Timestamp::from_unix_ms(started_ms)
@@ -154,7 +160,8 @@ impl Schedule {
         }
     }
 
-    /// When a backup began, to the second, if it has the name of one of this schedule.
+    /// Parses the start time from a backup's name, in Unix milliseconds. `None` if the backup is
+    /// not from this schedule.
     #[must_use]
     pub fn time_of(&self, backup: &str) -> Option<u64> {
         let time = backup.strip_prefix(self.name())?.strip_prefix('-')?;
@@ -178,7 +185,7 @@ impl Schedule {
         }
     }
 
-    /// Like [`Self::backup_after`], for trials.
+    /// Like [`Self::backup_after`], for test restores.
     #[must_use]
     pub fn trial_after(&self, last_ms: u64) -> Option<u64> {
         self.trial_every_ms.map(|every| match last_ms {
@@ -194,7 +201,8 @@ impl Schedule {
         step.next(self.backup_after(step.started_ms), BACKUP_RETRY_MS, now_ms)
     }
 
-    /// When the next trial begins. `None` without trials, or without a backup to try.
+    /// When the next test restore begins. `None` if none are configured, or there is no backup to
+    /// test.
     #[must_use]
     pub fn next_trial(&self, status: &ScheduleStatus, now_ms: u64) -> Option<u64> {
         let step = &status.trial;

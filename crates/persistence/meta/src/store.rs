@@ -204,7 +204,8 @@ pub trait MetaStore: Send + Sync {
     /// they lead to. Most stores have no such site.
     ///
     /// # Errors
-    /// [`MetaError::NoLease`] if that site is away, and this one must not go on without it.
+    /// [`MetaError::NoLease`] if the standby site is unreachable and this site may not continue
+    /// without it.
     async fn wait_for_standby(&self, _prefix: &str) -> Result<(), MetaError> {
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! The sites of a server with several regions, and which of them is primary for what.
 //!
-//! Each site stores its own copy. Its roles follow that copy, so storing another one is all that it
-//! takes to change between primary and standby. A server without a standby has none.
+//! Each site stores its own copy of the topology. The site's roles follow that copy, so storing a
+//! new one is all that it takes to change between primary and standby. A server without a standby
+//! site has no topology.
 
 mod incomplete;
 
@@ -13,20 +14,22 @@ use holdfast_types::{ChannelId, Code, CollectionId, DatabaseId, Epoch, Failure, 
 pub use self::incomplete::defines_restored;
 use crate::{CollectionMeta, DatabaseMeta, MetaError, codec, keys};
 
-/// Maximum number of sites. Each has its own ids.
+/// Maximum number of sites. Each site allocates from its own range of ids.
 pub const SITES_MAX: u32 = 8;
 
 /// Name of the first group.
 pub const DEFAULT_GROUP: &str = "default";
 
-/// The id of a database, a collection or an import tells its group, so that every key does: also one that
-/// is deleted, or comes before its definition. See [`Group::id_class`].
+/// The id of a database, collection or import, modulo this number, identifies its replication
+/// group. So the group of a key is known even if the key is deleted or arrives before its
+/// definition. See [`Group::id_class`].
 pub const ID_CLASSES: u32 = crate::channels::CHANNELS_MAX;
 
 /// Each term has this many epochs: the first half for its primary, the rest for standby sites.
 const TERM_EPOCHS: u64 = 1 << 20;
 
-/// The workers of each site have this many epochs. Those of channels stay below.
+/// The number of epochs reserved for the workers of each site. The epochs of channels stay below
+/// this number.
 pub const WORKER_EPOCHS: u64 = 1 << 48;
 
 /// Prefixes of the keys that a standby site copies from its primary.
@@ -49,7 +52,7 @@ const FOLLOWED: [&str; 16] = [
     "cluster/channels",
 ];
 
-/// Those among them that an id follows.
+/// The prefixes in [`FOLLOWED`] whose keys continue with an id.
 const BY_ID: [&str; 8] = [
     keys::KEYRINGS,
     keys::COLLECTIONS,
@@ -68,13 +71,13 @@ pub struct SiteId(pub u32);
 /// A standalone server or a cluster, with its own metadata, log and objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Site {
-    /// Its number.
+    /// The site's id.
     pub id: SiteId,
-    /// What operators call it.
+    /// The name that operators use for the site.
     pub name: String,
-    /// The identity of its cluster.
+    /// The identity of the site's cluster.
     pub cluster: String,
-    /// The URL of its public port.
+    /// The URL of the site's public port.
     pub address: String,
 }
 
@@ -90,21 +93,23 @@ pub enum Phase {
     Holding,
     /// A primary refuses writes, and a standby site does not follow.
     Held,
-    /// It was primary, and has records that the next one lacks. It neither writes nor follows.
+    /// The site is a former primary with records that its successor lacks. It neither writes nor
+    /// follows.
     Fenced,
-    /// It replaces what it has by a copy of the primary's, before its roles start.
+    /// The site replaces its data with a copy of the primary's, before its roles start.
     Seeding,
 }
 
 /// How a standby site keeps up with a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Freshness {
-    /// It follows.
+    /// The site is following the primary.
     #[default]
     Current,
-    /// It has not caught up since it started, and is not ready.
+    /// The site has not caught up since it started, and is not ready.
     Starting,
-    /// It has lost the primary, and has not caught up since. Bounded reads get what is here.
+    /// The site has lost the primary, and has not caught up since. Bounded reads are served from
+    /// the data that it has.
     Stale,
 }
 
@@ -116,11 +121,11 @@ pub const UNKNOWN_REVISION: u64 = u64::MAX;
 pub struct Fork {
     /// The term.
     pub term: u64,
-    /// The last record of each channel before it.
+    /// The position of each channel's last record before the term.
     pub positions: BTreeMap<ChannelId, Lsn>,
     /// The primary of the term.
     pub primary: SiteId,
-    /// The last revision of the previous primary's metadata that it had.
+    /// The last revision of the previous primary's metadata that the new primary had received.
     pub revision: u64,
     /// The previous primary handed over, so nothing was lost.
     pub is_planned: bool,
@@ -135,25 +140,27 @@ pub fn term_of(epoch: Epoch) -> u64 {
 /// How a primary depends on one standby site, its partner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pairing {
-    /// It acknowledges by itself, and no site takes over without an operator.
+    /// The primary acknowledges writes by itself, and no site takes over without an operator.
     #[default]
     Alone,
-    /// It needs its partner's lease. Some of its processes may not know that yet.
+    /// The primary needs its partner's lease. Some of its processes may not know that yet.
     Joining,
-    /// All its processes know. The partner may still lack what was acknowledged before.
+    /// All of the primary's processes know that they need the lease. The partner may still lack
+    /// writes that were acknowledged before.
     CatchingUp,
     /// The partner may take over.
     Paired,
-    /// It is alone as soon as the witness says that the partner may not take over.
+    /// The primary becomes [`Self::Alone`] as soon as the witness confirms that the partner may not
+    /// take over.
     Leaving,
 }
 
 /// What one site remembers about failovers of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failover {
-    /// Counts the changes of this, and those of the term and the phase.
+    /// Increases with each change of this struct, the term or the phase.
     pub generation: u64,
-    /// Of a primary.
+    /// How this site depends on its partner while it is the primary.
     pub pairing: Pairing,
     /// The other site of the pairing, unless the primary is alone.
     pub partner: SiteId,
@@ -161,51 +168,55 @@ pub struct Failover {
     pub is_synchronous: bool,
     /// Whether the witness may name the partner as the successor.
     pub has_witness: bool,
-    /// A standby site gives its primary no lease, because it wants to take over.
+    /// Whether this standby site withholds its primary's lease, because it wants to take over.
     pub is_suspecting: bool,
-    /// Where a fenced site has left the history of the primary. The term is the last one of its own.
+    /// Where a fenced site's history diverged from the primary's. The fork's term is the fenced
+    /// site's last own term.
     pub diverged: Option<Fork>,
-    /// It copies the primary's state beside its own, with which it can still take over.
-    /// [`Phase::Seeding`] comes next.
+    /// Whether the site is copying the primary's state while keeping its own, with which it can
+    /// still take over. [`Phase::Seeding`] comes next.
     pub is_reseeding: bool,
 }
 
-/// Channels that have the same primary. Each group but the first has one database, and its name.
+/// A replication group: channels that have the same primary. Each group but the first has one
+/// database, and is named after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// Its name.
+    /// The group's name.
     pub name: String,
-    /// Empty in the first group, which has all channels that no other has.
+    /// The group's channels. Empty for the first group, which has all channels that are in no other
+    /// group.
     pub channels: Vec<ChannelId>,
-    /// The site that takes its writes.
+    /// The site that accepts the group's writes.
     pub primary: SiteId,
-    /// Counts its primaries, from 1.
+    /// Starts at 1, and increases with each new primary.
     pub term: u64,
-    /// All writes of this term are later.
+    /// All writes of the current term have later timestamps than this.
     pub since: Timestamp,
     /// Where the terms after the first began, in order.
     pub forks: Vec<Fork>,
-    /// Of this site.
+    /// What this site currently does for the group.
     pub phase: Phase,
-    /// Of this site, while it is not the primary.
+    /// How well this site keeps up with the group, while it is not the primary.
     pub freshness: Freshness,
-    /// Of this site.
+    /// This site's failover state for the group.
     pub failover: Failover,
-    /// Except in the first group: the id that its database had when the group was added.
+    /// The id that the group's database had when the group was added. Unused in the first group.
     pub database: DatabaseId,
-    /// No id that was allocated for the group is lower.
+    /// A lower bound of the ids that were allocated for the group.
     pub first_id: i64,
 }
 
 impl Group {
-    /// What is left when an id of this group is divided by [`ID_CLASSES`]: the number of its first
-    /// channel, or 0 in the first group.
+    /// Returns the remainder of this group's ids modulo [`ID_CLASSES`]: the number of its first
+    /// channel, or 0 for the first group.
     #[must_use]
     pub fn id_class(&self) -> i64 {
         self.channels.first().map_or(0, |id| id.0.into())
     }
 
-    /// Orders the primaries of a group. Of two that were forced into one term, the higher site wins.
+    /// Returns a key that orders the primaries of a group. If two were forced into the same term,
+    /// the higher site id wins.
     #[must_use]
     pub fn rank(&self) -> (u64, SiteId) {
         (self.term, self.primary)
@@ -215,13 +226,14 @@ impl Group {
 /// All sites and groups, as one site knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
-    /// The site that stores this.
+    /// The site that stores this copy of the topology.
     pub me: SiteId,
     /// All sites, in order of their ids.
     pub sites: Vec<Site>,
-    /// At least one.
+    /// The replication groups; at least one.
     pub groups: Vec<Group>,
-    /// Restored collections of which this site lacks rows that no log has. They can't be read.
+    /// Restored collections whose initial files have not reached this site. No log has those rows,
+    /// so the collections can't be read.
     pub incomplete: Vec<CollectionId>,
     /// Restored collections whose files were lost with a primary, and when their rows were back.
     /// A standby site has [`Timestamp::MAX`] for those that are incomplete at its primary.
@@ -257,8 +269,8 @@ impl Topology {
         self.groups.iter().find(|group| group.name == name)
     }
 
-    /// The entry for a group of another site. One that was given up and added again has only the same
-    /// name.
+    /// Finds this site's entry for another site's group. A group that was abandoned and added again
+    /// under the same name does not match.
     #[must_use]
     pub fn counterpart(&self, theirs: &Group) -> Option<&Group> {
         let found = self.group(&theirs.name);
@@ -327,7 +339,8 @@ impl Topology {
         Epoch(group.term.saturating_sub(1) * TERM_EPOCHS + offset)
     }
 
-    /// The lowest epoch of this site's workers, for the same reason.
+    /// The lowest epoch of this site's workers. Each site has its own range, because epochs are
+    /// part of object names.
     #[must_use]
     pub fn first_worker_epoch(&self) -> Epoch {
         Epoch(u64::from(self.me.0) * WORKER_EPOCHS)
@@ -355,16 +368,17 @@ impl Topology {
         Err(Failure::new(Code::NotPrimary, problem))
     }
 
-    /// Takes over the sites that another one knows, and the groups that are new here. Terms and
-    /// phases stay.
+    /// Adds the sites and groups that another site's topology has and this one lacks. Keeps the
+    /// terms and phases of known groups.
     ///
-    /// The later term of the first group decides which groups there are. A primary that took over
-    /// without knowing one may have used its database and its channel, so both return to the first.
+    /// The topology whose first group has the later term decides which groups exist. A primary that
+    /// took over without knowing a group may have used that group's database and channel, so both
+    /// return to the first group.
     pub fn learn(&mut self, theirs: &Self) {
         for site in &theirs.sites {
             match self.sites.iter_mut().find(|known| known.id == site.id) {
                 None => self.sites.push(site.clone()),
-                // Only a site itself knows better.
+                // A known site's name is updated only from that site's own topology.
                 Some(known) if site.id == theirs.me => known.name.clone_from(&site.name),
                 Some(_) => {}
             }
@@ -397,7 +411,7 @@ impl Topology {
         groups.any(|group| group.failover.is_reseeding || group.phase == Phase::Seeding)
     }
 
-    /// The form in which it is stored, and sent to other sites.
+    /// Encodes the topology for storage and for other sites.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         codec::topology_to_bytes(self)
@@ -418,8 +432,8 @@ pub fn is_followed(key: &str) -> bool {
     FOLLOWED.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// The value that this site stores for a key of its primary. Which query-nodes serve a collection
-/// stays as it is in `ours`, the present value.
+/// Adapts the primary's value of a key for this site. The placement of a collection on query-nodes
+/// is kept from `ours`, this site's current value.
 ///
 /// # Errors
 /// [`MetaError::Damaged`] for a definition that the catalog could not read.
@@ -446,7 +460,7 @@ pub fn for_this_site(key: &str, theirs: Bytes, ours: Option<&Bytes>) -> Result<B
     codec::encode(key, &meta)
 }
 
-/// The group whose primary decides about a key; `None` if each site has its own value.
+/// Returns the replication group that owns a key, or `None` if each site has its own value.
 #[must_use]
 pub fn group_of_key<'t>(topology: &'t Topology, key: &str) -> Option<&'t Group> {
     if let Some(name) = key.strip_prefix(keys::DATABASES) {

@@ -34,7 +34,7 @@ pub(crate) enum Client {
     Azure(MicrosoftAzure),
 }
 
-/// The objects of a bucket under the prefix. Does not connect yet.
+/// Opens the bucket as an object store rooted at the configured prefix. Does not connect yet.
 ///
 /// A request is retried with backoff if the bucket answers 5xx or 429 or is unreachable. If the
 /// answer is lost, only idempotent requests are retried. A retried conditional put may find its own

@@ -37,7 +37,7 @@ pub const ERASE_DELETED: &str = "let a lifecycle rule expire noncurrent versions
 /// How much Holdfast needs a capability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Nothing works without it.
+    /// Nothing works without the capability.
     Required,
     /// An additional safeguard. Everything works without it.
     Guard,
@@ -50,11 +50,11 @@ pub enum Need {
 pub struct Finding {
     /// What was checked.
     pub what: &'static str,
-    /// How much it is needed.
+    /// How much Holdfast needs the capability.
     pub need: Need,
-    /// Why it does not work. `None` if it works.
+    /// Why the check failed, or `None` if it passed.
     pub problem: Option<String>,
-    /// What an operator should do about it.
+    /// What an operator should do if the check failed.
     pub advice: &'static str,
 }
 
@@ -73,7 +73,8 @@ impl Report {
         !self.findings.iter().any(lacking)
     }
 
-    /// For a backup location, which are made and restored without deleting anything.
+    /// Marks deletes as not required. Used for a backup location, because making and restoring
+    /// backups deletes nothing.
     pub fn excuse_deletes(&mut self) {
         for finding in self
             .findings
@@ -100,7 +101,8 @@ impl Report {
         });
     }
 
-    /// Adds that the bucket [keeps deleted objects](crate::lifecycle::kept_after_delete), or may.
+    /// Adds a finding if the bucket [keeps deleted objects](crate::lifecycle::kept_after_delete),
+    /// or may keep them.
     pub fn add_erasure(&mut self, kept: Found) {
         let (problem, advice) = match kept {
             Ok(None) => return,
@@ -118,7 +120,7 @@ impl Report {
         });
     }
 
-    /// Replaces the advice about permissions, which names those of S3, with that of the provider.
+    /// Replaces advice that names S3 permissions with the provider's equivalent.
     pub fn advise_for(&mut self, provider: Provider) {
         for Finding { advice, .. } in &mut self.findings {
             if *advice == Provider::S3.lifecycle_advice() {
@@ -161,11 +163,11 @@ impl Report {
 /// How a bucket treats a put that must not replace an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConditionalPuts {
-    /// It refuses the second put of a name.
+    /// The bucket refuses the second put of a name.
     Enforced,
     /// The second put of a name replaces the first.
     Ignored,
-    /// It does not support such puts.
+    /// The bucket does not support conditional puts.
     Unknown,
 }
 

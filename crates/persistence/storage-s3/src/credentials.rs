@@ -58,8 +58,8 @@ impl Credentials {
     /// provider gives the machine.
     ///
     /// # Errors
-    /// A message that says which half is missing or what is wrong with the file. It never shows the
-    /// file's contents.
+    /// A message that says which part of the credentials is missing, or what is wrong with the
+    /// file. It never shows the file's contents.
     pub fn load(
         options: &Options,
         variable: impl Fn(&str) -> Option<String>,
@@ -110,9 +110,10 @@ impl Credentials {
     /// The source of credentials for another service of AWS. It renews those that expire.
     ///
     /// # Errors
-    /// Its HTTP client can't be made.
+    /// Fails if the provider's HTTP client can't be created.
     pub fn aws_provider(&self, region: &str) -> Result<AwsCredentialProvider, String> {
-        // The library makes one only for a bucket, which is never contacted.
+        // The library creates a credential provider only for a bucket. This bucket is never
+        // contacted.
         let builder = AmazonS3Builder::new()
             .with_bucket_name("unused")
             .with_region(region);
@@ -127,7 +128,7 @@ impl Credentials {
         })
     }
 
-    /// Those of these variables that are set.
+    /// Collects the values of the named environment variables that are set.
     fn of_variables(
         names: impl IntoIterator<Item = &'static str>,
         variable: impl Fn(&str) -> Option<String>,

@@ -33,8 +33,8 @@ struct Download<S> {
     failures: usize,
 }
 
-/// The answer to a get with these options. Its download is resumed after an interruption, and fails
-/// only after `failures_max` consecutive interruptions without progress.
+/// Wraps the result of a get, so that its download resumes after an interruption. It fails only
+/// after `failures_max` consecutive interruptions without progress.
 pub(crate) fn resumable<S: ObjectStore + Clone>(
     bucket: S,
     location: &Path,

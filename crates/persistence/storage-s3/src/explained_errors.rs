@@ -26,8 +26,8 @@ use crate::{
 /// long.
 const HASH_INLINE_BYTES: usize = 256 << 10;
 
-/// The bucket. Errors that the caller can't recognise by their kind say what they mean and what to
-/// do.
+/// Wraps a bucket, and adds a cause and a remedy to errors that the caller can't recognise by their
+/// kind.
 #[derive(Debug)]
 pub(crate) struct ExplainedErrors {
     bucket: Arc<dyn ObjectStore>,
@@ -52,7 +52,7 @@ impl ExplainedErrors {
 
 fn explain(error: Error, options: &Options) -> Error {
     match BucketError::of(&error, options) {
-        // Callers distinguish it from a transient failure by its kind.
+        // Callers tell an archived object from a transient failure by the error's kind.
         Some(archived @ BucketError::Archived { .. }) => Error::NotSupported {
             source: Box::new(archived),
         },

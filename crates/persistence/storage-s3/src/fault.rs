@@ -24,7 +24,7 @@ pub enum BucketError {
         bucket: String,
         /// The endpoint that was asked.
         endpoint: String,
-        /// The settings that say where it is.
+        /// The names of the settings that locate the bucket.
         settings: &'static str,
     },
     /// No credentials were found.
@@ -183,7 +183,8 @@ impl BucketError {
             .unwrap_or_else(|| Self::of_status(error, &text, options))
     }
 
-    /// Google or Azure gave no access token. Their answer is left out, because it may contain one.
+    /// Recognises a failure to get an access token from Google or Azure. Their response is not
+    /// quoted, because it may contain a token.
     fn of_token(error: &object_store::Error, text: &str, options: &Options) -> Option<Self> {
         let markers = ["token request", "token response", "federated token"];
         if options.provider == Provider::S3 || !markers.iter().any(|it| text.contains(it)) {

@@ -1,6 +1,6 @@
 //! The rules by which a bucket deletes or archives objects.
 //!
-//! They count from the time at which an object was written, whether or not it is still needed.
+//! The rules go by the time at which an object was written, whether or not it is still needed.
 
 mod gcs;
 mod versions;
@@ -63,7 +63,7 @@ struct Action {
 /// its rules, it may still say when it will delete the object `sample`.
 ///
 /// # Errors
-/// The bucket says neither.
+/// Fails if the bucket reveals neither its rules nor an expiry date of `sample`.
 pub async fn read(
     options: &Options,
     credentials: &Credentials,
@@ -169,7 +169,8 @@ impl Rule {
 }
 
 impl Action {
-    /// `None` for an expiration that only removes the markers of deleted objects.
+    /// Describes when the action applies. `None` for an expiration that only removes delete
+    /// markers.
     fn when(&self) -> Option<String> {
         match (self.days.filter(|days| *days > 0), &self.date) {
             (Some(days), _) => Some(format!("{days} days after they were written")),
@@ -178,7 +179,7 @@ impl Action {
         }
     }
 
-    /// Whether objects of its storage class must be restored before they can be read.
+    /// Whether objects in the action's storage class must be restored before they can be read.
     fn archives(&self) -> bool {
         let class = self.storage_class.to_ascii_uppercase();
         class == "GLACIER" || class.contains("ARCHIVE")

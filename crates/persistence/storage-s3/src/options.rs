@@ -216,7 +216,7 @@ impl Options {
         }
     }
 
-    /// The endpoint, or else that of the provider.
+    /// The configured endpoint, or else the provider's default endpoint.
     pub(crate) fn service_url(&self) -> String {
         let Self { bucket, region, .. } = self;
         match (self.endpoint.trim_end_matches('/'), self.provider) {

@@ -27,7 +27,7 @@ impl Provider {
         Some((provider, rest))
     }
 
-    /// The scheme of its URLs.
+    /// The scheme of the provider's URLs.
     #[must_use]
     pub fn scheme(self) -> &'static str {
         match self {
@@ -37,7 +37,7 @@ impl Provider {
         }
     }
 
-    /// Its name in settings.
+    /// The provider's name in the settings.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

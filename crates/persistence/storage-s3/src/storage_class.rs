@@ -12,16 +12,17 @@ use crate::{
 
 /// The largest object that S3 copies with one request.
 const S3_COPY_BYTES_MAX: u64 = 5 << 30;
-/// Classes whose objects must be restored before they can be read. That of Google does not count.
+/// Classes whose objects must be restored before they can be read. Google's archive class is not
+/// one of them.
 const ARCHIVES: [&str; 3] = ["GLACIER", "DEEP_ARCHIVE", "Archive"];
 
-/// The classes of a provider. All can be read at once.
+/// The storage classes of a provider whose objects can be read without a restore.
 struct Classes {
     /// The header by which an object tells its class.
     header: &'static str,
-    /// The names of the default one.
+    /// The names of the default class.
     standard: &'static [&'static str],
-    /// The others, with the cheapest last.
+    /// The cheaper classes, with the cheapest last.
     cheaper: &'static [&'static str],
 }
 
@@ -45,10 +46,11 @@ fn classes(provider: Provider) -> Classes {
     }
 }
 
-/// A cheaper class of one of these providers, in its own spelling.
+/// Finds `name` among the cheaper storage classes of these providers, and returns the provider's
+/// spelling of it.
 ///
 /// # Errors
-/// A message that says why objects can't be moved to it, and names those that they can be moved to.
+/// A message that says why the class can't be used, and lists the classes that can.
 pub fn find(name: &str, providers: &[Provider]) -> Result<&'static str, String> {
     let known = providers.iter().flat_map(|it| classes(*it).cheaper);
     let known: Vec<&'static str> = known.copied().collect();
@@ -76,7 +78,7 @@ pub struct StorageClass {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rewrite {
-    /// Continues it, unless it is done.
+    /// The token with which to continue an unfinished rewrite.
     rewrite_token: Option<String>,
 }
 
@@ -92,9 +94,9 @@ impl StorageClass {
         })
     }
 
-    /// Moves an object below the prefix to this class, if it is in one that costs more. Returns
-    /// whether it has. S3 and Google write the object anew, which changes its date. `object` has
-    /// only letters, digits and slashes.
+    /// Moves an object below the prefix to this class, if its current class costs more. Returns
+    /// whether it was moved. S3 and Google rewrite the object, which changes its date. `object`
+    /// must contain only letters, digits and slashes.
     ///
     /// # Errors
     /// A request has failed, or the bucket has ignored the class.
@@ -146,7 +148,8 @@ impl StorageClass {
         self.requests.call(request).await.map(drop)
     }
 
-    /// Uses Google's JSON API, which takes several requests for a large object.
+    /// Changes an object's class through Google's JSON API, which takes several requests for a
+    /// large object.
     async fn rewrite(&self, key: &str) -> Result<(), BucketError> {
         let options = &self.requests.options;
         let object = format!("b/{}/o/{}", options.bucket, escape(key));
@@ -180,7 +183,7 @@ impl StorageClass {
     }
 }
 
-/// A text as one part of a URL.
+/// Percent-encodes a text as one component of a URL.
 fn escape(text: &str) -> String {
     text.bytes().fold(String::new(), |mut escaped, byte| {
         if byte.is_ascii_alphanumeric() {

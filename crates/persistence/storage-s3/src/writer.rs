@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Writer {
     plain: Arc<dyn ObjectStore>,
-    /// Only S3 may ask for checksums.
+    /// A second client that sends checksums. Only S3 may require them.
     with_checksums: Option<AmazonS3>,
     needs_checksums: AtomicBool,
     refuses_conditions: AtomicBool,
@@ -60,8 +60,8 @@ impl Writer {
         }
     }
 
-    /// Begins a multipart upload. The caller has already written a small object, which has shown
-    /// whether they need checksums. Fails as `NotImplemented` if the bucket does not support
+    /// Begins a multipart upload. The caller must have written a small object before, which reveals
+    /// whether the bucket needs checksums. Fails as `NotImplemented` if the bucket does not support
     /// multipart uploads.
     pub(crate) async fn put_in_parts(
         &self,

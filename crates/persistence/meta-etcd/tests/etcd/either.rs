@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 pub(crate) enum Etcd {
     Real(EtcdCluster),
-    /// With its endpoint.
+    /// The mock and its endpoint.
     Mock(MockEtcd, String),
 }
 

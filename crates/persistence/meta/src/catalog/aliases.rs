@@ -87,7 +87,7 @@ impl Catalog {
     /// Like [`Self::alter_alias`], if `check` accepts the collection.
     ///
     /// # Errors
-    /// Also that of `check`.
+    /// The errors of [`Self::alter_alias`] and of `check`.
     pub async fn alter_alias_if(
         &self,
         database: &str,

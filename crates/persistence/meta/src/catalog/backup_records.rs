@@ -6,7 +6,8 @@ use holdfast_types::{Failure, Timestamp, backup::BackupName};
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{Txn, TxnOutcome, codec, keys};
 
-/// A location keeps this many records of backups that have passed a test, and as many others.
+/// Per location, this many records are kept of backups that passed a test restore, and as many
+/// again of other backups.
 const RECORDS_MAX: usize = 128;
 
 /// What this server knows about a backup.
@@ -16,11 +17,11 @@ pub struct BackupRecord {
     pub backup: BackupName,
     /// The timestamp of the backup, which identifies it however its location is spelled.
     pub ts: Timestamp,
-    /// Whether this server has made it, of all collections.
+    /// Whether this server made the backup and it includes all collections.
     pub has_everything: bool,
-    /// When it last passed a test restore, in Unix milliseconds. A failed test resets this.
+    /// When the backup last passed a test restore, in Unix milliseconds. A failed test resets this.
     pub passed_ms: Option<u64>,
-    /// What its last test has found.
+    /// The damage that the backup's last test found, if any.
     pub damage: Option<String>,
 }
 

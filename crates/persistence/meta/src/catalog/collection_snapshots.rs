@@ -21,13 +21,13 @@ pub struct CollectionSnapshot {
     pub collection: CollectionId,
     /// Unique in its collection.
     pub name: String,
-    /// As the client gave it.
+    /// The client's description of the snapshot.
     pub description: String,
-    /// Everything written up to this timestamp is in it, and nothing else.
+    /// The snapshot contains exactly what was written up to this timestamp.
     pub ts: Timestamp,
-    /// Names of the partitions that it has.
+    /// Names of the partitions in the snapshot.
     pub partitions: Vec<String>,
-    /// Its pins, of which some may have expired.
+    /// The snapshot's pins, some of which may have expired.
     pub pins: Vec<SnapshotPin>,
 }
 
@@ -36,7 +36,7 @@ pub struct CollectionSnapshot {
 pub struct SnapshotPin {
     /// Unique in the cluster.
     pub id: i64,
-    /// When it expires, in Unix milliseconds.
+    /// When the pin expires, in Unix milliseconds.
     pub expires_ms: u64,
 }
 
@@ -116,8 +116,8 @@ impl Catalog {
 })
     }
 
-    /// Whether a collection still has this name in the store. If so, a restore or an undo that takes
-    /// the name will move its snapshots with all changes so far.
+    /// Whether the store still has the collection under `meta.name`. If so, a later restore or undo
+    /// that takes over the name will move its snapshots, including all changes so far.
     ///
     /// # Errors
     /// Any error of the store.
@@ -126,8 +126,9 @@ impl Catalog {
         Ok(found.is_some_and(|(stored, _)| stored.name == meta.name))
     }
 
-    /// Whether a new snapshot stays with the name that its collection had when it was asked for. One
-    /// that a restore or an undo may have left behind is dropped.
+    /// Checks a new snapshot against a concurrent restore or undo. If the collection has lost its
+    /// name and the snapshot was left behind, drops it unless it is pinned. Returns whether the
+    /// snapshot still exists.
     ///
     /// # Errors
     /// Any error of the store.
@@ -173,8 +174,8 @@ impl Catalog {
         dropped.await
     }
 
-    /// Gives a snapshot to another collection. If that has one of the same name, the id is appended to
-    /// the name. Returns the name; `None` if the snapshot is gone.
+    /// Moves a snapshot to another collection, and appends its id to its name if the name is taken
+    /// there. Returns the resulting name, or `None` if the snapshot is gone.
     ///
     /// # Errors
     /// Any error of the store.

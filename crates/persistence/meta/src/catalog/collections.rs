@@ -90,7 +90,8 @@ impl Catalog {
         self.check_limit(&database)?;
         let partitions = u32::try_from(new.partitions.len())
             .map_err(|_| Failure::invalid("too many partitions"))?;
-        // By its channels, so that the fence notices if its database has got a group meanwhile.
+        // Choose the id's replication group by the collection's channel, so that fencing notices if
+        // the database has got its own group meanwhile.
         let channel = new.shards.first().copied().unwrap_or_default();
         let first =
             self.allocate_ids_in(|it| it.group_of(channel), 0, partitions.saturating_add(1));
@@ -183,7 +184,7 @@ impl Catalog {
             check_growth(Some(&old), &new)?;
             new.updated = raised(old.updated, timestamp);
             if timestamp.is_some() {
-                // It must rise, or the change is not dated when it is recorded.
+                // `redefined` must increase, or the recorder won't give the change a timestamp.
                 new.redefined = raised(new.redefined, Some(new.updated));
             }
             let txn = Txn::new().expect_unchanged(&key, Some(&version));
@@ -343,7 +344,7 @@ impl Catalog {
             let txn = Txn::new()
                 .expect_unchanged(&key, Some(&version))
                 .delete(&key)
-                // Only present if it was restored in place.
+                // This key exists only if the collection was restored in place.
                 .delete(keys::replaced(id));
             if self.commit(txn).await? {
                 return Ok(());

@@ -82,7 +82,7 @@ impl Catalog {
     /// Like [`Self::alter_database`], and `f` also gets the id of the database.
     ///
     /// # Errors
-    /// The same.
+    /// The same as [`Self::alter_database`].
     pub async fn alter_database_with(
         &self,
         name: &str,

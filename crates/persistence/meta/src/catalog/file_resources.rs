@@ -8,16 +8,16 @@ use crate::{Txn, TxnOutcome, codec, keys};
 /// Maximum number of file resources.
 const RESOURCES_MAX: usize = 64;
 
-/// A file with a name, as it was when it was added.
+/// A named file, with the content that it had when it was added.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileResource {
     /// Never changes and is never reused.
     pub id: i64,
     /// Unique in the server.
     pub name: String,
-    /// Where it was read from.
+    /// The path from which the file was read.
     pub path: String,
-    /// At most [`Self::BYTES_MAX`].
+    /// The file's text, of at most [`Self::BYTES_MAX`] bytes.
     pub content: String,
 }
 
@@ -26,7 +26,7 @@ impl FileResource {
     pub const BYTES_MAX: u64 = 768 << 10;
 }
 
-/// `None` if no resource can have this name.
+/// Returns the key of a file resource, or `None` if the name is invalid.
 fn key_of(name: &str) -> Option<String> {
     let is_name = (1..=MAX_NAME_LENGTH).contains(&name.len()) && !name.contains(char::is_control);
     is_name.then(|| format!("{}{name}", keys::FILE_RESOURCES))

@@ -38,7 +38,7 @@ const BLOCK_IDS: i64 = 10_000;
 /// Maximum ids per call.
 const IDS_PER_CALL_MAX: u32 = 1 << 24;
 
-/// A reserve is refilled when it has fewer ids than this, by twice as many.
+/// When the reserve has fewer ids than this, twice this number is added to it.
 const RESERVE_IDS_MIN: i64 = 50_000_000;
 /// Pause before another attempt to refill it.
 const RESERVE_RETRY: Duration = Duration::from_secs(1);
@@ -52,7 +52,8 @@ const IDS_SKIPPED: i64 = 1_000_000_000_000;
 /// second by which the log-nodes' record of the store lags behind.
 const IDS_SKIPPED_AT_START: u32 = 1 << 22;
 
-/// Given keys are not skipped beyond this, because all collections share the ids that are left.
+/// The allocator skips past client-supplied keys only up to this id, because all collections share
+/// the remaining ids.
 const SKIP_MAX: i64 = GENERATED_KEYS_END - (1 << 49);
 
 /// Number of ids in a band.
@@ -64,7 +65,7 @@ const STRIPE_IDS: i64 = BAND_IDS / SITES_MAX as i64;
 /// Ids that this process may hand out.
 #[derive(Default)]
 pub(super) struct Ids {
-    /// In rising order. Receivers are woken when too few are left for a reserve.
+    /// The unused id ranges, ascending. Receivers are woken when the reserve runs low.
     blocks: watch::Sender<VecDeque<Range<i64>>>,
     /// Held while a block is taken from the store. Calls that find enough ids do not wait for it.
     requesting: Mutex<()>,
@@ -72,7 +73,8 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// The first of `count` consecutive ids from `floor` on, if a block has that many.
+    /// Takes `count` consecutive ids at or above `floor`, and returns the first. `None` if no block
+    /// has enough.
     fn take(&self, count: i64, floor: i64) -> Option<i64> {
         let mut first = None;
         self.blocks.send_if_modified(|blocks| {
@@ -98,24 +100,26 @@ fn discard_below(blocks: &mut VecDeque<Range<i64>>, floor: i64) {
     });
 }
 
-/// The first id of the band that has this one.
+/// Returns the first id of the band that contains `id`.
 fn band_start(id: i64) -> i64 {
     id - id % BAND_IDS
 }
 
-/// No process that has this snapshot hands out a lower id.
+/// Returns the lowest id that a process with this snapshot may hand out.
 fn lowest_id(snapshot: &CatalogSnapshot) -> i64 {
     band_start(snapshot.highest_id().0).max(snapshot.key_floor())
 }
 
-/// The floor that keeps generated keys away from these given ones: the start of the next band. 0 if
-/// counting reaches none of them.
+/// Returns a floor that keeps generated keys above these client-supplied keys: the start of the
+/// next id band. Ignores keys outside the range that a floor can cover, and returns 0 if none
+/// remain.
 pub fn floor_above_keys(keys: impl Iterator<Item = i64>) -> i64 {
     let reachable = keys.filter(|key| (FIRST_ID..KEY_FLOOR_MAX).contains(key));
     reachable.max().map_or(0, |key| band_start(key) + BAND_IDS)
 }
 
-/// The bands of the given keys that are too high for a floor, and could be generated.
+/// Returns the range of id bands that covers those `keys` which are too high for a floor but could
+/// still be generated, or `None` if there are none.
 pub fn high_keys_among(keys: impl Iterator<Item = i64>) -> Option<Range<i64>> {
     let high = keys.filter(|key| (KEY_FLOOR_MAX..GENERATED_KEYS_END).contains(key));
     let bands = high.map(|key| band_start(key)..band_start(key) + BAND_IDS);
@@ -145,8 +149,8 @@ fn is_low(blocks: &VecDeque<Range<i64>>) -> bool {
     left < RESERVE_IDS_MIN
 }
 
-/// The key of the allocator, and a value with which no id is allocated again: neither one below
-/// `stored`, an old value of the key, nor `used`.
+/// Returns the id allocator's key and a new value that is far above both `stored`, an old value of
+/// the key, and the id `used`, so that no id is allocated twice.
 ///
 /// # Errors
 /// [`MetaError::Damaged`].
@@ -170,7 +174,8 @@ impl Catalog {
         self.allocate_ids_from(0, count).await
     }
 
-    /// Like [`Self::allocate_ids`], for primary keys that no row of this collection has brought.
+    /// Like [`Self::allocate_ids`], for generated primary keys. Avoids the keys that clients have
+    /// supplied for this collection.
     ///
     /// # Errors
     /// `InvalidArgument` if no such keys are left; or as [`Self::allocate_ids`].
@@ -198,8 +203,8 @@ impl Catalog {
         }
     }
 
-    /// Like [`Self::allocate_ids`], with no id below `floor`. With several regions, the first id tells
-    /// the group that `choose` returns.
+    /// Like [`Self::allocate_ids`], with no id below `floor`. With several regions, the first id
+    /// encodes the replication group that `choose` returns.
     ///
     /// # Errors
     /// As [`Self::allocate_ids`].

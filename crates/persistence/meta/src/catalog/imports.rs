@@ -22,13 +22,13 @@ pub struct Import {
     /// The generated primary keys, if the server generates them: the first of each block of
     /// [`KEY_BLOCK_ROWS`] rows, whose keys are consecutive.
     pub keys: Vec<i64>,
-    /// Its deadline, in Unix milliseconds.
+    /// The import's deadline, in Unix milliseconds.
     pub deadline_ms: Option<u64>,
     /// What separates the values of text files.
     pub separator: u8,
     /// The text that stands for null in CSV files. Empty for an empty value.
     pub null_key: String,
-    /// The idempotency key of its request; empty for none.
+    /// The idempotency key of the import request; empty for none.
     pub idempotency_key: String,
 }
 
@@ -40,12 +40,12 @@ pub const KEY_BLOCK_ROWS: u64 = 1 << 24;
 pub struct ImportFile {
     /// The name that the client gave.
     pub name: String,
-    /// Differs after a change of the file. Empty until the file was checked.
+    /// A version tag that changes when the file does. Empty until the file was checked.
     pub version: String,
-    /// Its size.
+    /// The file's size.
     pub bytes: u64,
-    /// Its row count; 0 until it is checked. Where each file holds one column of the same rows, the
-    /// first file has the count.
+    /// The file's row count; 0 until it is checked. If each file holds one column of the same rows,
+    /// the first file has the count.
     pub rows: u64,
     /// Whether rows supply their own primary keys even though the server generates keys.
     pub has_keys: bool,

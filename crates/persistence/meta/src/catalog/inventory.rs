@@ -11,7 +11,7 @@ use crate::{Definition, MetaError, Txn, envelope, keys};
 const IS_CREATION: u8 = 1;
 const HAS_BASE: u8 = 2;
 
-/// A committed change, of which the history must have an object.
+/// A committed schema change for which the history in the object store must have an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedChange {
     /// The timestamp of the change.
@@ -20,11 +20,12 @@ pub struct RecordedChange {
     pub database: DatabaseId,
     /// The collection that changed; `None` for a change of the database.
     pub collection: Option<CollectionId>,
-    /// The name before the change, or the one that it was created with.
+    /// The name of the database or collection before the change, or at its creation.
     pub name: String,
-    /// Whether it did not exist before.
+    /// Whether the change created the database or collection.
     pub is_creation: bool,
-    /// Whether the collection began with rows, which only the base of this timestamp has.
+    /// Whether the collection was created with rows, which only the base at this timestamp
+    /// contains.
     pub has_base: bool,
 }
 
@@ -50,7 +51,7 @@ impl RecordedChange {
         })
     }
 
-    /// Its key.
+    /// Returns the change's key in the metadata store.
     #[must_use]
     pub fn key(&self) -> String {
         let prefix = keys::HISTORY;
@@ -61,7 +62,7 @@ impl RecordedChange {
         }
     }
 
-    /// Adds its key to the transaction of the change.
+    /// Adds the inventory key to the transaction that makes the change.
     #[must_use]
     pub fn add_to(&self, txn: Txn) -> Txn {
         let flags = u8::from(self.is_creation) * IS_CREATION + u8::from(self.has_base) * HAS_BASE;

@@ -16,30 +16,31 @@ use crate::{DatabaseMeta, Expect, Txn, TxnOutcome, codec, envelope, keys, store:
 /// The record of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// The number by which clients know it.
+    /// The id by which clients know the job.
     pub id: i64,
-    /// What it does.
+    /// What the job does.
     pub work: Work,
-    /// Whether it waits, runs or has ended.
+    /// Whether the job is pending, running or has ended.
     pub state: JobState,
     /// How much of the work is done.
     pub percent: u32,
-    /// When it was requested, in Unix milliseconds.
+    /// When the job was requested, in Unix milliseconds.
     pub created_ms: u64,
-    /// When the process that runs it last saved it.
+    /// When the job's runner last saved it, in Unix milliseconds.
     pub saved_ms: u64,
-    /// When it ended.
+    /// When the job ended, in Unix milliseconds.
     pub ended_ms: Option<u64>,
-    /// How many times a process has claimed it. Only the last one may save it.
+    /// How many times the job has been claimed. Only the last claimant may save it.
     pub attempt: u32,
-    /// How many processes have run it since it last made lasting progress. One that shuts down
-    /// cleanly doesn't count.
+    /// How many processes have run the job since it last made durable progress. A process that
+    /// shuts down cleanly doesn't count.
     pub starts: u32,
-    /// Whether it is to stop. If it has failed, that is why.
+    /// Whether cancellation was requested. For a failed job, it means that cancellation was the
+    /// cause.
     pub is_cancelled: bool,
     /// What a later attempt needs to recognise the work of earlier ones.
     pub checkpoint: Vec<u64>,
-    /// How many values its report takes.
+    /// The number of values in the metadata store that the job's report is split into.
     pub report_parts: u32,
 }
 
@@ -54,7 +55,7 @@ pub enum Work {
     Compaction(Compaction),
     /// Moves the objects that only old backups need to a cheaper storage class.
     Transition(Transition),
-    /// Rewrites the files of this database that are plain or have an old key.
+    /// Rewrites the files of this database that are unencrypted or use an old key.
     Encryption(String),
 }
 
@@ -67,7 +68,7 @@ pub struct Transition {
     pub class: String,
     /// Backups from before this time are old, in Unix milliseconds.
     pub before_ms: u64,
-    /// How many objects were moved, once it has completed.
+    /// How many objects were moved. Set when the job completes.
     pub moved: u64,
 }
 
@@ -87,23 +88,23 @@ pub struct Compaction {
 /// Whether a job waits, runs or has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// No process has claimed it yet.
+    /// No process has claimed the job yet.
     Pending,
-    /// A process has.
+    /// A process has claimed the job.
     Running,
     /// All work is done.
     Completed,
-    /// It has ended early.
+    /// The job failed or was cancelled.
     Failed {
         /// The name of a [`holdfast_types::Code`].
         code: String,
-        /// The reason, and what stays.
+        /// Why the job failed, and which of its effects remain.
         reason: String,
     },
 }
 
 impl Job {
-    /// A job that waits.
+    /// Creates a pending job.
     #[must_use]
     pub fn new(id: i64, work: Work, now_ms: u64) -> Self {
         Self {
@@ -128,15 +129,16 @@ impl Job {
         !matches!(self.state, JobState::Pending | JobState::Running)
     }
 
-    /// Adds it to a transaction, for a site that may not change it through its catalog yet.
+    /// Adds a put of the job to `txn`, for a site that may not write the job through its catalog
+    /// yet.
     ///
     /// # Errors
-    /// `InvalidArgument` if it is too large.
+    /// `InvalidArgument` if the job's record is too large.
     pub fn add_to(&self, txn: Txn) -> Result<Txn, Failure> {
         Ok(put(txn, &self.key(), self)?)
     }
 
-    /// Its state as operators and metrics name it.
+    /// The name of the job's state, for operators and metrics.
     #[must_use]
     pub fn state_name(&self) -> &'static str {
         match self.state {
@@ -148,7 +150,7 @@ impl Job {
         }
     }
 
-    /// Decrypts the texts that may quote rows, to show them. It must not be stored afterwards.
+    /// Decrypts, for display, the texts that may quote rows. The job must not be stored afterwards.
     pub async fn reveal(&mut self, keys: &holdfast_crypto::Keys) {
         if let JobState::Failed { reason, .. } = &mut self.state {
             keys.reveal(reason).await;
@@ -158,7 +160,7 @@ impl Job {
         }
     }
 
-    /// Sets how much of the work is done. Only its end makes that 100 percent.
+    /// Sets the progress to `done` out of `all`. It stays below 100 percent until the job ends.
     pub fn set_percent(&mut self, done: u64, all: u64) {
         let percent = u128::from(done) * 100 / u128::from(all.max(1));
         self.percent = u32::try_from(percent).map_or(99, |percent| percent.min(99));
@@ -175,13 +177,13 @@ impl Job {
 }
 
 impl Work {
-    /// Its kind as operators and metrics name it.
+    /// The name of the kind of work, for operators and metrics.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         self.describe().0
     }
 
-    /// The database that it is for, if it names one.
+    /// The database that the work is for, if it names one.
     #[must_use]
     pub fn database(&self) -> Option<&str> {
         let task = match self {
@@ -216,7 +218,7 @@ impl Work {
         Some(to.as_ref().unwrap_or(database))
     }
 
-    /// Its kind, and the collection or the backup that it is about.
+    /// Returns the kind of work, and the collection or backup that it is about.
     #[must_use]
     pub fn describe(&self) -> (&'static str, String) {
         let path = |BackupName { location, name }: &BackupName| match location.as_str() {
@@ -287,7 +289,7 @@ impl Work {
 }
 
 impl Catalog {
-    /// Stores a new job, unless one has its number.
+    /// Stores a new job, unless a job with its id exists.
     ///
     /// # Errors
     /// `InvalidArgument` if it is too large; any error of the store.
@@ -311,7 +313,8 @@ impl Catalog {
         self.add_job(&job).await.map(|()| job.id)
     }
 
-    /// Stores a new import, unless one `is_same`. Returns that one.
+    /// Stores a new import job and returns `None`. If `is_same` matches an existing job, returns
+    /// that job instead.
     ///
     /// # Errors
     /// As [`Self::add_job`].
@@ -354,7 +357,7 @@ impl Catalog {
         Ok(self.list_jobs().await?.0)
     }
 
-    /// All jobs, and then each one whenever it is saved.
+    /// Returns all current jobs, and a stream that yields jobs whenever they are saved.
     ///
     /// # Errors
     /// Any error of the store.
@@ -372,10 +375,11 @@ impl Catalog {
         Ok((jobs, saved.boxed()))
     }
 
-    /// Changes a job as the store has it now, and returns the result; `None` if it is forgotten.
+    /// Applies `change` to the stored version of a job and returns the result, or `None` if the job
+    /// was removed.
     ///
     /// # Errors
-    /// Any error of the store. It may have been changed then.
+    /// Any error of the store. The job may have been changed despite the error.
     pub async fn update_job(
         &self,
         job: &Job,
@@ -422,8 +426,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Stores the report of this attempt at a job, which may be larger than a value. Returns what
-    /// [`Job::report_parts`] is to be.
+    /// Stores the report of the job's current attempt, split over as many values as it needs.
+    /// Returns the new value for [`Job::report_parts`].
     ///
     /// # Errors
     /// Any error of the store.
@@ -473,7 +477,8 @@ impl Catalog {
         Ok(codec::report_from_bytes(&job.key(), &bytes)?)
     }
 
-    /// Also returns the revisions at which imports and the others were read.
+    /// Lists all jobs by id. Also returns the revisions at which the imports and the other jobs
+    /// were read.
     async fn list_jobs(&self) -> Result<(Vec<Job>, [u64; 2]), Failure> {
         let imports = self.store.range(keys::IMPORTS).await?;
         let others = self.store.range(keys::JOBS).await?;
@@ -488,7 +493,7 @@ impl Catalog {
 /// be opened.
 ///
 /// # Errors
-/// `InvalidArgument`, without the place.
+/// `InvalidArgument`. The message does not quote the location.
 pub fn check_no_secret(place: &str) -> Result<(), Failure> {
     let after_scheme = place.split_once("://").map_or("", |(_, rest)| rest);
     let host = after_scheme.split('/').next().unwrap_or_default();

@@ -22,7 +22,7 @@ use crate::{
 /// The keyrings of a snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Keyrings {
-    /// With the revision of the last change.
+    /// Each database's keyring, with the revision of its last change.
     by_database: BTreeMap<DatabaseId, (Arc<Keyring>, u64)>,
     diverged: BTreeMap<String, Arc<Keyring>>,
 }
@@ -34,7 +34,7 @@ impl Keyrings {
         self.by_database.get(&database).map(|(keyring, _)| keyring)
     }
 
-    /// The keyring with this id. Searches all.
+    /// Finds the keyring with this id by a linear search.
     #[must_use]
     pub fn get(&self, id: KeyringId) -> Option<&Arc<Keyring>> {
         let mut all = self.by_database.values().map(|(keyring, _)| keyring);
@@ -132,7 +132,7 @@ impl Catalog {
     /// Adds a data key to an encrypted database, and encrypts new rows with it.
     ///
     /// # Errors
-    /// The database is missing, plain or locked; any error of the store.
+    /// The database is missing, unencrypted or locked; any error of the store.
     pub async fn rotate_data_key(&self, name: &str) -> Result<(), Failure> {
         let manager = self.key_manager()?;
         self.change_keyring(name, |old| async move { manager.add_key(&old).await })
@@ -144,7 +144,7 @@ impl Catalog {
     /// Wraps the keyring of a database with the newest versions of its root keys.
     ///
     /// # Errors
-    /// The database is missing, plain or locked; any error of a root key or of the store.
+    /// The database is missing, unencrypted or locked; any error of a root key or of the store.
     pub async fn rewrap_keyring(&self, name: &str) -> Result<(), Failure> {
         let manager = self.key_manager()?;
         let rewrap = |old: Keyring| async move { manager.rewrap(&old, &old.root_keys()).await };
@@ -186,9 +186,9 @@ impl Catalog {
         self.commit(txn).await
     }
 
-    /// The properties with which a database of a backup or of the past becomes the database `name`.
-    /// One that is encrypted already keeps its root keys. Otherwise it gets those of `properties`
-    /// that work here, since a recovery key may be offline, or else the server's default.
+    /// Returns the properties for restoring a database as `name`. If `name` exists and is
+    /// encrypted, it keeps its root keys. Otherwise it gets the root keys in `properties` that work
+    /// here, since a recovery key may be offline, or the server's default if none work.
     ///
     /// # Errors
     /// `Locked` if the database was encrypted, and no root key works; `Unavailable`.
@@ -254,8 +254,9 @@ impl Catalog {
         }
     }
 
-    /// The transaction that gives a new database its keyring, if it gets one. One is enough here,
-    /// because nothing is encrypted before a later one has created a collection.
+    /// Returns the transaction that creates a new database's keyring, if it needs one. The key can
+    /// be current at once, because nothing is encrypted until a later transaction creates a
+    /// collection.
     pub(super) async fn keyring_of_new(&self, database: &mut DatabaseMeta) -> Result<Txn, Failure> {
         let Some(root_keys) = self.wanted_root_keys(&Cipher::of(&database.properties))? else {
             return Ok(Txn::new());

@@ -6,7 +6,8 @@ use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{Txn, TxnOutcome, keys, origin::Origin, topology::Topology};
 
 impl Catalog {
-    /// What this server remembers of its source; the default if it has none.
+    /// Returns what this server remembers of the server that it was bootstrapped from, or the
+    /// default if there is none.
     ///
     /// # Errors
     /// Any error of the store.
@@ -18,7 +19,8 @@ impl Catalog {
     /// Checks that this server may add or delete backups at a location.
     ///
     /// # Errors
-    /// `InvalidArgument` if it is isolated from it; any error of the store.
+    /// `InvalidArgument` if the server is isolated and the location belongs to its source; any
+    /// error of the store.
     pub async fn check_may_write_to(&self, location: &str) -> Result<(), Failure> {
         self.origin().await?.check_may_write_to(location)
     }

@@ -50,9 +50,9 @@ impl Attempt {
 }
 
 impl Catalog {
-    /// Runs a change, unless another attempt of the [current](Attempt::current) request has made it.
-    /// The first transaction that `change` commits must be the one that decides it. Returns whether
-    /// this attempt ran the change to its end.
+    /// Runs `change` unless another attempt of the [current](Attempt::current) request has already
+    /// applied it. The first transaction of `change` must be its commit point. Returns whether this
+    /// attempt ran the change to completion.
     ///
     /// # Errors
     /// `change` fails, the metadata store fails, or the change of an earlier attempt is not confirmed.

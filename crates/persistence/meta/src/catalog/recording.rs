@@ -20,7 +20,7 @@ pub trait ChangeRecorder: Send + Sync {
     /// `None` if nothing is kept. No other change goes through this catalog meanwhile.
     ///
     /// # Errors
-    /// They could not be recorded, and are refused.
+    /// Fails if the changes could not be recorded. The transaction is then refused.
     async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure>;
 
     /// Gives the changes of one transaction their timestamp, without recording them.
@@ -39,7 +39,7 @@ pub enum Definition {
 /// What a transaction does to one definition. At least one of `before` and `after` is present.
 #[derive(Clone, Debug)]
 pub struct DefinitionChange {
-    /// Its key, and the value that is stored there now.
+    /// The definition's key, and its currently stored value.
     pub stored: (String, Option<Bytes>),
     /// The definition now.
     pub before: Option<Definition>,
@@ -95,7 +95,8 @@ impl Catalog {
             return Ok(txn);
         }
         let Some(ts) = recorder.record(&changes).await? else {
-            // Recent moments can be read without a history too.
+            // Changes need a timestamp even if no history is kept, because recent moments can still
+            // be read.
             let needs_date = changes
                 .iter()
                 .any(|it| dated(it, Timestamp::ZERO).is_some());
@@ -152,8 +153,9 @@ fn with_dates(mut txn: Txn, changes: &[DefinitionChange], ts: Timestamp) -> Resu
     Ok(txn)
 }
 
-/// The collection that a change restores, moves or redefines, with the recorder's timestamp.
-/// With its caller's earlier one, it would answer for moments at which another definition held.
+/// Returns the collection that a change restores, moves or redefines, updated with the recorder's
+/// timestamp `ts`; `None` for other changes. With the caller's earlier timestamp, the new
+/// definition would be used for moments at which the old one held.
 fn dated(change: &DefinitionChange, ts: Timestamp) -> Option<CollectionMeta> {
     let new = change.after.as_ref()?.collection()?;
     match change.before.as_ref().and_then(Definition::collection) {
@@ -174,7 +176,7 @@ fn dated(change: &DefinitionChange, ts: Timestamp) -> Option<CollectionMeta> {
 /// recorded.
 pub(super) fn fits(mut txn: Txn) -> bool {
     for change in 0..2 {
-        // More than a key of the inventory and its value take.
+        // An upper bound for the size of an inventory key and its value.
         let value = Bytes::from(vec![0; 2 * MAX_NAME_LENGTH]);
         txn = txn.put(format!("{}{change}", keys::HISTORY), value);
     }

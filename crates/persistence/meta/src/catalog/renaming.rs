@@ -30,13 +30,13 @@ type Entries = BTreeMap<String, NameEntry>;
 
 /// Collections of one database that get other names and aliases.
 pub(super) struct Move {
-    /// Those that exist, as they were read.
+    /// The existing collections involved, as they were read.
     pub(super) before: Vec<(CollectionMeta, Versioned)>,
-    /// The one that gains names.
+    /// The collection that gains names.
     pub(super) to: CollectionMeta,
-    /// The one that loses names.
+    /// The collection that loses names.
     pub(super) from: Option<CollectionMeta>,
-    /// Further compares and changes, which decide together with the names.
+    /// Further compares and changes that commit atomically with the move.
     pub(super) with: Txn,
 }
 
@@ -58,7 +58,7 @@ impl Catalog {
         self.lock_names().await.map(drop)
     }
 
-    /// The lock of DDL, once keys and values agree about all names.
+    /// Takes the DDL lock, and first completes any interrupted move of names.
     pub(super) async fn lock_names(&self) -> Result<MutexGuard<'_, ()>, Failure> {
         let ddl = self.take_turn(&self.ddl).await?;
         self.settle_names().await?;
@@ -93,7 +93,7 @@ impl Catalog {
         if !before.is_empty() {
             with = noting_move(with);
         }
-        // These also stand for the keys of all their names: none changes without its collection.
+        // These compares also cover the name keys, because no name changes without its collection.
         for (_, version) in &before {
             with = with.expect_unchanged(&version.key, Some(version));
         }
@@ -158,7 +158,8 @@ impl Catalog {
         Ok(Some(taken))
     }
 
-    /// Steps 1 and 2. `added` are the keys of names that were free. Returns whether it is decided.
+    /// Runs steps 1 and 2 of the module's protocol. `added` are the keys of names that were free.
+    /// Returns whether the move was committed.
     async fn decide_in_steps(
         &self,
         database: DatabaseId,
@@ -192,7 +193,7 @@ impl Catalog {
         let Some(from) = from.filter(|_| !fits(both.clone())) else {
             return self.commit(both).await;
         };
-        // The note is written again with it, so that any process that has read it before starts
+        // This transaction rewrites the note too, so that any process that read it earlier starts
         // over.
         note.is_decided = false;
         let first = Txn {
@@ -224,7 +225,8 @@ impl Catalog {
         Err(changed_too_often("a move of names"))
     }
 
-    /// Stops if another process interferes.
+    /// Makes one attempt to finish or roll back the move in `note`. Stops if another process
+    /// interferes.
     async fn try_settle(&self, note: &Renaming, noted: &Versioned) -> Result<(), Failure> {
         let prefix = keys::names(note.database);
         let mut keyed = Entries::new();
@@ -267,8 +269,8 @@ impl Catalog {
     }
 }
 
-/// Marks a transaction that takes a name from a collection. A node that takes a channel over reads the
-/// revision of the mark, and checks no name with an older catalog.
+/// Marks a transaction that takes a name from a collection. A node that takes over a channel reads
+/// the mark's revision, and checks names only against a catalog at least that new.
 pub(super) fn noting_move(txn: Txn) -> Txn {
     txn.put(keys::NAME_MOVED, bytes::Bytes::new())
 }

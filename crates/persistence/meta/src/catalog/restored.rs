@@ -28,12 +28,11 @@ const STOPPED: &[u8] = b"stopped";
 /// A collection whose data is complete, and which clients do not see yet.
 #[derive(Clone, Debug)]
 pub struct RestoredCollection {
-    /// Name of the database that gets it.
+    /// Name of the target database.
     pub database: String,
-    /// The collection. Its database is filled in.
+    /// The collection's definition. Publishing fills in its database.
     pub meta: CollectionMeta,
-    /// The new name of the collection that currently has its name. If absent, the name must be
-    /// free.
+    /// What to rename an existing collection of the same name to. If `None`, the name must be free.
     pub previous_name: Option<String>,
 }
 
@@ -42,7 +41,7 @@ pub struct RestoredCollection {
 pub struct PublishedCollection {
     /// The collection as clients see it.
     pub meta: Arc<CollectionMeta>,
-    /// The collection that had its name, under its new name.
+    /// The replaced collection, under its new name.
     pub previous: Option<Arc<CollectionMeta>>,
     /// What happened to aliases.
     pub aliases: AliasChanges,
@@ -51,13 +50,14 @@ pub struct PublishedCollection {
 /// What a restore, or its undoing, did with the aliases of a collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AliasChanges {
-    /// They are newer than the state that has the name now, and stay with the name.
+    /// Aliases that are newer than the restored state, and still point to the collection of this
+    /// name.
     pub kept: Vec<String>,
-    /// The collection of this name did not have them any more, and has them again.
+    /// Aliases that the collection of this name had lost, and has again.
     pub revived: Vec<String>,
-    /// They were left out, because other collections have these names.
+    /// Aliases that were left out, because other collections have these names.
     pub taken: Vec<String>,
-    /// Only the restore had added them, so they are removed with it.
+    /// Aliases that only the restore had added, and that undoing it removed.
     pub dropped: Vec<String>,
 }
 
@@ -73,8 +73,8 @@ pub struct UndoneRestore {
 }
 
 impl Catalog {
-    /// Allocates the id of a collection that will be restored onto this channel, and records that. It is at least
-    /// `floor`: see [`crate::band_above_keys`].
+    /// Allocates the id of a collection that will be restored onto `channel`, and records the
+    /// unfinished restore. The id is at least `floor`: see [`crate::band_above_keys`].
     ///
     /// # Errors
     /// Any error of the store.
@@ -136,7 +136,8 @@ impl Catalog {
     /// Any error of the store.
     pub async fn forget_restore(&self, id: CollectionId) -> Result<(), Failure> {
         let key = keys::restoring(id);
-        // Without the note it was published, and what it has replaced must not be forgotten.
+        // If the note is gone, the restore was published, and the record of the replaced collection
+        // must stay.
         let Some(noted) = self.store.get(&key).await? else {
             return Ok(());
         };
@@ -150,7 +151,7 @@ impl Catalog {
     /// Waits until a synchronous standby site has the files of a collection that is being restored.
     ///
     /// # Errors
-    /// `Unavailable` if that site is away, and this one must not go on without it.
+    /// `Unavailable` if the standby site is unreachable and this site may not continue without it.
     pub async fn wait_for_standby(&self, id: CollectionId) -> Result<(), Failure> {
         Ok(self.store.wait_for_standby(&keys::manifests(id)).await?)
     }
@@ -274,9 +275,8 @@ impl Catalog {
         }
     }
 
-    /// Exchanges a collection that was restored in place with its previous state, which gets its
-    /// name and aliases back, and those that were created since. The restored one is kept as
-    /// `restored_name`.
+    /// Undoes an in-place restore. The previous collection gets back its name and aliases, plus the
+    /// aliases created since. The restored collection is kept as `restored_name`.
     ///
     /// # Errors
     /// `DatabaseNotFound`, `CollectionNotFound`; `InvalidArgument` when nothing was restored in its

@@ -16,7 +16,7 @@ const SCHEDULES_MAX: usize = 16;
 pub struct StoredSchedule {
     /// The schedule.
     pub schedule: Schedule,
-    /// What it has done.
+    /// What the schedule has done so far.
     pub status: ScheduleStatus,
     versions: (Versioned, Option<Versioned>),
 }

@@ -4,8 +4,9 @@ use holdfast_types::Failure;
 
 use crate::{CollectionMeta, collection_to_bytes, store::MAX_VALUE_BYTES};
 
-/// What clients may fill. The rest of a value is for what the server adds: what is loaded, and the
-/// longer ids and names of a restore. So a full collection can still be loaded, restored and dropped.
+/// The maximum size to which clients may grow a definition. The rest of a value is left for what
+/// the server adds: the load state, and the longer ids and names of a restore. So a full collection
+/// can still be loaded, restored and dropped.
 const DEFINITION_BYTES_MAX: usize = MAX_VALUE_BYTES - (64 << 10);
 
 /// Refuses a definition that is above the limit, unless it is no larger than `old`.

@@ -31,13 +31,14 @@ pub struct CatalogSnapshot {
     revisions: Buckets<CollectionId, u64>,
     /// The highest id that a collection has, or has had in an earlier snapshot.
     highest_id: CollectionId,
-    /// Likewise, the highest floor of generated keys.
+    /// The highest floor of generated keys that a collection has, or has had in an earlier
+    /// snapshot.
     key_floor: i64,
     /// Names and aliases of active collections.
     names: HashMap<DatabaseId, Arc<Buckets<String, Named>>>,
     /// The collections that are being dropped.
     dropping: Arc<BTreeMap<CollectionId, Arc<CollectionMeta>>>,
-    /// How many shards of the other collections each channel has.
+    /// The number of shards on each channel, without collections that are being dropped.
     shards: BTreeMap<ChannelId, usize>,
 }
 
@@ -66,7 +67,8 @@ impl CatalogSnapshot {
         self.last_change
     }
 
-    /// The catalog as it was when these keys of databases and collections had these values.
+    /// Returns a copy of the snapshot with these database and collection keys set to earlier
+    /// values. `None` means that a key was absent.
     ///
     /// # Errors
     /// [`MetaError::Damaged`] with the key of a value that can't be decoded.
@@ -125,7 +127,7 @@ impl CatalogSnapshot {
             .ok_or_else(|| database_not_found(name))
     }
 
-    /// The database of this id. Searches all databases.
+    /// Finds the database with this id by a linear search.
     #[must_use]
     pub fn database_by_id(&self, id: DatabaseId) -> Option<&Arc<DatabaseMeta>> {
         self.databases.values().find(|d| d.id == id)
@@ -197,7 +199,7 @@ impl CatalogSnapshot {
         all.filter(|meta| meta.moment.is_some())
     }
 
-    /// All that nodes serve: [`Self::collections`] and [`Self::hidden`].
+    /// All collections that nodes serve: [`Self::collections`] and [`Self::hidden`].
     pub fn collections_with_hidden(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
         let all = self.collections.iter().map(|(_, meta)| meta);
         all.filter(|meta| meta.state == CollectionState::Active)
@@ -276,7 +278,7 @@ impl CatalogSnapshot {
 
     /// Builds a snapshot from a listing of [`keys::CATALOG`].
     pub(super) fn from_listing(range: &Range) -> Result<Self, MetaError> {
-        // First, because a later level may have values that can't be decoded.
+        // Check the level first, because a newer level may have values that can't be decoded.
         let level = range.items.iter().find(|v| v.key == keys::FORMAT_LEVEL);
         let mut snapshot = Self {
             revision: range.revision,
@@ -378,7 +380,8 @@ impl CatalogSnapshot {
         if let Some(names) = self.names.get_mut(&old.database) {
             let names = Arc::make_mut(names);
             for name in old.aliases.iter().chain([&old.name]) {
-                // A standby site may store the collection that has taken a name first.
+                // On a standby site, the name's new owner may be stored before the old owner loses
+                // it.
                 if names.get(name).is_some_and(|named| named.collection == id) {
                     names.remove(name);
                 }

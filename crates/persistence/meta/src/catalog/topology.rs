@@ -33,9 +33,10 @@ impl CatalogSnapshot {
         meta.shards.first().is_none_or(|id| self.is_home(*id))
     }
 
-    /// The timestamp of a read of a collection whose primary is elsewhere, from those that its
-    /// channels have reached. Only the primary could bring them to one. So the earliest counts while
-    /// more records may arrive, and the latest otherwise.
+    /// Chooses the read timestamp for a collection whose primary is another site, from the
+    /// timestamps that its channels have `reached`. Only the primary can advance channels to a
+    /// common timestamp, so this is the minimum while this site follows it, and the maximum
+    /// otherwise.
     #[must_use]
     pub fn followed_timestamp(
         &self,
@@ -68,7 +69,7 @@ impl CatalogSnapshot {
         })
     }
 
-    /// [`Self::is_maintained`] for a collection that may not be defined.
+    /// [`Self::is_maintained`] for a collection id, which need not be in the catalog.
     #[must_use]
     pub fn maintains_id(&self, id: CollectionId) -> bool {
         self.topology()
@@ -142,13 +143,15 @@ impl Catalog {
         Err(changed_too_often("the topology"))
     }
 
-    /// Gives an empty database a group of its own, with `primary` as its home. The group gets the
-    /// channel after the first `channels`, which the caller then adds. `known` is the database as the
-    /// new home has it. Returns the group, also if it was there already.
+    /// Gives an empty database its own replication group, with `primary` as its home. The group
+    /// gets a new channel beyond the `channels` existing ones, which the caller must then add.
+    /// `known` is the database as the new home has it. Returns the group, even if it already
+    /// existed.
     ///
     /// # Errors
-    /// `NotPrimary` unless this site has the first group; `InvalidArgument` if the database has
-    /// collections, or no channel is left; `Unavailable` if it is not as `known`; any error of the store.
+    /// `NotPrimary` unless this site is the primary of the first group; `InvalidArgument` if the
+    /// database has collections, or no channel is left; `Unavailable` if the database differs from
+    /// `known`; any error of the store.
     pub async fn add_group(
         &self,
         known: &DatabaseMeta,
@@ -190,7 +193,7 @@ impl Catalog {
                 primary,
                 term: 1,
                 database: database.id,
-                // Above the ids from before there was a topology. Later ones tell their group.
+                // Above the ids from before there was a topology. Later ids encode their group.
                 first_id: self.next_id().await?.max(highest + 1),
                 ..Group::default()
             };

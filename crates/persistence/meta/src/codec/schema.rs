@@ -109,7 +109,7 @@ pub(super) fn from_wire(wire: pb::Schema) -> Result<CollectionSchema, InvalidFie
         structs,
     } = wire;
     let (fields, structs) = fields_from_wire(fields, structs)?;
-    // `CollectionSchema::primary` relies on it.
+    // `CollectionSchema::primary` relies on this check.
     let primaries = fields.iter().filter(|f| f.is_primary).count();
     if primaries != 1 {
         return Err(InvalidField::new(
@@ -208,7 +208,7 @@ fn function_to_wire(function: &FunctionSchema) -> pb::Function {
         input: input.0,
         output: output.0,
         kind: Some(match kind {
-            // It has no parameters.
+            // BM25 has no parameters.
             FunctionKind::Bm25 => pb::function::Kind::Bm25(pb::Bm25 {}),
             FunctionKind::MinHash => pb::function::Kind::MinHash(pb::MinHashFunction {
                 params: pairs_to_wire(params.iter().map(|(k, v)| (k, v))),
@@ -250,7 +250,7 @@ fn function_from_wire(wire: pb::Function) -> Result<FunctionSchema, InvalidField
     })
 }
 
-/// Writes and searches rely on the types of the input and the output.
+/// Checks the types of a function's input and output, on which writes and searches rely.
 fn check_function(
     function: FunctionSchema,
     fields: &[FieldSchema],

@@ -1,8 +1,8 @@
 //! The highest format level that each process of a cluster knows.
 //!
-//! A member has it in its entry. The registration of a log-node has no room for it, so a note is
-//! stored next to it. The note names the disk and its generation, which rises with every start:
-//! after an older release was started on that disk, the note does not count any more.
+//! A member stores its level in its entry. A log-node's registration has no room for the level, so
+//! a note is stored next to it. The note names the disk and its generation, which rises with every
+//! start: after an older release was started on that disk, the note no longer counts.
 
 use bytes::Bytes;
 use holdfast_proto::persisted::member as pb;
@@ -11,12 +11,12 @@ use prost::Message;
 use super::FormatLevel;
 use crate::{MetaError, MetaStore, Versioned, envelope, keys};
 
-/// One start of a log-node, or a part of it, as its registration names it.
+/// Identifies a log-node at one generation of its disk, as its registration does.
 #[derive(Clone, Copy, Debug)]
 pub struct LogNodeRun<'n> {
-    /// Its name.
+    /// The log-node's name.
     pub node: &'n str,
-    /// The id of its disk.
+    /// The id of the log-node's disk.
     pub storage: [u8; 16],
     /// The generation of the disk.
     pub generation: u64,
@@ -32,8 +32,8 @@ impl LogNodeRun<'_> {
         (key, value)
     }
 
-    /// The highest level that it knows, by the keys below [`keys::LOG_NODE_LEVELS`]. Without a valid
-    /// note that is level 1.
+    /// Returns the highest format level that the log-node knows, from the `notes` below
+    /// [`keys::LOG_NODE_LEVELS`]. Without a valid note, returns 1.
     #[must_use]
     pub fn level(&self, notes: &[Versioned]) -> u32 {
         let key = keys::log_node_level(self.node);

@@ -7,7 +7,7 @@ use super::calendar;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// The name of each rule, and the number of the period that a time is in.
+/// A retention rule's name, and a function that maps a time to the number of its period.
 type Period = (&'static str, fn(u64) -> u64);
 const PERIODS: [Period; 5] = [
     ("last", |ms| ms),
@@ -21,14 +21,14 @@ const PERIODS: [Period; 5] = [
     }),
 ];
 
-/// Which backups stay. It is read from and shown as `hourly=24,daily=14`: the newest one of each of
-/// the last 24 hours that have any, and so on. Periods without a backup don't count, so nothing is
-/// lost while backups fail. Without any rule, all stay.
+/// A retention policy, written like `hourly=24,daily=14`: keep the newest backup of each of the
+/// last 24 hours that have one, and so on. Periods without a backup don't count, so nothing is lost
+/// while backups fail. Without any rule, all backups are kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention([usize; 5]);
 
 impl Retention {
-    /// Those of these times that no rule keeps, the oldest first.
+    /// Returns the backup times that no rule keeps, oldest first.
     #[must_use]
     pub fn expired(&self, times_ms: &BTreeSet<u64>) -> Vec<u64> {
         if *self == Self::default() {

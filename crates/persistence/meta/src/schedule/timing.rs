@@ -7,7 +7,8 @@ use super::calendar;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MINUTES: u64 = 24 * 60;
-/// Maximum days between two that match an expression: 29 February may be eight years away.
+/// The maximum gap between two days that match a cron expression: 29 February may be eight years
+/// away.
 const SEARCHED_DAYS: u64 = 8 * 366 + 1;
 const TEXT_BYTES_MAX: usize = 512;
 /// The name and the range of each field of cron. Sunday is 0 and 7.

@@ -35,7 +35,7 @@ pub enum MetaError {
     Damaged {
         /// The file or the key.
         what: String,
-        /// What is wrong with it.
+        /// What is wrong with the stored bytes.
         problem: String,
     },
     /// A later release has raised the store to this format level.
@@ -94,10 +94,11 @@ pub enum MetaError {
         /// What happened.
         problem: String,
     },
-    /// Another site decides about one of the keys. Nothing was written.
+    /// Another site is the primary for one of the keys. Nothing was written.
     #[error("{0}")]
     NotPrimary(String),
-    /// This site may not acknowledge at the moment, because it misses its standby site.
+    /// This site may not acknowledge writes at the moment, because it has lost contact with its
+    /// standby site.
     #[error("{0}")]
     NoLease(String),
     /// The store is closed, or refuses writes after an unknown outcome.

@@ -49,7 +49,7 @@ impl RedbStore {
         Self::open_with(Opener::new(path.into())).await
     }
 
-    /// Reads the format level without changing a byte of the file, which [`Self::open`] does.
+    /// Reads the format level without modifying the file, unlike [`Self::open`].
     ///
     /// # Errors
     /// [`MetaError::UnknownLevel`]; the file is missing, or any error of [`Self::open`].

@@ -31,7 +31,7 @@ pub enum MetaCall<'c> {
 pub enum MetaFault {
     /// The servers are gone.
     Unreachable,
-    /// The same, which takes this long to find out.
+    /// The servers are gone, and the call takes this long to fail.
     UnreachableAfter(Duration),
     /// The process has died before it sent the call.
     Closed,
@@ -43,7 +43,7 @@ pub enum MetaFault {
     AnswerLate(Duration),
     /// The changes that a watch asks for were discarded.
     Compacted,
-    /// The same, which the watch finds out when it is polled.
+    /// Like `Compacted`, but reported when the watch is polled.
     CompactedWhenPolled,
 }
 
@@ -85,7 +85,7 @@ pub struct FaultyMetaStore {
     delivers: watch::Sender<bool>,
 }
 
-/// Over an empty store in memory.
+/// Wraps an empty in-memory store.
 impl Default for FaultyMetaStore {
     fn default() -> Self {
         Self {
@@ -106,7 +106,8 @@ impl FaultyMetaStore {
         })
     }
 
-    /// Lets `rule` decide about each call. This replaces earlier faults, as the next methods do.
+    /// Lets `rule` choose the fault of each call. Like the other methods that set faults, it
+    /// replaces earlier ones.
     pub fn fail(&self, rule: impl FnMut(MetaCall<'_>) -> Option<MetaFault> + Send + 'static) {
         self.state().rule = Some(Box::new(rule));
     }
@@ -124,7 +125,8 @@ impl FaultyMetaStore {
         });
     }
 
-    /// Loses the answers of so many manifest commits, and that of the next question about each.
+    /// Loses the answers to the next `count` manifest commits, and to the read that checks each
+    /// one's outcome.
     pub fn lose_commits(&self, mut count: u32) {
         // The task that has committed. Others read the pointer too.
         let mut in_doubt = None;
@@ -144,7 +146,7 @@ impl FaultyMetaStore {
         });
     }
 
-    /// While this is set to `false`, watches hold their changes back.
+    /// Returns a switch. While it is `false`, watches hold their changes back.
     #[must_use]
     pub fn watch_gate(&self) -> watch::Sender<bool> {
         self.delivers.clone()

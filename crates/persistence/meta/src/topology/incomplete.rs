@@ -11,8 +11,8 @@ use super::Topology;
 use crate::{CatalogSnapshot, CollectionMeta, MetaError, codec};
 
 impl CollectionMeta {
-    /// Whether a restore or a branch has made it. Its partitions are then older than itself, while
-    /// any other collection keeps a partition that was created with it.
+    /// Whether the collection was created by a restore or a branch. Its partitions are then older
+    /// than itself, while any other collection keeps a partition that was created with it.
     #[must_use]
     pub fn is_restored(&self) -> bool {
         self.partitions.iter().all(|it| it.created != self.created)
@@ -35,8 +35,9 @@ impl Topology {
             && (self.is_home(self.group_of_id(id.0)) || self.lost.get(&id) == Some(&Timestamp::MAX))
     }
 
-    /// Until when a failover has left a collection incomplete: zero if none has, and the greatest
-    /// timestamp while it is. Its earlier bases may name manifests that were left behind.
+    /// Returns until when a failover left a collection incomplete: zero if never, and the maximum
+    /// timestamp if it still is. The collection's earlier bases may name manifests that this site
+    /// never received.
     #[must_use]
     pub fn lost_until(&self, id: CollectionId) -> Timestamp {
         if self.is_lost(id) {
@@ -54,7 +55,7 @@ impl Topology {
             .collect()
     }
 
-    /// Those among them whose rows are on their way from the primary.
+    /// The incomplete collections of a group whose rows are on their way from the primary.
     #[must_use]
     pub fn arriving_in(&self, group: &str) -> Vec<CollectionId> {
         let mut ids = self.incomplete_in(group);
@@ -62,8 +63,8 @@ impl Topology {
         ids
     }
 
-    /// Takes over what the primary of a group lacks or has lacked. What is complete again there stays
-    /// incomplete here, because its rows have yet to arrive.
+    /// Copies from a group's primary which collections are or were incomplete there. A collection
+    /// that is complete again there stays incomplete here, because its rows have yet to arrive.
     pub fn inherit_losses(&mut self, primary: &Self, group: &str) {
         let is_of_group = |id: &CollectionId| primary.group_of_id(id.0).name == group;
         self.lost.retain(|id, _| !is_of_group(id));

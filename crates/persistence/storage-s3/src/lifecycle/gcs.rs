@@ -111,7 +111,8 @@ pub(super) fn kept(json: &str, folder: &str) -> serde_json::Result<Vec<String>> 
 }
 
 impl Condition {
-    /// After how many days it holds for every deleted object of a folder, if it ever does.
+    /// Returns after how many days the condition matches every deleted object of a folder, if it
+    /// ever does.
     fn noncurrent_days(&self, folder: &str) -> Option<u64> {
         let prefixes = &self.matches_prefix;
         let is_for_some = self.is_live == Some(true)

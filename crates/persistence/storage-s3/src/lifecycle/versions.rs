@@ -27,7 +27,7 @@ pub(super) struct Expiration {
 /// on an object, such as `sample`.
 ///
 /// # Errors
-/// The bucket does not say.
+/// Fails if the bucket does not reveal these settings.
 pub async fn read(options: &Options, credentials: &Credentials, sample: &str) -> Found {
     let reading = async {
         let requests = Requests::new(options, credentials)?;
@@ -48,7 +48,8 @@ pub async fn read(options: &Options, credentials: &Credentials, sample: &str) ->
     }
 }
 
-/// Describes versioning whose noncurrent versions expire after so many days, unless that is as soon as can be.
+/// Describes versioning whose noncurrent versions expire after `days`. Returns `None` if that is
+/// already the minimum.
 pub(super) fn versioned(days: Option<u64>) -> Option<String> {
     let time = match days {
         Some(..=DAYS_MIN) => return None,

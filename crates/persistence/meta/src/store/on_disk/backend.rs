@@ -58,7 +58,7 @@ pub(super) struct Faults {
 #[derive(Debug)]
 pub(super) struct Backend {
     inner: FileBackend,
-    /// The same open file.
+    /// A second handle to the file that redb uses.
     file: File,
     health: Arc<Health>,
     #[cfg(test)]
