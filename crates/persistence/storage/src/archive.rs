@@ -56,30 +56,31 @@ pub use sizes::FolderSizes;
 
 /// Larger buffers are not copied or verified on an async thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
-/// Files that are put into one folder: a page of a bucket's listing.
+/// The number of files per folder, which is one page of a bucket's listing.
 const FOLDER_FILES: usize = 1_000;
 
 /// One record of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedRecord {
-    /// Its position.
+    /// The record's position in the log.
     pub lsn: Lsn,
-    /// The epoch of the writer that appended it.
+    /// The epoch of the writer that appended the record.
     pub epoch: Epoch,
-    /// Its bytes, at least one.
+    /// The record's bytes; never empty.
     pub payload: Bytes,
 }
 
 /// Says that every record up to a position is in a manifest, or belongs to no collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlushMark {
-    /// The position.
+    /// The position up to which all records are flushed.
     pub lsn: Lsn,
     /// The last record of the log when the mark was made.
     pub end: Lsn,
     /// Every record with this timestamp or a lower one is at or before [`Self::end`].
     pub ts: Timestamp,
-    /// The shards on the channel, each with what its manifest must cover to replace the records.
+    /// For each shard on the channel, the position that its manifest must cover to replace the
+    /// records.
     pub shards: BTreeMap<ShardId, Lsn>,
 }
 
@@ -93,7 +94,7 @@ pub enum ArchiveError {
         channel: ChannelId,
         /// The first record that is missing.
         first: Lsn,
-        /// The last one.
+        /// The last record that is missing.
         last: Lsn,
     },
     /// A record that the reader needs was removed on purpose.
@@ -125,18 +126,18 @@ pub struct Archive {
     folder_files: usize,
     /// See [`Self::for_collections`].
     wanted: Option<Arc<BTreeMap<CollectionId, Lsn>>>,
-    /// `None` until [`Self::resume`] was called. Clones share it.
+    /// The state for writing, shared by clones. `None` until [`Self::resume`] was called.
     writer: Arc<Mutex<Option<Writer>>>,
 }
 
-/// What the owner of a channel remembers instead of listing it again.
+/// What a channel's owner remembers about the archive, so that it need not list it again.
 #[derive(Clone, Copy, Debug)]
 struct Writer {
     /// The start of the folder that takes the next file, and how many files it has.
     folder: (Lsn, usize),
-    /// Files up to here are not combined any more.
+    /// Files up to this position are no longer candidates for combining.
     combined: Lsn,
-    /// Files up to here that were combined are deleted.
+    /// Up to this position, the originals of combined files have been deleted.
     swept: Lsn,
     /// Folders that start before this are empty for good, although the store may still list them.
     emptied: Lsn,
@@ -157,8 +158,9 @@ impl Archive {
         }
     }
 
-    /// The archive of the last timeline in which records were archived, or that of `timeline` if it is later.
-    /// Writes may be acknowledged before a timeline has a complete copy of the definitions.
+    /// Opens the archive of the latest timeline that has archived records, or of `timeline` if that
+    /// is later. Writes may be acknowledged before a timeline has a complete copy of the
+    /// definitions.
     pub(crate) async fn newest(
         store: Arc<Store>,
         timeline: Timeline,

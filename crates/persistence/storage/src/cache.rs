@@ -89,7 +89,8 @@ struct CachedCopy {
 
 #[derive(Debug)]
 enum CopyState {
-    /// Being written. It counts towards the budget, but can be neither used nor evicted.
+    /// The copy is being written. It counts towards the budget, but can be neither used nor
+    /// evicted.
     Partial,
     /// Left by an earlier process.
     Unverified,
@@ -119,7 +120,7 @@ impl Cache {
         })
     }
 
-    /// The object, for reads by ranges.
+    /// Returns a handle for ranged reads of the object.
     pub(crate) fn ranged(&self, info: &ObjectInfo) -> RangedObject {
         RangedObject::new(info, &self.fetcher)
     }
@@ -255,8 +256,8 @@ impl Cache {
         drop(out);
         let object = info.clone();
         let key = key.cloned();
-        // The guard moves along, so that the copy is removed even if the caller stops waiting
-        // meanwhile.
+        // The guard moves into the task, so that the copy is removed even if the caller stops
+        // waiting.
         let (mapped, mut partial) = blocking("copy", &info.path, move || {
             fs::rename(partial.temporary(), &partial.file)?;
             Ok((map_copy(&partial.file, &object, key.as_ref())?, partial))

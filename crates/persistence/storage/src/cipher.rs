@@ -41,9 +41,9 @@ impl Cipher for Encryptor {
 /// Decrypts an object from its first byte to its last, and authenticates all of them.
 pub(crate) struct StreamDecryptor {
     decryptor: Decryptor,
-    /// What is still expected of the header.
+    /// The bytes of the expected header that have not been read yet.
     header: Vec<u8>,
-    /// Less than a chunk.
+    /// The buffered bytes of an incomplete chunk.
     pending: Vec<u8>,
     next_chunk: u64,
     size: u64,
@@ -134,7 +134,7 @@ pub(crate) fn through<'p>(
     converted.boxed()
 }
 
-/// The plain bytes of the stored parts of an object. `key` is its own, if it has one.
+/// Decrypts the stored parts of an object. `key` is the object's key, if it is encrypted.
 pub(crate) fn decrypted<'p>(
     stored: Parts<'p, StorageError>,
     object: &'p ObjectInfo,
@@ -171,8 +171,8 @@ pub(crate) fn encrypt(
     out.write_all(&stored)
 }
 
-/// An encryptor that makes the stored bytes of an object from its plain ones; `None` if they are
-/// the same.
+/// Returns an encryptor that reproduces an object's stored bytes from its plaintext, or `None` if
+/// the object is not encrypted.
 pub(crate) fn repeat(object: &ObjectInfo, key: Option<&DataKey>) -> Option<Encryptor> {
     Some(Encryptor::repeat(key?, *object.encryption.as_deref()?))
 }
@@ -184,8 +184,9 @@ pub(crate) fn stored_hash(encryptor: Encryptor, plain: &[u8]) -> io::Result<Dige
     Ok(Digest(*hasher.finalize().as_bytes()))
 }
 
-/// Maps a plain copy, if the disk returns the bytes of the object. A hash of the plain bytes is
-/// stored nowhere, since it would confirm a guess at them. So they are encrypted again.
+/// Verifies and maps a plaintext copy of an object. The copy of an encrypted object is encrypted
+/// again to compare hashes: no hash of the plaintext is stored, since it would confirm a guess at
+/// the content.
 pub(crate) fn map_copy(
     file: &File,
     object: &ObjectInfo,

@@ -21,9 +21,10 @@ const MANIFEST_MAGIC: [u8; 4] = *b"HFMN";
 const POINTER_MAGIC: [u8; 4] = *b"HFMP";
 const DROPPED_MAGIC: [u8; 4] = *b"HFDR";
 const FORMAT_VERSION: u32 = 1;
-/// The version of a manifest that names files of ancestors. It differs in nothing else.
+/// The format version of a manifest that names files of ancestors. The encoding is otherwise the
+/// same.
 const SHARING_VERSION: u32 = 2;
-/// The version of a manifest with mixed segments, whose rows a reader of the others would miss.
+/// The format version of a manifest with mixed segments, whose rows older readers would miss.
 const MIXED_VERSION: u32 = 3;
 /// The version of a manifest that [has replacements](Manifest::has_replacements).
 const REPLACING_VERSION: u32 = 4;
@@ -119,7 +120,7 @@ pub(crate) fn decode_pointer(shard: ShardId, bytes: &Bytes) -> Result<Pointer, S
     }
 }
 
-/// The proof that a collection was dropped.
+/// Encodes the marker object that proves that a collection was dropped.
 pub(crate) fn encode_dropped() -> Bytes {
     envelope::seal(DROPPED_MAGIC, FORMAT_VERSION, &[])
 }
@@ -518,7 +519,8 @@ pub(crate) fn header_to_wire(header: Option<&Header>) -> Bytes {
     header.map_or_else(Bytes::new, |it| Bytes::copy_from_slice(&it.to_bytes()))
 }
 
-/// The header of an object of this size, if it has one.
+/// Decodes the encryption header of an object of `size` bytes, or returns `None` if it is not
+/// encrypted.
 pub(crate) fn header_from_wire(bytes: &[u8], size: u64) -> Result<Option<Box<Header>>, String> {
     if bytes.is_empty() {
         return Ok(None);
@@ -550,7 +552,7 @@ fn key_from_wire(message: Option<wire::Key>) -> Result<Pk, String> {
 }
 
 fn all<A, B>(items: Vec<A>, each: impl Fn(A) -> Result<B, String>) -> Result<Vec<B>, String> {
-    // Collecting would leave room for four, and most manifests in memory have one segment.
+    // `collect` would allocate room for four items, and most manifests in memory have one segment.
     let mut all = Vec::with_capacity(items.len());
     for item in items {
         all.push(each(item)?);

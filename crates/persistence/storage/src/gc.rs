@@ -28,11 +28,11 @@ pub use pins::{Pin, Pins};
 /// An object as one pass found it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgedObject {
-    /// Its name.
+    /// The object's name.
     pub path: ObjectPath,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// Time since it was written.
+    /// Time since the object was written.
     pub age: Duration,
 }
 
@@ -56,7 +56,7 @@ pub type Condemned = HashMap<ObjectPath, Duration>;
 pub struct Plan {
     /// Objects to delete, in this order: unreachable twice, a grace time apart.
     pub delete: Vec<ObjectPath>,
-    /// Unreachable objects that still wait.
+    /// Unreachable objects whose grace time has not passed yet.
     pub condemned: Condemned,
     /// Shards with manifests newer than their pointer allows: the metadata store has lost commits.
     /// None of their objects is touched.
@@ -152,8 +152,9 @@ fn suspect_shards(objects: &[AgedObject], evidence: &Evidence) -> HashSet<ShardI
     suspect
 }
 
-/// Finds the shards whose files a branch may need without evidence for it: its manifest can't be read,
-/// is not committed yet, or its pointer is lost or went back.
+/// Finds the shards whose files must be kept because it is unknown what one of their branches
+/// needs: the branch's manifest can't be read or is not committed yet, or its pointer is lost or
+/// went back.
 fn spared_ancestors(
     objects: &[AgedObject],
     evidence: &Evidence,

@@ -59,10 +59,11 @@ const FORMAT_VERSION: u32 = 1;
 /// A key of the metadata store, and its value if it had one.
 pub type StoredKey = (String, Option<Bytes>);
 
-/// Where a replay begins.
+/// The starting point of a replay: the channels' checkpoints and the shards' manifests at one
+/// moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Base {
-    /// The keys that it was made of.
+    /// The metadata keys from which the base was built.
     keys: Vec<StoredKey>,
     checkpoints: BTreeMap<ChannelId, Lsn>,
     checkpoint_timestamps: BTreeMap<ChannelId, Timestamp>,
@@ -114,7 +115,7 @@ impl Base {
     }
 }
 
-/// The position in a checkpoint: its first eight bytes. Its timestamp is in the next eight.
+/// Decodes a checkpoint: eight bytes of log position, then eight bytes of timestamp.
 fn position(key: &str, value: &Bytes) -> Result<(Lsn, Timestamp), MetaError> {
     let payload = holdfast_meta::envelope::open(key, value)?;
     let lsn = payload.first_chunk().ok_or_else(|| MetaError::Damaged {
@@ -128,7 +129,7 @@ fn position(key: &str, value: &Bytes) -> Result<(Lsn, Timestamp), MetaError> {
     ))
 }
 
-/// The objects of the history.
+/// Reads and writes the bases and schema changes of the recovery window.
 #[derive(Debug)]
 pub struct History {
     manifests: Arc<Manifests>,
@@ -136,7 +137,7 @@ pub struct History {
 }
 
 impl History {
-    /// The history in the stores of these manifests.
+    /// Opens the history in the object store and metadata store that `manifests` uses.
     #[must_use]
     pub fn new(manifests: Arc<Manifests>) -> Self {
         Self {
@@ -145,7 +146,7 @@ impl History {
         }
     }
 
-    /// The timeline of the metadata. Each has its own copy of the history.
+    /// Returns the current timeline of the metadata. Each timeline has its own copy of the history.
     ///
     /// # Errors
     /// The metadata store is unreachable.
@@ -166,7 +167,7 @@ impl History {
         ))
     }
 
-    /// What there is.
+    /// Lists the objects of the history.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -176,12 +177,13 @@ impl History {
         Ok(Listing::new(timeline.number, names))
     }
 
-    /// The present base of one collection, or of all.
+    /// Builds a base from the current metadata, for the collection `only` or for all collections.
     ///
     /// # Errors
     /// The metadata store is unreachable, or a value is damaged.
     pub async fn present_base(&self, only: Option<CollectionId>) -> Result<Base, LoadError> {
-        // Checkpoints first: a flush between the two only makes a replay begin earlier than it must.
+        // Read the checkpoints before the pointers: a flush in between only makes a replay begin
+        // earlier than necessary.
         let mut found = self.checkpoints().await?.keys;
         let prefix = only.map_or_else(|| keys::MANIFESTS.to_owned(), keys::manifests);
         let pointers = self.manifests.meta().range(&prefix).await?.items;
@@ -193,7 +195,7 @@ impl History {
         Base::from_keys(found)
     }
 
-    /// The present checkpoints, as a base of no collection.
+    /// Returns the current checkpoints as a base without manifests.
     ///
     /// # Errors
     /// As [`Self::present_base`].
@@ -204,7 +206,7 @@ impl History {
         Base::from_keys(found.into_iter().map(stored).collect())
     }
 
-    /// Stores a base of one collection, or of all.
+    /// Stores a base for the collection `only`, or for all collections.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -233,7 +235,8 @@ impl History {
         self.write(Entry { ts, kind }, keys).await
     }
 
-    /// Records that the moments of a collection before `ts` are purged. It takes no block of a full disk.
+    /// Records that a collection's history before `ts` is purged. The object is empty, so it needs
+    /// no block on a full disk.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -253,13 +256,13 @@ impl History {
     /// Reads a base.
     ///
     /// # Errors
-    /// It is missing or damaged, or a store is unreachable.
+    /// The base is missing or damaged, or a store is unreachable.
     pub async fn base(&self, entry: Entry) -> Result<Base, LoadError> {
         Base::from_keys(self.read(entry).await?)
     }
 
-    /// Deletes a damaged base that only shortens replays: one of all collections other than the oldest,
-    /// or the one that goes with a drop. Returns whether the entry is such a base.
+    /// Deletes a damaged base if it only serves to shorten replays: a base of all collections other
+    /// than the oldest, or one written for a drop. Returns whether the base was deleted.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -281,13 +284,13 @@ impl History {
     /// Reads a manifest that a base names.
     ///
     /// # Errors
-    /// It is missing or damaged, or the store is unreachable.
+    /// The manifest is missing or damaged, or the store is unreachable.
     pub async fn manifest(&self, object: &ObjectInfo) -> Result<Arc<Manifest>, LoadError> {
         self.manifests.manifest(object).await
     }
 
-    /// The newest readable manifest that a second bucket has of a shard. In the first store, that one
-    /// may never have been committed.
+    /// Returns a shard's newest readable manifest by listing the store. Use it only on a second
+    /// bucket: in the first store, the newest manifest may never have been committed.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -350,8 +353,9 @@ impl History {
         Ok(Some(self.base(oldest).await?.checkpoint(channel)))
     }
 
-    /// Deletes what no moment from one of the `horizons` on needs, or everything if there is none. Thins
-    /// the other bases by their age at `now`. Returns what is left.
+    /// Deletes the history that is not needed to restore any moment from one of the `horizons` on,
+    /// or all of it if there are no horizons. Thins out the remaining bases by their age at `now`.
+    /// Returns what is left.
     ///
     /// # Errors
     /// The store is unreachable. What is left then is a shorter history.
@@ -374,7 +378,7 @@ impl History {
         Ok(listing)
     }
 
-    /// Stores an object.
+    /// Stores `keys` as the history object for `entry`.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -385,10 +389,10 @@ impl History {
         Ok(store.put_named(&name, encode(timeline, keys)).await?)
     }
 
-    /// The keys in an object.
+    /// Reads the metadata keys in the history object for `entry`.
     ///
     /// # Errors
-    /// It is missing or damaged, or a store is unreachable.
+    /// The object is missing or damaged, or a store is unreachable.
     pub async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
         let timeline = self.timeline().await?;
         let name = entry.name(timeline.number);

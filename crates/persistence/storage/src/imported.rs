@@ -13,8 +13,8 @@ use prost::Message;
 
 use crate::{ObjectInfo, ObjectPath, SegmentEntry, StorageError, Store, codec, paths::ObjectName};
 
-/// The names have this epoch plus the position. No channel or worker reaches it, and the replays of
-/// the recovery window begin at twice as much.
+/// The epoch in an imported file's name is this number plus a log position. No channel or worker
+/// reaches it, and the epochs of recovery window replays begin at twice this number.
 const IMPORT_EPOCHS: u64 = 1 << 62;
 /// The first byte of an import record: the tag of field 5 of `Record`, or of 7 if it is encrypted.
 const IMPORT_TAGS: [u8; 2] = [0x2a, 0x3a];
@@ -34,8 +34,9 @@ pub(crate) fn written_after(path: &ObjectPath) -> Option<(ShardId, Lsn)> {
     (after < IMPORT_EPOCHS).then_some((shard, Lsn(after)))
 }
 
-/// The note that a second bucket has in place of an imported file. It has the file's name with an
-/// attempt that no writer reaches, so it stays for as long as the file would.
+/// Returns the name of the marker that a second bucket stores in place of an imported file that it
+/// could not copy. It is the file's name with an attempt number that no writer reaches, so it is
+/// kept as long as the file would be.
 pub(crate) fn left_out_note(path: &ObjectPath) -> Option<ObjectPath> {
     let mut name = path.name();
     if let ObjectName::SegmentFile { attempt, .. } = &mut name {
@@ -60,8 +61,8 @@ pub async fn was_left_out(store: &Store, path: &ObjectPath) -> Result<bool, Stor
 pub struct Replays(HashMap<CollectionId, HashMap<u32, Lsn>>);
 
 impl Replays {
-    /// Adds a collection, with what the manifests of its shards cover. The other shards are replayed
-    /// from their first record.
+    /// Adds a collection, with the log position that each shard's manifest covers. Shards that are
+    /// not in `covers` are replayed from their first record.
     pub fn add(&mut self, collection: CollectionId, covers: HashMap<u32, Lsn>) {
         self.0.insert(collection, covers);
     }
@@ -85,7 +86,7 @@ pub fn encode(segment: &SegmentEntry) -> Bytes {
 /// Decodes a segment of a record.
 ///
 /// # Errors
-/// `Corrupt`.
+/// `Corrupt` if the bytes are not a valid segment entry.
 pub fn decode(bytes: &Bytes) -> Result<SegmentEntry, Failure> {
     let message = manifest::Segment::decode(bytes.clone()).map_err(|e| e.to_string());
     message.and_then(codec::segment_from_wire).map_err(damaged)
@@ -100,7 +101,7 @@ pub fn is_import(payload: &[u8]) -> bool {
 /// The objects that a record of the log needs. Only an import has any.
 ///
 /// # Errors
-/// `Corrupt`.
+/// `Corrupt` if an import record can't be decoded.
 pub fn objects(payload: &Bytes) -> Result<Vec<ObjectInfo>, Failure> {
     let mut objects = Vec::new();
     if !is_import(payload) {

@@ -40,7 +40,7 @@ pub struct Manifest {
     /// Reads at this or a later timestamp find every row that they should. At an earlier one, rows
     /// that were changed or deleted since may be missing, because merges have dropped them.
     pub complete_from: Timestamp,
-    /// When it was written.
+    /// When the manifest was written.
     pub created: Timestamp,
     /// The version that this one replaced. `None` in the first.
     pub previous: Option<Previous>,
@@ -49,9 +49,9 @@ pub struct Manifest {
 /// The object of the preceding manifest, which exists as long as that version is retained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Previous {
-    /// Its version.
+    /// The preceding manifest's version.
     pub version: ManifestVersion,
-    /// Its object.
+    /// The preceding manifest's object.
     pub object: ObjectInfo,
 }
 
@@ -60,10 +60,11 @@ pub struct Previous {
 pub struct SegmentEntry {
     /// The segment.
     pub id: SegmentId,
-    /// Its partition, or one of them.
+    /// The segment's partition, or one of its partitions if it is mixed.
     pub partition: PartitionId,
-    /// If it has rows of several partitions of a partition key: these in ascending order, each with
-    /// its number of live rows when the segment was written. Otherwise empty.
+    /// For a segment with rows of several partitions of a partition key: the partitions in
+    /// ascending order, each with its number of live rows when the segment was written. Otherwise
+    /// empty.
     pub mixed: Vec<(PartitionId, u64)>,
     /// Number of rows, including deleted ones.
     pub rows: u64,
@@ -73,7 +74,7 @@ pub struct SegmentEntry {
     pub min_ts: Timestamp,
     /// Largest timestamp of a row.
     pub max_ts: Timestamp,
-    /// The ranges of its keys and times.
+    /// The ranges of the segment's primary keys and `Timestamptz` values.
     pub bounds: StoredBounds,
     /// Every delete up to this position is in the segment's own delete file.
     pub deletes_lsn: Lsn,
@@ -85,22 +86,23 @@ pub struct SegmentEntry {
     pub indexes: Vec<IndexEntry>,
     /// 0 after a flush; each merge adds one.
     pub level: u32,
-    /// The same for all segments into which one merge has divided its rows by the clustering key:
-    /// the id that the first of them got.
+    /// Identifies the merge that split rows into several segments by the clustering key. All of
+    /// these segments have the id of the first one here.
     pub clustering_run: Option<SegmentId>,
-    /// When it was written.
+    /// When the segment was written.
     pub created: Timestamp,
-    /// Set if a merge has moved its live rows away: when the last of the others was deleted. Only
-    /// earlier reads need it. Its files may be named after the segment that it was before.
+    /// Set if a merge has moved the segment's live rows away: the timestamp at which the last of
+    /// its dead rows was deleted. Only reads before it need the segment. The files may still be
+    /// named after the segment's former id.
     pub retired_at: Option<Timestamp>,
 }
 
 /// One file of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileEntry {
-    /// What it contains.
+    /// What the file contains.
     pub role: FileRole,
-    /// Its object.
+    /// The file's object.
     pub object: ObjectInfo,
 }
 
@@ -111,18 +113,18 @@ pub struct IndexEntry {
     pub index: IndexId,
     /// The indexed field.
     pub field: FieldId,
-    /// The label of its kind, for `IndexMeta::kind_of_file`.
+    /// The label of the index file's kind, for `IndexMeta::kind_of_file`.
     pub kind: String,
-    /// The build that produced it. Unique in the cluster.
+    /// The id of the build that produced the file. Unique in the cluster.
     pub build: u64,
-    /// Its object.
+    /// The index file's object.
     pub object: ObjectInfo,
 }
 
 /// One delete log: the deletes of a range of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteLogEntry {
-    /// Its object. The format is in [`crate::delete_log`].
+    /// The delete log's object. The format is in [`crate::delete_log`].
     pub object: ObjectInfo,
     /// First log position covered.
     pub first_lsn: Lsn,
@@ -137,8 +139,8 @@ pub struct DeleteLogEntry {
 }
 
 impl Manifest {
-    /// A shard as it was at `at`, outside of its versions: the segments show exactly the rows of that
-    /// timestamp. `None` if there are none.
+    /// Builds a standalone manifest, outside the shard's chain of versions, whose `segments`
+    /// contain exactly the rows at `at`. Returns `None` if there are no segments.
     ///
     /// # Errors
     /// As [`Self::check`].
@@ -180,7 +182,7 @@ impl Manifest {
             .chain(self.parked.iter().flat_map(ParkedEntry::objects))
     }
 
-    /// The position up to which it replaces the log: all records are flushed or parked.
+    /// The position up to which the manifest replaces the log: all records are flushed or parked.
     #[must_use]
     pub fn last_lsn(&self) -> Lsn {
         self.parked.last().map_or(self.covers_lsn, |it| it.last_lsn)
@@ -191,8 +193,8 @@ impl Manifest {
         self.objects().map(|o| &o.path)
     }
 
-    /// The other collections whose files it names. Only a branch has some, until merges have replaced
-    /// the segments that it began with.
+    /// The other collections whose files the manifest names. Only a branch has any, until merges
+    /// have replaced the segments that it began with.
     #[must_use]
     pub fn ancestors(&self) -> BTreeSet<CollectionId> {
         let objects = self.segments.iter().flat_map(SegmentEntry::objects);
@@ -213,8 +215,8 @@ impl Manifest {
         self.segments.iter().any(SegmentEntry::is_mixed)
     }
 
-    /// Whether it has a retired segment, or an index file of another kind than that with which the
-    /// index was created.
+    /// Whether the manifest has a retired segment, or an index file of another kind than the index
+    /// was created with.
     #[must_use]
     pub fn has_replacements(&self) -> bool {
         self.segments.iter().any(|segment| {
@@ -222,7 +224,7 @@ impl Manifest {
         })
     }
 
-    /// Whether it names an encrypted object.
+    /// Whether the manifest names an encrypted object.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.objects().any(|object| object.encryption.is_some())
@@ -248,13 +250,14 @@ impl SegmentEntry {
         self.rows.saturating_sub(self.deleted_rows)
     }
 
-    /// Whether it has rows of several partitions.
+    /// Whether the segment has rows of several partitions.
     #[must_use]
     pub fn is_mixed(&self) -> bool {
         !self.mixed.is_empty()
     }
 
-    /// Whether it has rows of one of these partitions, deleted or not. They must be in ascending order.
+    /// Whether the segment has live or deleted rows of any of `partitions`, which must be sorted
+    /// ascending.
     #[must_use]
     pub fn has_any_of(&self, partitions: &[PartitionId]) -> bool {
         let has = |id: &PartitionId| self.mixed.binary_search_by_key(id, |(id, _)| *id).is_ok();
@@ -265,7 +268,7 @@ impl SegmentEntry {
         }
     }
 
-    /// The lowest and the highest of its partitions.
+    /// The segment's lowest and highest partition ids.
     #[must_use]
     pub fn partition_span(&self) -> (PartitionId, PartitionId) {
         match self.mixed[..] {
@@ -274,7 +277,8 @@ impl SegmentEntry {
         }
     }
 
-    /// Divides `whole`, such as its bytes, among its partitions in proportion to their rows.
+    /// Divides an amount, such as the segment's size, among its partitions in proportion to their
+    /// rows.
     pub fn by_partition(&self, whole: u64) -> impl Iterator<Item = (PartitionId, u64)> {
         let rows: u64 = self.mixed.iter().map(|(_, rows)| rows).sum();
         let mixed = if rows > 0 { &self.mixed[..] } else { &[] };
@@ -287,7 +291,8 @@ impl SegmentEntry {
         parts.chain((rows == 0).then_some((self.partition, whole)))
     }
 
-    /// The entry with these partitions and their live rows. Without any it keeps its partition.
+    /// Sets the segment's partitions and their live row counts. If `rows` is empty, keeps its
+    /// `partition`.
     #[must_use]
     pub fn in_partitions(mut self, rows: BTreeMap<PartitionId, u64>) -> Self {
         self.partition = rows.keys().next().map_or(self.partition, |first| *first);
@@ -298,13 +303,13 @@ impl SegmentEntry {
         self
     }
 
-    /// Whether a read at this timestamp can leave it out.
+    /// Whether the segment was retired by `at`, so that a read at that timestamp can skip it.
     #[must_use]
     pub fn is_retired_by(&self, at: Timestamp) -> bool {
         self.retired_at.is_some_and(|retired| retired <= at)
     }
 
-    /// Replaces its Deletes file by one that marks this many rows.
+    /// Replaces the segment's Deletes file by `object`, which marks `deleted_rows` rows.
     pub fn set_deletes(&mut self, object: ObjectInfo, deleted_rows: u64) {
         let role = FileRole::Deletes;
         self.files.retain(|file| file.role != role);
@@ -313,7 +318,8 @@ impl SegmentEntry {
         self.bytes = self.files.iter().map(|file| file.object.size).sum();
     }
 
-    /// Its objects, each with the name that a copy gets in this shard under the entry's present ids.
+    /// Returns the segment's objects, each with the path that a copy of it gets in `shard` under
+    /// the entry's current ids.
     pub fn copy_names(&mut self, shard: ShardId) -> Vec<(&mut ObjectInfo, ObjectPath)> {
         let id = self.id;
         let files = self.files.iter_mut().map(|file| {

@@ -130,7 +130,7 @@ impl Manifests {
         }
     }
 
-    /// The same pointers, over a copy of the objects.
+    /// Returns a view that uses the same pointers, but reads the objects from a copy in `store`.
     #[must_use]
     pub fn in_store(&self, store: Arc<Store>) -> Self {
         Self::new(Arc::clone(&self.meta), store)
@@ -202,7 +202,7 @@ impl Manifests {
     /// there is none).
     ///
     /// # Errors
-    /// After [`CommitError::Unknown`], it may or may not have become the newest. After any other
+    /// After [`CommitError::Unknown`], the commit may or may not have happened. After any other
     /// error, it has not.
     ///
     /// # Cancel safety
@@ -305,7 +305,8 @@ impl Manifests {
         condition: Option<&Compare>,
     ) -> Result<Arc<Manifest>, CommitError> {
         let manifest = successor(shard, read.as_ref(), before, next)?;
-        // Only the first manifest of a branch brings ancestors, and each has a note by then.
+        // Only a branch's first manifest may introduce ancestors, because only its commit writes
+        // their notes.
         let ancestors = before.map(Manifest::ancestors).unwrap_or_default();
         let checked = manifest.check_ancestors(&ancestors);
         checked.map_err(|problem| CommitError::Refused { shard, problem })?;
@@ -371,7 +372,8 @@ impl Manifests {
                     .await?;
             }
             Err(full @ MetaError::StorageFull { .. }) => {
-                // Each retry would leave one. If this fails too, garbage collection deletes it.
+                // Each retry would leave another manifest behind. If this fails too, garbage
+                // collection deletes it.
                 drop(self.store.delete(&path).await);
                 return Err(LoadError::from(full).into());
             }
@@ -551,7 +553,8 @@ impl Manifests {
         Ok(Some(StoredPointer { pointer, key }))
     }
 
-    /// A manifest that its shard's pointer leads to. Only those are found by their versions.
+    /// Loads a manifest that its shard's pointer leads to, and makes it available for lookups by
+    /// version.
     async fn committed(&self, object: &ObjectInfo) -> Result<Arc<Manifest>, LoadError> {
         let manifest = self.manifest(object).await?;
         self.recent.lock().mark_committed(&object.path);

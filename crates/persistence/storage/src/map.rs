@@ -115,7 +115,7 @@ impl MappedFile {
             for start in (0..size).step_by(WINDOW as usize) {
                 let window = start..size.min(start + WINDOW);
                 if is_large {
-                    // Reading it again tells where it fails.
+                    // Ignore an error here: the following read reports where it is.
                     drop(read_into_huge_pages(file, window.clone()));
                 }
                 read_through(file, window, |bytes| {
@@ -138,9 +138,9 @@ impl MappedFile {
         })))
     }
 
-    /// Marks the file as trusted: from now on, readers rely on what they found when they opened it,
-    /// such as the offsets of texts. Zeros in their place could lead them anywhere. Files that are
-    /// not marked must have readers that check each number they follow, every time.
+    /// Marks the file as trusted: from now on, readers rely on what they checked when they opened
+    /// it, such as string offsets, so lost pages must not be replaced by zeros. Readers of unmarked
+    /// files must check every offset each time they follow it.
     pub(crate) fn mark_trusted(&self) {
         if let Contents::Mapped(mapping) = &self.0 {
             mapping.registration.entry().trusted.store(true, SeqCst);
@@ -224,11 +224,11 @@ pub fn is_damaged(bytes: &[u8]) -> bool {
     Entry::of(address).is_some_and(|entry| entry.damaged.load(SeqCst))
 }
 
-/// Makes [`is_damaged`] true for the files that are mapped under this name. Another name with the same
-/// checksum only has its file opened again.
+/// Makes [`is_damaged`] true for the files that are mapped under this name. Names are compared by
+/// checksum; a collision only causes another file to be reopened.
 pub(crate) fn mark_damaged(name: &str) {
     let checksum = crc32c::crc32c(name.as_bytes());
-    // No entry is released meanwhile.
+    // Holding the lock keeps entries from being released meanwhile.
     let _free = FREE.lock();
     for entry in &TABLE[..USED.load(SeqCst)] {
         if entry.end.load(SeqCst) != 0
@@ -245,7 +245,7 @@ pub(crate) fn mark_damaged(name: &str) {
 /// Maximum number of files that are mapped at a time. Linux allows 65,530 mappings by default.
 const FILES_MAX: usize = 1 << 18;
 
-/// Unused entries take no memory.
+/// The table of mapped files that the signal handler reads. Unused entries take no memory.
 static TABLE: [Entry; FILES_MAX] = [const { Entry::new() }; FILES_MAX];
 /// Number of entries that were ever used. They are the first ones.
 static USED: AtomicUsize = AtomicUsize::new(0);
@@ -258,7 +258,7 @@ static DAMAGED: AtomicUsize = AtomicUsize::new(0);
 /// file's mapping.
 struct Entry {
     start: AtomicUsize,
-    /// Zero while the entry is free.
+    /// The end address of the mapping, or zero while the entry is free.
     end: AtomicUsize,
     trusted: AtomicBool,
     damaged: AtomicBool,
@@ -296,7 +296,7 @@ impl Entry {
 #[derive(Debug)]
 struct Registration {
     at: usize,
-    /// The entry points to it.
+    /// Keeps alive the name that the table entry points to.
     _name: Box<str>,
 }
 

@@ -63,8 +63,8 @@ const NOT_MIRRORED: [&str; 9] = [
 /// them: a bootstrap must know which disks to wait for.
 pub(crate) const LOG_NODES: &str = "wal/node/";
 
-/// Whether the mirror has this key. The identity of the cluster is the only one among those of the
-/// logs. A bootstrap continues the history, so it must know what that lacks.
+/// Whether a key is mirrored. Of the logs' keys, only the cluster's identity is. The keys that
+/// record what the history lacks are mirrored too, because a bootstrap continues the history.
 pub(crate) fn is_mirrored(key: &str) -> bool {
     key == keys::CLUSTER_ID
         || key == crate::history::COMPLETE
@@ -82,7 +82,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// That of a metadata store.
+    /// Reads the position of a metadata store.
     ///
     /// # Errors
     /// The store is unreachable, or the number of the timeline is damaged.
@@ -106,7 +106,7 @@ pub struct Mirrored {
     pub keys: BTreeMap<String, Bytes>,
 }
 
-/// The objects of the mirror.
+/// The copy of the catalog, users and roles in the object store.
 #[derive(Clone, Debug)]
 pub struct Mirror {
     store: Arc<Store>,
@@ -123,14 +123,15 @@ impl Mirror {
         }
     }
 
-    /// Whether a bootstrap reads all files of the collections, or only compares their sizes.
+    /// Sets whether a bootstrap verifies the contents of all files of the collections, or only
+    /// their sizes.
     #[must_use]
     pub fn verifying(self, verifies: bool) -> Self {
         Self { verifies, ..self }
     }
 
-    /// How far the mirror goes; `None` if it is not complete in any timeline, as in a store that only
-    /// earlier releases have used.
+    /// Returns the mirror's latest position, or `None` if no timeline has a complete copy, as in a
+    /// store that only earlier releases have used.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -144,8 +145,8 @@ impl Mirror {
         Ok(Some(Position { timeline, revision }))
     }
 
-    /// Compares the positions of a metadata store and of the mirror. Returns where the store is, and
-    /// the mirror as [`Self::position`] does. A store that passes may still lack changes: see
+    /// Checks that a metadata store is not behind the mirror. Returns the store's position and
+    /// [`Self::position`]. A store that passes may still lack changes: see
     /// [`Self::compare_history`].
     ///
     /// # Errors
@@ -154,7 +155,8 @@ impl Mirror {
         &self,
         meta: &dyn MetaStore,
     ) -> Result<(Position, Option<Position>), AttachError> {
-        // In this order: another process may change both meanwhile.
+        // Read the mirror before the metadata store, because another process may advance both
+        // meanwhile.
         let mirrored = self.position().await.map_err(MirrorError::from)?;
         let found = Position::of(meta).await.map_err(MirrorError::from)?;
         match mirrored {
@@ -163,8 +165,8 @@ impl Mirror {
         }
     }
 
-    /// Begins a timeline above `parent` and all others, and returns its number. From then on no change of an
-    /// earlier timeline is acknowledged any more: the writer of one checks for this before it returns.
+    /// Begins a timeline above `parent` and all others, and returns its number. This fences earlier
+    /// timelines: their writers check for a later timeline before they acknowledge a change.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -183,7 +185,8 @@ impl Mirror {
         );
         let note =
             "The metadata were made again from here on. Changes of earlier eras are refused.\n";
-        // Writers look for the number after that of their bootstrap, even if seedings have used it.
+        // Writers check for the timeline number right after their own, so write that too, even if a
+        // seeding has used it.
         for begun in std::collections::BTreeSet::from([next, timeline]) {
             self.store
                 .put_named(&names::begun(begun), Bytes::from_static(note.as_bytes()))
@@ -244,8 +247,8 @@ impl Mirror {
         Ok(listed.iter().filter_map(|name| Name::parse(name)).collect())
     }
 
-    /// Deletes what two complete copies make superfluous. The second one is kept in case the newest
-    /// is damaged.
+    /// Deletes the objects that the two newest complete copies make obsolete. The older of the two
+    /// is kept in case the newest is damaged.
     pub(crate) async fn delete_old(&self, timeline: u64) -> Result<(), StorageError> {
         let names = self.names().await?;
         let ours = names.iter().filter(|name| name.timeline == timeline);

@@ -13,28 +13,30 @@ use crate::{ObjectInfo, StorageError, Store, archive::ArchivedRecord, envelope, 
 
 const MAGIC: [u8; 4] = *b"HFPK";
 const FORMAT_VERSION: u32 = 1;
-/// Attempts in the names of these objects begin here, above those of delete logs.
+/// The attempt numbers in the names of parked objects begin here, above those of delete logs.
 const FIRST_ATTEMPT: u32 = 1 << 31;
 
 /// One object of parked records, as a manifest lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParkedEntry {
-    /// Its object. It is named like a delete log, which also stands for a range of the log.
+    /// The object with the records. It is named like a delete log, which also stands for a range of
+    /// the log.
     pub object: ObjectInfo,
-    /// It has the records of its shard after those of the entry before, up to this position.
+    /// The object has the shard's records after the previous entry, up to this position.
     pub last_lsn: Lsn,
-    /// The files that the imports among them name.
+    /// The files that the parked import records name.
     pub imported: Vec<ObjectInfo>,
 }
 
 impl ParkedEntry {
-    /// All objects that are needed to replay it.
+    /// All objects that are needed to replay the parked records.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
         std::iter::once(&self.object).chain(&self.imported)
     }
 }
 
-/// Whether an object has parked records. It is not encrypted as a whole, because they are.
+/// Whether an object has parked records. Such an object is not encrypted as a whole, because its
+/// records already are.
 #[must_use]
 pub fn is_parked(object: &ObjectInfo) -> bool {
     matches!(object.path.name(), paths::ObjectName::DeleteLog { attempt, .. } if attempt >= FIRST_ATTEMPT)

@@ -123,7 +123,7 @@ impl ObjectName {
         }
     }
 
-    /// The name that prints as exactly this text.
+    /// Parses a name. Accepts only the exact text that the name prints as.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let name = Self::parse_any_spelling(text)?;
         // `+7`, `007` and upper-case digits can be parsed, but are never written.

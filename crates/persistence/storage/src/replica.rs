@@ -1,5 +1,5 @@
-//! Objects between the stores of two sites. The primary reads them in parts, and a standby site
-//! writes them under the same names.
+//! Transfers objects between the stores of two sites. The primary reads them in parts, and a
+//! standby site writes them under the same names.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -19,14 +19,14 @@ use crate::{
 /// The shard of a pointer's key, and the manifest that its value names.
 ///
 /// # Errors
-/// One of them is damaged.
+/// The key or the value is damaged.
 pub fn pointer(key: &str, value: &Bytes) -> Result<(ShardId, ObjectInfo), LoadError> {
     let (shard, pointer) = manifests::parse(key, value)?;
     Ok((shard, pointer.manifest))
 }
 
 impl Store {
-    /// Some bytes of an object, without any check.
+    /// Reads a byte range of an object without verifying it.
     ///
     /// # Errors
     /// The object is missing or shorter, or the store is unreachable.
@@ -79,8 +79,8 @@ impl Store {
         self.delete(&object.path).await
     }
 
-    /// Deletes what contradicts these collections of the primary, each with its newest manifests:
-    /// their other manifests, and proofs that they were dropped.
+    /// For each collection in `newest`, which lists the primary's newest manifests, deletes all
+    /// other manifests and any proof that the collection was dropped.
     ///
     /// # Errors
     /// The store fails.

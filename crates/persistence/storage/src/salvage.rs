@@ -34,7 +34,7 @@ pub fn decode_summary(bytes: &Bytes) -> Result<Summary, String> {
 pub struct Salvages<'s>(pub &'s Store);
 
 impl Salvages<'_> {
-    /// The ids of the complete ones.
+    /// Returns the ids of the complete salvages.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -50,15 +50,16 @@ impl Salvages<'_> {
         Ok(ids.collect())
     }
 
-    /// The file of records with this number, or with `None` the summary.
+    /// Reads a salvage's record file number `file`, or its summary if `file` is `None`.
     ///
     /// # Errors
-    /// It is missing, or the store is unreachable.
+    /// The object is missing, or the store is unreachable.
     pub async fn get(self, id: &str, file: Option<u32>) -> Result<Bytes, StorageError> {
         self.0.get_named(&name(id, file)).await
     }
 
-    /// Writes what [`Self::get`] reads. It is durable when this returns.
+    /// Writes a salvage's record file number `file`, or its summary if `file` is `None`. The object
+    /// is durable when this returns.
     ///
     /// # Errors
     /// The store is unreachable or full.
@@ -69,7 +70,7 @@ impl Salvages<'_> {
     /// Reads all objects of a salvage.
     ///
     /// # Errors
-    /// One of them is missing or damaged, or the store is unreachable.
+    /// An object is missing or damaged, or the store is unreachable.
     pub async fn verify(self, id: &str) -> Result<(), StorageError> {
         let damaged = |file, problem: String| StorageError::damaged(&name(id, file), problem);
         let summary =

@@ -11,16 +11,16 @@
 //! | `claim`       | which stores may be a second bucket, and of whom                 |
 //! | `divergence`  | refuses a second bucket that has records which the server lost   |
 //! | `state`       | the metadata that it has, and the history that a change makes    |
-//! | `definitions` | the lane of the definitions                                      |
-//! | `records`     | the lane of a channel's archive                                  |
+//! | `definitions` | the task that copies definitions                                 |
+//! | `records`     | the task that copies a channel's archive                         |
 //! | `imports`     | the files that records name                                      |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
-//! | `files`       | the lane of manifests and what they name; flush marks and bases  |
+//! | `files`       | the task that copies manifests and files; flush marks and bases  |
 //! | `owed`        | the first manifests of restored collections                      |
 //! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
 //! | `garbage`     | deletes what is older than its retention                         |
-//! | `progress`    | how far each lane is behind, and why                             |
+//! | `progress`    | how far each task is behind, and why                             |
 //!
 //! **Invariant:** a manifest is put after all its objects, a record after those that a bootstrap needs,
 //! and a base of all collections after its manifests.
@@ -81,10 +81,10 @@ pub trait Server: Send + Sync {
     /// A client of the second bucket.
     ///
     /// # Errors
-    /// Its settings are invalid, or it is known to hold the server's own data.
+    /// The bucket's settings are invalid, or it is known to hold the server's own data.
     async fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure>;
 
-    /// Where the settings say that it is; empty if it has no name.
+    /// The second bucket's configured location; empty if it has no name.
     fn location(&self) -> &str {
         ""
     }
@@ -98,14 +98,15 @@ pub trait Server: Send + Sync {
     /// The last acknowledged record of a channel.
     ///
     /// # Errors
-    /// Its owner does not answer.
+    /// The channel's owner does not answer.
     async fn last_record(&self, channel: ChannelId) -> Result<Lsn, Failure>;
 
-    /// Some records from `from` on that the owner of the channel has put into `archive`; none if it
-    /// has not yet. They come from the log while that has them, which costs the store no request.
+    /// Returns a batch of records from `from` on that the channel's owner has already put into
+    /// `archive`; empty if there are none yet. Reads from the log while it has the records, which
+    /// saves requests to the store.
     ///
     /// # Errors
-    /// The owner does not say how far it is, or the first record can't be read.
+    /// The owner does not report how far it has archived, or the first record can't be read.
     async fn archived_records(
         &self,
         channel: ChannelId,
@@ -118,25 +119,26 @@ pub trait Server: Send + Sync {
 /// a moment, they write the same history.
 #[derive(Clone)]
 pub struct SecondBucket {
-    /// The server.
+    /// The server whose data is copied.
     pub server: Arc<dyn Server>,
-    /// Its metadata.
+    /// The server's metadata store.
     pub meta: Arc<dyn MetaStore>,
-    /// Its manifests, in the first store.
+    /// The server's manifests, in the first store.
     pub manifests: Arc<Manifests>,
-    /// Its channels.
+    /// The server's channels.
     pub channels: Channels,
-    /// Its clock.
+    /// The server's clock.
     pub clock: Arc<dyn Clock>,
-    /// Its memory budget, which counts the records that are being copied.
+    /// The memory budget that the records being copied are charged to.
     pub budget: Arc<MemoryBudget>,
     /// How far back the second bucket keeps the history.
     pub retention: Duration,
-    /// Receives how far it is behind.
+    /// Where the second bucket's lag and problems are reported.
     pub progress: Progress,
 }
 
-/// What the lanes share while the bucket is claimed and the watch has no gap.
+/// The state that the copy tasks share while the bucket is claimed and the metadata watch has no
+/// gap.
 struct Session<'s> {
     parts: &'s SecondBucket,
     second: Arc<Store>,
@@ -146,7 +148,8 @@ struct Session<'s> {
     timeline: Timeline,
     /// The timeline of the mirror, which only a bootstrap changes.
     mirror_timeline: u64,
-    /// Held until the second bucket has a change, so that nobody sees the state ahead of it.
+    /// Stays locked until a change has reached the second bucket, so that no task sees a state that
+    /// is ahead of the bucket.
     state: Mutex<State>,
     records: parking_lot::Mutex<BTreeMap<ChannelId, Arc<Records>>>,
     /// Data keys that the second bucket is known to have.
@@ -176,7 +179,8 @@ impl SecondBucket {
         }
     }
 
-    /// Finds out what the second bucket has, and runs all lanes until that has to be done again.
+    /// Reads what the second bucket has, and runs all copy tasks until a failure requires starting
+    /// over.
     async fn session(&self, was_claimed: &mut bool) -> Result<Infallible, Failure> {
         let second = Arc::new(Store::without_cache(self.server.connect().await?));
         let cluster = claim::owner(&*self.meta, self.server.cluster().await?).await?;
@@ -185,7 +189,7 @@ impl SecondBucket {
         claim::note_location(&second, self.server.location()).await?;
         self.progress.note_claim(&second, &cluster);
 
-        // The second bucket first: if the metadata are read later, they can't be behind it.
+        // Read the second bucket first, so that up-to-date metadata can't appear to be behind it.
         let mirror = Mirror::new(Arc::clone(&second));
         let manifests = Manifests::new(Arc::clone(&self.meta), Arc::clone(&second));
         let history = History::new(Arc::new(manifests));
@@ -208,7 +212,8 @@ impl SecondBucket {
         {
             return Err(claim::has_more("schemas"));
         }
-        // From before a bootstrap it may have what this server has lost, and so has never salvaged.
+        // Don't rewind a bucket from before a bootstrap: it may have data that this server lost and
+        // so never salvaged.
         let forks = match before
             .as_ref()
             .filter(|it| it.position.timeline == mirror_timeline)
@@ -265,12 +270,12 @@ impl SecondBucket {
 }
 
 impl Session<'_> {
-    /// The lanes of the channels.
+    /// Returns the record copier of each channel.
     fn lanes(&self) -> BTreeMap<ChannelId, Arc<Records>> {
         self.records.lock().clone()
     }
 
-    /// Runs the lanes of all channels, also of those that are added.
+    /// Runs the record copiers of all channels, including channels that are added later.
     async fn copy_records(&self) -> Result<Infallible, Failure> {
         let mut channels = self.parts.channels.clone();
         let mut running = FuturesUnordered::new();

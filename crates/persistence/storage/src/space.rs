@@ -20,16 +20,17 @@ use tokio::sync::{Notify, watch};
 pub struct DiskSpace {
     /// What this process may still use.
     pub free: u64,
-    /// Its capacity.
+    /// The capacity of the file system.
     pub total: u64,
 }
 
-/// The bytes in the store. An object counts for the first of these purposes that it serves.
+/// The store's size in bytes, by purpose. An object counts towards the first purpose that it
+/// serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// The present files of collections, without `dead_rows`.
     pub live: u64,
-    /// The estimated share of deleted and replaced rows in those files.
+    /// The estimated bytes of deleted and replaced rows in the current files of collections.
     pub dead_rows: u64,
     /// Files of snapshots, and of backups in this store.
     pub backups: u64,
@@ -49,7 +50,7 @@ pub struct Usage {
     pub disk: DiskSpace,
     /// What an operator should know.
     pub warning: Option<String>,
-    /// When it was measured.
+    /// When the usage was measured.
     pub measured: Timestamp,
 }
 
@@ -79,7 +80,7 @@ impl Usage {
 pub struct Space {
     usage: Mutex<Option<Usage>>,
     reserve: AtomicU64,
-    /// The free bytes at the last look.
+    /// The free bytes at the last measurement.
     pub(crate) free: AtomicU64,
     /// The bytes of all [`SpaceReservation`]s.
     promised: Arc<AtomicU64>,
@@ -88,7 +89,8 @@ pub struct Space {
     is_trimmed: AtomicBool,
     refusals: AtomicU64,
     wanted: Notify,
-    /// After each round that a write has asked for: whether more space may come free.
+    /// Updated after each round of trimming that a write asked for: whether another round may free
+    /// more space.
     rounds: watch::Sender<bool>,
 }
 
@@ -173,7 +175,8 @@ impl Space {
         self.reserve.store(bytes, Relaxed);
     }
 
-    /// How much of a log may be unflushed, so that its archive and its flush still fit on the disk.
+    /// How many bytes of a log may be unflushed, so that its archive and its flush still fit on the
+    /// disk.
     #[must_use]
     pub fn unflushed_max(&self) -> u64 {
         let room = self.free.load(Relaxed).saturating_sub(self.reserve());
@@ -191,7 +194,7 @@ impl Space {
         self.refusals.fetch_add(1, Relaxed);
     }
 
-    /// Whether a loop answers [`Self::ask_for_room`].
+    /// Whether a trimming loop is running that answers [`Self::ask_for_room`].
     #[must_use]
     pub fn is_trimmed(&self) -> bool {
         self.is_trimmed.load(Relaxed)

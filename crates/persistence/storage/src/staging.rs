@@ -20,7 +20,7 @@ pub struct Staging<'s> {
 }
 
 impl<'s> Staging<'s> {
-    /// That of the group with this name.
+    /// Opens the staging area of the replication group with this name.
     #[must_use]
     pub fn new(store: &'s Store, group: &str) -> Self {
         let folder = format!("seed/{group}");
@@ -60,7 +60,7 @@ impl<'s> Staging<'s> {
     /// The payload of an object.
     ///
     /// # Errors
-    /// `Corrupt` if it is missing or damaged; or the store is unreachable.
+    /// `Corrupt` if the object is missing or damaged; or the store is unreachable.
     pub async fn get(&self, name: &str) -> Result<Bytes, Failure> {
         let path = self.path(name);
         let bytes = self.store.get_named(&path).await?;
@@ -68,7 +68,7 @@ impl<'s> Staging<'s> {
             .map_err(|problem| Failure::new(Code::Corrupt, format!("{path} is damaged: {problem}")))
     }
 
-    /// Deletes everything.
+    /// Deletes the group's staged seed.
     ///
     /// # Errors
     /// The store is unreachable.

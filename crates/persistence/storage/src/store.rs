@@ -58,11 +58,11 @@ const HASH_INLINE_BYTES: usize = 256 << 10;
 /// An object as the store lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedObject {
-    /// Its name.
+    /// The object's name.
     pub path: ObjectPath,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// When it was written, by the store's clock, in Unix milliseconds.
+    /// When the object was written, by the store's clock, in Unix milliseconds.
     pub modified_ms: u64,
 }
 
@@ -89,7 +89,7 @@ enum Backing {
         decrypted: DecryptedFiles,
     },
     Remote {
-        /// Without one, objects are mapped from temporary files.
+        /// Without a cache, objects are mapped from temporary files.
         cache: Option<Cache>,
         /// False once the bucket has turned out not to support conditional puts.
         conditional: AtomicBool,
@@ -354,8 +354,8 @@ impl Store {
         self.map_with(info, readers, Some(info.blake3)).await
     }
 
-    /// The object, for reads by ranges through the cache. `None` if it is a local file, which can
-    /// be mapped without a copy.
+    /// Returns a handle for ranged reads through the cache. `None` if the object is a local file,
+    /// which can be mapped without a copy.
     #[must_use]
     pub fn ranged(&self, info: &ObjectInfo) -> Option<RangedObject> {
         match &self.backing {
@@ -364,7 +364,7 @@ impl Store {
         }
     }
 
-    /// The bytes, and whether they are known to have the object's hash.
+    /// Maps an object. Also returns whether its bytes are known to match its hash.
     async fn map_with(
         &self,
         info: &ObjectInfo,
@@ -468,7 +468,7 @@ impl Store {
         }
     }
 
-    /// The store with the objects.
+    /// The underlying object store.
     pub(crate) fn objects(&self) -> &dyn ObjectStore {
         &*self.objects
     }
@@ -505,7 +505,7 @@ impl Store {
     /// into it.
     ///
     /// # Panics
-    /// If it is one of [`crate::paths::FOLDERS`].
+    /// If `name` is one of [`crate::paths::FOLDERS`].
     #[must_use]
     pub fn folder(&self, name: &str) -> Arc<dyn ObjectStore> {
         assert!(
@@ -652,10 +652,10 @@ pub(crate) async fn hash(path: &impl ToString, bytes: &Bytes) -> Result<Digest, 
 /// How the readers of mapped bytes treat them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
-    /// They check every number that they follow, each time, and call [`crate::is_damaged`] before
-    /// they return anything.
+    /// The readers check every offset each time they follow it, and call [`crate::is_damaged`]
+    /// before they return anything.
     Checking,
-    /// They rely on what they found when they opened the file.
+    /// The readers rely on the checks that they made when they opened the file.
     Trusting,
 }
 

@@ -36,7 +36,8 @@ pub type ServerId = [u8; CLUSTER_ID_BYTES];
 pub struct Timeline {
     /// The number of the timeline, which is higher than the number of its parent.
     pub number: u64,
-    /// The server that new files name, and that files must name if they name one. `None` at format level 3.
+    /// The server id that is written into new files, and that must match in files that have one.
+    /// `None` at format level 3.
     pub server: Option<ServerId>,
 }
 

@@ -40,21 +40,21 @@ pub trait Throttle: Send + Sync {
 pub struct Place<'p> {
     /// The store.
     pub objects: &'p dyn ObjectStore,
-    /// Where the object is in it.
+    /// The object's path in the store.
     pub location: &'p Location,
 }
 
-/// What the bytes of an object must be.
+/// The expected size and hash of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Content {
-    /// Their number.
+    /// The size in bytes.
     pub size: u64,
-    /// Their hash.
+    /// The hash of the bytes.
     pub blake3: Digest,
 }
 
 impl Content {
-    /// The content of these bytes.
+    /// Computes the size and hash of `bytes`.
     ///
     /// # Errors
     /// The process is exiting.
@@ -95,8 +95,8 @@ impl Store {
         self.classify(object, copied).await
     }
 
-    /// Copies an object of another store to this one. Its name here must not stand for other bytes. It
-    /// is durable when this returns.
+    /// Copies an object of another store to this one. Its name must not be in use here for
+    /// different bytes. The copy is durable when this returns.
     ///
     /// # Errors
     /// As [`Self::copy_to`], with the other store as the source.
@@ -114,9 +114,9 @@ impl Store {
         self.sync_above(&object.path).await
     }
 
-    /// Gives the bytes of an object an additional name, which must never have been used. A folder
-    /// then has one file with two names, and a bucket copies the object server-side. Only if it
-    /// can't do the bytes pass through here. Returns whether they did.
+    /// Copies an object within the store to a name that must never have been used. A folder uses a
+    /// hard link, and a bucket a server-side copy. If that is not possible, the bytes pass through
+    /// this process. Returns whether they did.
     ///
     /// # Errors
     /// The object is missing, or the store is unreachable. If the bytes pass through here, also that
@@ -153,7 +153,7 @@ impl Store {
 /// Reads an object and checks its size and hash.
 ///
 /// # Errors
-/// It is missing, damaged or unreachable.
+/// The object is missing or damaged, or its store is unreachable.
 pub async fn verify(
     object: Place<'_>,
     content: Content,
@@ -175,7 +175,7 @@ async fn copy(
     upload(verified(parts, from.location, content), to, content.size).await
 }
 
-/// The bytes of an object.
+/// An object's bytes as a stream of parts.
 pub(crate) type Parts<'p, E> = BoxStream<'p, Result<Bytes, E>>;
 
 pub(crate) async fn read<'p>(
@@ -199,7 +199,7 @@ pub(crate) async fn read<'p>(
     Ok(parts.boxed())
 }
 
-/// The same parts, which end with an error unless they have this content.
+/// Passes `parts` through, and ends with an error if their size or hash differs from `content`.
 pub(crate) fn verified<'p, E: From<StorageError> + Send + 'p>(
     parts: Parts<'p, E>,
     name: &'p (impl Display + Sync),
@@ -243,7 +243,7 @@ pub(crate) async fn upload<E: From<StorageError> + Send>(
         None
     };
     let mut upload = match upload {
-        // It is small, or the destination does not support multipart uploads.
+        // The object is small, or the destination does not support multipart uploads.
         None | Some(Err(object_store::Error::NotImplemented { .. })) => {
             let parts: Vec<Bytes> = parts.try_collect().await?;
             let put = to.objects.put(to.location, PutPayload::from_iter(parts));

@@ -47,7 +47,8 @@ impl Uncommitted {
         self.paths.get_mut().clear();
     }
 
-    /// Runs the append of a record that names the objects, and keeps them unless the log had no room.
+    /// Awaits the append of a log record that names the objects. Keeps the objects unless the
+    /// append fails with `QuotaExceeded`.
     ///
     /// # Errors
     /// Those of `append`.

@@ -1,4 +1,4 @@
-//! Uses up the maps of a process, so it needs one of its own.
+//! This test uses up the memory maps of its process, so it needs its own test binary.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};

@@ -1,5 +1,5 @@
-//! The older records at a site that was seeded: it keeps those that its primary has too, and gets the
-//! others from there.
+//! Handles the older archive of a seeded site: keeps the records that it shares with its primary,
+//! and fills in the others from the primary.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
@@ -41,7 +41,7 @@ impl Archive {
         let overview = self.overview().await?;
         let mut objects = self.files_in(&overview.history(self.timeline)).await?;
         objects.extend(overview.names);
-        // This timeline's fork hides what earlier ones have after it.
+        // This timeline's fork already hides the later records of earlier timelines.
         objects.retain(|(name, _)| match name.kind {
             Kind::Mark(_) => false,
             Kind::Fork { .. } if name.timeline < self.timeline => last > Lsn(0),
@@ -60,7 +60,8 @@ impl Archive {
             .await
     }
 
-    /// For each file and fork of this timeline that reaches across `last`, writes one that ends there.
+    /// Writes a copy that ends at `last` of each file and fork of this timeline that extends beyond
+    /// `last`.
     async fn split_after(&self, last: Lsn) -> Result<(), StorageError> {
         let overview = self.overview().await?;
         let listing = self.list_some(&overview, Lsn(0), usize::MAX).await?;
@@ -70,7 +71,7 @@ impl Archive {
                 && (file.first..file.last).contains(&last)
             {
                 match self.read_file(File { last, ..file }).await {
-                    // That leaves a gap, which a backfill or a repair may close.
+                    // Skipping the file leaves a gap, which a backfill or a repair may close.
                     Err(StorageError::Damaged { .. } | StorageError::NotFound { .. }) => {}
                     read => self.put_into(folder.start, read?).await?,
                 }
@@ -100,7 +101,8 @@ impl Archive {
         let Some(first) = records.first().map(|record| record.lsn) else {
             return Ok(());
         };
-        // The owner may be filling that folder, and a new one after it would hide the archive's end.
+        // Reuse the existing folder: the owner may be filling it, and a new folder after it would
+        // hide the archive's end.
         let overview = self.overview().await?;
         let folder = overview
             .history(self.timeline)

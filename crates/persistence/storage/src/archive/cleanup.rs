@@ -28,9 +28,9 @@ const MARKS_KEPT: usize = 2;
 pub(super) const DELETES: usize = 16;
 
 impl Archive {
-    /// Deletes the files whose records are all at or before `unneeded`, if a flush mark covers
-    /// them, and combines small ones among the new ones. Returns whether it has combined any: then
-    /// the next pass has something to delete.
+    /// Deletes the files whose records are all at or before `unneeded` and covered by a flush mark,
+    /// and combines new small files. Returns whether any were combined, in which case the next pass
+    /// has their originals to delete.
     ///
     /// # Errors
     /// The object store is unreachable or full. No record that is needed was deleted.
@@ -113,7 +113,8 @@ impl Archive {
         garbage.extend(old.map(|file| file.name));
         let old = listing.marks.iter().rev().skip(MARKS_KEPT);
         garbage.extend(old.map(|(_, name)| *name));
-        // The forks of earlier timelines lead to files and marks, so they stay as long as those.
+        // The forks of earlier timelines are needed to find their files and marks, so they stay as
+        // long as those do.
         let mut marks = listing.marks.iter();
         if listing.fork <= unneeded && marks.any(|(_, name)| name.timeline == self.timeline) {
             garbage.extend(&listing.earlier);

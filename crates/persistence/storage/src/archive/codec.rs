@@ -28,16 +28,17 @@ pub struct RecordFile {
     pub server: Option<ServerId>,
     /// The channel.
     pub channel: ChannelId,
-    /// The timeline in which it was written.
+    /// The timeline in which the file was written.
     pub timeline: u64,
     /// Consecutive records, at least one.
     pub records: Vec<ArchivedRecord>,
 }
 
-/// The bytes of a file.
+/// Encodes a file of records.
 ///
 /// # Panics
-/// If it has no records, or they are not consecutive, or one is empty or has 4 GiB.
+/// If the file has no records, the records are not consecutive, or a record is empty or has 4 GiB
+/// or more.
 #[must_use]
 pub fn encode_records(file: &RecordFile) -> Bytes {
     let sizes = file.records.iter();
@@ -106,7 +107,7 @@ pub fn decode_records(bytes: &Bytes) -> Result<RecordFile, String> {
     })
 }
 
-/// The bytes of a flush mark.
+/// Encodes a flush mark.
 #[must_use]
 pub fn encode_mark(mark: &FlushMark) -> Bytes {
     let mut out = Vec::new();

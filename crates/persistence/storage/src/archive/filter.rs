@@ -38,17 +38,18 @@ pub struct Cursor {
 /// What a sweep does with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// Deletes it unread.
+    /// Deletes the file without reading it.
     Delete,
     /// Removes the records that are not needed.
     Filter,
-    /// Leaves it unread.
+    /// Keeps the file without reading it.
     Keep,
 }
 
 impl Archive {
-    /// The archive for a reader that needs only the records of these collections, each after a
-    /// position. Other records may read as writes without parts, and must not be stored anywhere.
+    /// Returns a view for a reader that needs only the records of these collections, each after the
+    /// given position. Other records may be returned as placeholders that look like empty writes,
+    /// and must not be stored anywhere.
     #[must_use]
     pub fn for_collections(self, wanted: impl IntoIterator<Item = (CollectionId, Lsn)>) -> Self {
         Self {
@@ -64,7 +65,8 @@ impl Archive {
         }
     }
 
-    /// The records before the first one that the reader needs and that was removed.
+    /// Cuts `records` off before the first placeholder of a record that the reader needs. Fails
+    /// with `Removed` if that is the very first record.
     pub(super) fn before_removed(
         &self,
         mut records: Vec<ArchivedRecord>,
@@ -85,9 +87,9 @@ impl Archive {
         Ok(records)
     }
 
-    /// Goes through the files after `cursor` that end at or before both `upto` and the flush mark.
-    /// `judge` gets the last position of each, and a timestamp that an earlier file has. Returns the
-    /// bytes that it has freed.
+    /// Deletes, filters or keeps each file after `cursor` that ends at or before both `upto` and
+    /// the flush mark. `judge` decides from the file's last position and a lower bound of its
+    /// timestamps. Returns the bytes freed.
     ///
     /// # Errors
     /// The object store is unreachable or full, or a file is damaged. The sweep can be repeated.

@@ -25,7 +25,7 @@ pub(super) struct Overview {
 }
 
 impl Overview {
-    /// The folders with the history of a timeline, in order.
+    /// Returns the folders of a timeline and its ancestors, in order.
     pub(super) fn history(&self, timeline: u64) -> Vec<Folder> {
         let ends = ends(timeline, &self.names);
         let counts = |folder: &Folder| {
@@ -43,7 +43,7 @@ pub(super) fn first_for(folders: &[Folder], from: Lsn) -> usize {
 }
 
 impl Archive {
-    /// Lists all of its content, with one request for each folder.
+    /// Lists the whole archive, with one request for each folder.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -51,7 +51,8 @@ impl Archive {
         self.list_from(Lsn(0)).await
     }
 
-    /// Lists its flush marks, its forks, and at least the files with records from `from` on.
+    /// Lists the archive's flush marks, its forks, and at least the files with records from `from`
+    /// on.
     ///
     /// # Errors
     /// The object store is unreachable.

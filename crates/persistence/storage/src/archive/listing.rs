@@ -12,14 +12,14 @@ pub(super) struct File {
     pub(super) name: Name,
     pub(super) size: u64,
     pub(super) first: Lsn,
-    /// Its last record that belongs to this history.
+    /// The file's last record that belongs to this timeline's history.
     pub(super) last: Lsn,
 }
 
 /// The contents of a channel's archive at one moment, or of some of its folders.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// In order. Each has records that those before it lack.
+    /// The files to read, in order. Each has records that the earlier files lack.
     pub(super) files: Vec<File>,
     /// Files whose records are all in one of [`Self::files`].
     pub(super) superseded: Vec<Name>,
@@ -133,7 +133,8 @@ impl Listing {
     }
 }
 
-/// The timelines that `timeline` descends from and itself, each with its last position that counts.
+/// Returns `timeline` and its ancestors, each with its last position that belongs to the history of
+/// `timeline`.
 pub(super) fn ends(mut timeline: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Lsn> {
     let forks = names.iter().filter_map(|(name, _)| match name.kind {
         Kind::Fork { parent, last } => Some((name.timeline, (parent, last))),
@@ -142,7 +143,7 @@ pub(super) fn ends(mut timeline: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Ls
     let forks: BTreeMap<u64, (u64, Lsn)> = forks.collect();
     let mut end = Lsn(u64::MAX);
     let mut ends = BTreeMap::from([(timeline, end)]);
-    // This terminates: no name has a parent that is not below its timeline.
+    // This terminates, because a parent's number is always lower than its child's.
     while let Some((parent, last)) = forks.get(&timeline) {
         (timeline, end) = (*parent, end.min(*last));
         ends.insert(timeline, end);

@@ -38,7 +38,7 @@ pub(super) struct Name {
 pub(super) struct Folder {
     pub(super) channel: ChannelId,
     pub(super) timeline: u64,
-    /// None of its files has an earlier record.
+    /// No file in the folder has a record before this position.
     pub(super) start: Lsn,
 }
 
@@ -55,12 +55,12 @@ fn split(text: &str) -> Option<(ChannelId, u64, Vec<&str>)> {
 }
 
 fn position(text: &str) -> Option<Lsn> {
-    // Every position has one after it.
+    // Reject the maximum, so that every position has a successor.
     text.parse().ok().filter(|lsn| *lsn < u64::MAX).map(Lsn)
 }
 
 impl Name {
-    /// What the object of this name is; `None` if it does not belong to the archive.
+    /// Parses an object's name. Returns `None` if the object does not belong to the archive.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (channel, timeline, rest) = split(text)?;
         let kind = match rest[..] {

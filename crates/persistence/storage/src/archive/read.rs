@@ -35,7 +35,7 @@ impl Archive {
         batches.boxed()
     }
 
-    /// Some records from `next` on; none at the end of the archive.
+    /// Reads a batch of records from `next` on. The batch is empty at the end of the archive.
     async fn read_batch(
         &self,
         listing: &mut Option<Listing>,

@@ -12,19 +12,19 @@ use crate::StorageError;
 pub struct ArchivedFile(File);
 
 impl ArchivedFile {
-    /// The name of its object.
+    /// The name of the file's object.
     #[must_use]
     pub fn name(&self) -> String {
         self.0.name.to_string()
     }
 
-    /// Its size in bytes.
+    /// The file's size in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.0.size
     }
 
-    /// The positions of its records.
+    /// The positions of the file's records.
     #[must_use]
     pub fn positions(&self) -> RangeInclusive<Lsn> {
         self.0.first..=self.0.last
@@ -32,7 +32,7 @@ impl ArchivedFile {
 }
 
 impl Listing {
-    /// The listing in which filtered files are no gaps.
+    /// Returns the listing with filtered files treated as readable instead of as gaps.
     #[must_use]
     pub fn with_filtered(mut self) -> Self {
         let filtered = std::mem::take(&mut self.filtered);
@@ -53,10 +53,10 @@ impl Listing {
 }
 
 impl Archive {
-    /// The records of one file.
+    /// Reads and checks one file, and returns its records.
     ///
     /// # Errors
-    /// It is missing, damaged or unreachable.
+    /// The file is missing or damaged, or the store is unreachable.
     pub async fn verify(&self, file: ArchivedFile) -> Result<Vec<ArchivedRecord>, StorageError> {
         self.read_file(file.0).await
     }
@@ -64,7 +64,7 @@ impl Archive {
     /// Replaces a damaged file.
     ///
     /// # Errors
-    /// These are not its records, or the store fails.
+    /// `records` do not match the file's positions, or the store fails.
     pub async fn rewrite(
         &self,
         file: ArchivedFile,

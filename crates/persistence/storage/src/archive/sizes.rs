@@ -10,8 +10,8 @@ use crate::StorageError;
 /// In this many of the newest folders, files may still be put or combined.
 const OPEN_FOLDERS: usize = 3;
 
-/// The last position and the bytes of the folders in the middle, by timeline and start. Discard it after
-/// filtering.
+/// Caches the last position and size of the archive's middle folders, by timeline and start.
+/// Discard it after the archive was filtered.
 #[derive(Debug, Default)]
 pub struct FolderSizes(HashMap<(u64, Lsn), (Lsn, u64)>);
 

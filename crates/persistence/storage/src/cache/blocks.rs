@@ -24,7 +24,8 @@ use super::{
 };
 use crate::{Digest, metrics};
 
-/// Blocks on probation are evicted first while they are more than one in this many.
+/// Blocks on probation are evicted first while they make up more than `1 / PROBATION_SHARE` of all
+/// blocks.
 const PROBATION_SHARE: usize = 4;
 /// Pinned blocks for which the disk has no room are held in memory, up to this number of bytes.
 const OVERFLOW_BYTES: usize = 64 << 20;
@@ -32,12 +33,12 @@ const OVERFLOW_BYTES: usize = 64 << 20;
 /// A part of an object that is fetched and verified as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Block {
-    /// Its first byte in the object.
+    /// The block's offset in the object.
     pub offset: usize,
-    /// Its size in bytes.
+    /// The block's size in bytes.
     pub len: usize,
-    /// Its checksum. `None` for a header or footer, which has the checksums, and which its reader
-    /// must verify.
+    /// The block's checksum. `None` for a header or footer, which holds the other blocks' checksums
+    /// and must be verified by its reader.
     pub crc32c: Option<u32>,
 }
 
@@ -49,7 +50,7 @@ pub(super) type Key = (Digest, Block);
 pub(super) struct CachedBlock {
     key: Key,
     place: Place,
-    /// Whether a later read has used it since it entered its queue.
+    /// Whether a later read has used the block since it entered its queue.
     is_used: AtomicBool,
 }
 
@@ -70,9 +71,9 @@ pub(super) struct Blocks {
     index: Mutex<Index>,
     /// The whole files, and the bytes that they and the blocks take.
     copies: Arc<Mutex<State>>,
-    /// Has a further reference for each whole file that waits for room.
+    /// Counts, by its references, the whole files that are waiting for room in the cache.
     files_waiting: Arc<()>,
-    /// One permit per byte.
+    /// Limits the pinned blocks that are held in memory; one permit per byte.
     overflow: Arc<Semaphore>,
 }
 
@@ -320,7 +321,8 @@ impl Index {
         }
     }
 
-    /// Keeps reads from finding the block. Returns whether they could. It stays in its queue.
+    /// Removes the block from the lookup table, but not from its queue. Returns whether it was in
+    /// the table.
     fn forget(&mut self, block: &Arc<CachedBlock>) -> bool {
         let known = self.by_key.get(&block.key);
         let is_known = known.is_some_and(|known| std::ptr::eq(known.as_ptr(), Arc::as_ptr(block)));
@@ -331,8 +333,8 @@ impl Index {
     }
 }
 
-/// For a block of a queue, while the index is locked. Only under that lock is an unpinned block
-/// pinned.
+/// Whether a queued block is pinned. The index must be locked, which keeps an unpinned block from
+/// being pinned meanwhile.
 fn is_pinned(block: &Arc<CachedBlock>) -> bool {
     Arc::strong_count(block) > 1
 }

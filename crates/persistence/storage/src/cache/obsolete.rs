@@ -22,7 +22,7 @@ const FIRST_PASS: Duration = Duration::from_secs(5);
 /// The pause after a database was locked. It doubles with each pass, while its readers finish.
 const PASS_AFTER_LOCK: Duration = Duration::from_millis(250);
 
-/// The hashes and keyrings of the objects that each manifest names, by its own hash.
+/// Maps a manifest's hash to the hashes and keyrings of the objects that it names.
 type Listed = HashMap<Digest, Vec<(Digest, Option<KeyringId>)>>;
 
 /// Evicts what is obsolete once per `period`. Returns only if the store has no cache.
@@ -79,7 +79,8 @@ impl Cache {
         listed: &mut Listed,
         locked: &BTreeSet<KeyringId>,
     ) -> Result<(), LoadError> {
-        // Before the pointers are read, so that files of later commits are not among them.
+        // Collect the candidates before reading the pointers, so that files of later commits are
+        // not among them.
         let mut obsolete = self.unmapped();
         if !obsolete.is_empty() {
             let mut known = std::mem::take(listed);
@@ -87,7 +88,8 @@ impl Cache {
                 let digests = match known.remove(&object.blake3) {
                     Some(digests) => digests,
                     None => match manifests.manifest(&object).await {
-                        // A damaged neighbour must not keep the rows of a locked database here.
+                        // Another shard's damaged manifest must not keep the rows of a locked
+                        // database in the cache.
                         Err(e) if e.code() == Code::Corrupt && !locked.is_empty() => continue,
                         manifest => manifest?
                             .objects()
@@ -106,7 +108,7 @@ impl Cache {
         Ok(self.erase(obsolete).await?)
     }
 
-    /// Removes what is not in use of these objects from the disk.
+    /// Removes the unused copies and blocks of these objects from the disk.
     pub(super) async fn erase(&self, objects: HashSet<Digest>) -> Result<(), StorageError> {
         let mut files = Vec::new();
         for digest in &objects {

@@ -33,12 +33,12 @@ use crate::{
 const GAP_BYTES_MAX: usize = 64 << 10;
 /// Blocks are joined up to this size. Several requests at a time are faster than a long one.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
-/// Bytes of all running requests. Each counts as at least [`REQUEST_KIB_MIN`], which limits their
-/// number.
+/// The limit for all running requests together, in KiB. Each counts as at least
+/// [`REQUEST_KIB_MIN`], which limits their number.
 const RUNNING_KIB: u32 = 64 << 10;
 const REQUEST_KIB_MIN: u32 = 128;
-/// Reads together pin at most one in this many bytes of the cache, or [`PINNED_KIB_MIN`]. A read that
-/// needs more runs alone.
+/// All reads together may pin `1 / PINNED_SHARE` of the cache, but at least [`PINNED_KIB_MIN`]. A
+/// read that needs more runs alone.
 const PINNED_SHARE: u64 = 4;
 const PINNED_KIB_MIN: u32 = 32 << 10;
 /// Number of times that a block is fetched before it counts as damaged.
@@ -57,7 +57,7 @@ pub(super) struct Fetcher {
     bytes_max: u64,
     /// The running request of each block. A request ends when no read waits for it.
     requests: Mutex<HashMap<Key, WeakShared<Request>>>,
-    /// One permit per KiB, like `pinned`.
+    /// Limits the size of the running requests; one permit per KiB, like `pinned`.
     running: Semaphore,
     pinned: Arc<Semaphore>,
     pinned_kib_max: u32,
@@ -251,7 +251,7 @@ impl Span {
         self.blocks.iter().map(move |block| (object, *block))
     }
 
-    /// Whether a block that does not start before this span is near enough.
+    /// Whether a block is close enough to join this span. The block must not start before the span.
     fn can_take(&self, (object, block): &Key) -> bool {
         *object == self.object.info.blake3
             && block.offset <= self.range.end + GAP_BYTES_MAX
@@ -284,7 +284,7 @@ impl Span {
         }
     }
 
-    /// The plain bytes of the span, with one request.
+    /// Fetches the span with one request, and decrypts it if needed.
     async fn get(&self) -> Result<Bytes, StorageError> {
         let info = &*self.object.info;
         let Range { start, end } = self.range.clone();

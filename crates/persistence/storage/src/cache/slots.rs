@@ -25,7 +25,7 @@ pub(super) struct SlotFile {
     file: OnceLock<File>,
 }
 
-/// Where a block is in the file, and what it must read as.
+/// A block's slots in the file, and its checksums.
 #[derive(Debug)]
 pub(super) struct Extent {
     pub(super) slots: Box<[u32]>,
@@ -37,9 +37,9 @@ pub(super) struct Extent {
 /// The slots that hold no block.
 #[derive(Debug, Default)]
 pub(super) struct FreeSlots {
-    /// Those that take space on the disk, and count towards the cache's limit.
+    /// Free slots that take space on the disk, and count towards the cache's limit.
     pub(super) allocated: Vec<u32>,
-    /// Those whose space was given back.
+    /// Free slots whose space was returned to the file system.
     holes: Vec<u32>,
     /// Number of slots in the file.
     end: u32,
@@ -64,7 +64,8 @@ impl SlotFile {
         for (offset, part) in runs(slots, 0..bytes.len()) {
             file.write_all_at(&bytes[part], offset)?;
         }
-        // The rest of the last slot may have rows of an earlier block, which are to be erased some day.
+        // Clear the rest of the last slot. It may hold rows of an earlier block, which must not
+        // survive an erasure.
         for (offset, rest) in runs(slots, bytes.len()..bytes.len().next_multiple_of(SLOT_BYTES)) {
             file.write_all_at(&[0; SLOT_BYTES][..rest.len()], offset)?;
         }

@@ -59,7 +59,7 @@ pub struct Now {
 pub struct Report {
     /// Objects in the store.
     pub objects: usize,
-    /// Their size in bytes.
+    /// Total size of the objects in the store, in bytes.
     pub bytes: u64,
     /// Objects deleted.
     pub deleted: usize,
@@ -82,13 +82,16 @@ pub struct Collector {
     pins: Pins,
     policy: Policy,
     condemned: Condemned,
-    /// The objects that were young by their date in the last listing, with that date. Those of two
-    /// listings have a monotonic time at which they existed.
+    /// The objects that were within the grace time in the last listing, by path and modification
+    /// time. From an object's second listing on, the value is a monotonic time at which it already
+    /// existed.
     young: HashMap<(ObjectPath, u64), Option<Duration>>,
     window: Replays,
-    /// Objects that were pinned, such as those of exports. No commit of them is still to come.
+    /// Objects that were pinned and have been released, such as those of exports. No pending commit
+    /// will name them.
     released: HashSet<ObjectPath>,
-    /// What the last pass has left, so that measuring a bucket needs no listing.
+    /// The sizes of the objects that remained after the last pass, so that measuring a bucket needs
+    /// no listing.
     sizes: Option<HashMap<ObjectPath, u64>>,
 }
 
@@ -124,8 +127,8 @@ impl Collector {
     pub async fn run_once(&mut self, now: Now) -> Result<Report, LoadError> {
         let grace = self.policy.grace;
         self.released.extend(self.pins.begin_pass());
-        // In this order: a commit between the two is either in the evidence, or its objects are
-        // young.
+        // List before gathering the evidence: a commit between the two is either in the evidence,
+        // or its objects are young.
         let objects = self.list(now).await?;
         let (evidence, damaged) = self
             .evidence(&objects, now, self.policy.version_age_max)
@@ -162,7 +165,8 @@ impl Collector {
         Ok(report)
     }
 
-    /// Deletes some of the listed objects, and returns their bytes. Clears `delete` if it may not.
+    /// Deletes the objects in `delete`, and returns their total size. If a bootstrap has superseded
+    /// the metadata, clears `delete` and deletes nothing.
     async fn delete(
         &mut self,
         listed: &[AgedObject],
@@ -188,7 +192,8 @@ impl Collector {
         Ok(bytes)
     }
 
-    /// All objects. Each is at least as old as listings have shown it, however far ahead it is dated.
+    /// Lists all objects with their ages. An object that is dated in the future still ages from
+    /// when it appeared in listings.
     async fn list(&mut self, now: Now) -> Result<Vec<AgedObject>, LoadError> {
         let mut objects = Vec::new();
         let mut young = HashMap::new();
@@ -216,7 +221,8 @@ impl Collector {
         Ok(objects)
     }
 
-    /// What is in use, and the number of shards with an unreadable manifest.
+    /// Gathers which objects are in use. Also returns the number of shards with an unreadable
+    /// manifest.
     async fn evidence(
         &self,
         objects: &[AgedObject],
@@ -303,8 +309,7 @@ impl Collector {
             };
             reachable.push(object.path);
         }
-        // All of it or nothing: if the evidence for a shard were incomplete, objects in use would
-        // be deleted.
+        // Record a shard's evidence only when it is complete, or objects in use would be deleted.
         evidence.shards.insert(shard, version);
         evidence.reachable.extend(reachable);
         Ok(covers)

@@ -16,7 +16,7 @@ pub struct Pins(Arc<Mutex<Pinned>>);
 #[derive(Debug, Default)]
 struct Pinned {
     counts: HashMap<ObjectPath, usize>,
-    /// What has lost its last pin since the collector began its last pass.
+    /// The objects that lost their last pin since the collector began its last pass.
     released: HashSet<ObjectPath>,
 }
 
@@ -53,7 +53,8 @@ impl Pins {
         self.0.lock().counts.keys().cloned().collect()
     }
 
-    /// Records that the collector begins a pass. Returns what was released since the last began.
+    /// Records that the collector begins a pass. Returns the objects that were unpinned since the
+    /// previous pass began.
     pub(super) fn begin_pass(&self) -> HashSet<ObjectPath> {
         std::mem::take(&mut self.0.lock().released)
     }
@@ -67,7 +68,7 @@ impl Pins {
 }
 
 impl Pin {
-    /// The objects that it keeps.
+    /// The pinned objects.
     #[must_use]
     pub fn paths(&self) -> &[ObjectPath] {
         &self.paths

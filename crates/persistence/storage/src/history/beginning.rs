@@ -11,7 +11,8 @@ use crate::manifests::LoadError;
 const BEGINNING: &str = "coordinator/window-begins";
 
 impl History {
-    /// Where the history should begin, if it lacks moments from `wanted` on that it once had.
+    /// Returns where the history should begin if it has lost moments at or after `wanted`, or
+    /// `None` if it has not.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -42,7 +43,7 @@ impl History {
             .noted_beginning()
             .await?
             .is_none_or(|noted| noted != oldest && oldest <= noted.max(wanted));
-        // Release 0.4.0 would trim the history, and leave the key.
+        // Not at level 3: release 0.4.0 would trim the history without updating the key.
         if !is_due || FormatLevel::of(self.manifests.meta()).await? == FormatLevel::V3 {
             return Ok(());
         }

@@ -1,8 +1,8 @@
 //! Which objects the history must have, and which of them are missing or damaged.
 //!
-//! The metadata store has a key for each committed change. Those before the oldest base don't count,
-//! so deleting the oldest history never makes a hole. Bases of all collections are not in the
-//! inventory: without one, a replay begins at the one before it.
+//! The metadata store has a key for each committed change. Changes before the oldest base don't
+//! count, so deleting the oldest history never looks like a loss. Bases of all collections are not
+//! in the inventory: if one is missing, a replay begins at the one before it.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -30,7 +30,8 @@ impl From<&RecordedChange> for Subject {
 pub struct Inventory(BTreeMap<(Subject, Timestamp), RecordedChange>);
 
 impl Inventory {
-    /// What is known about a change without its object.
+    /// Returns the inventory's record of a change, which is available even if the change's object
+    /// is not.
     #[must_use]
     pub fn get(&self, subject: Subject, ts: Timestamp) -> Option<&RecordedChange> {
         self.0.get(&(subject, ts))
@@ -42,11 +43,12 @@ impl Inventory {
         self.0.range(all).map(|(_, change)| change)
     }
 
-    /// A collection, the one that it replaced if it is a restore in place, and so on.
+    /// Returns `id`, then the collection that it replaced by an in-place restore, then the one
+    /// which that replaced, and so on.
     pub fn lineage(&self, id: CollectionId) -> impl Iterator<Item = CollectionId> {
         std::iter::successors(Some(id), |id| {
             let new = self.of(Subject::Collection(*id)).next()?;
-            // The same transaction took the name from the other one.
+            // The replaced collection lost its name in the same transaction.
             let mut others = self.0.values().filter(|old| {
                 new.is_creation
                     && !old.is_creation
@@ -61,7 +63,7 @@ impl Inventory {
         self.0.keys().map(|(_, ts)| *ts).min()
     }
 
-    /// Adds the objects that a listing must have.
+    /// Adds to `listing` the entries that must exist according to the inventory.
     fn complete(&self, listing: &mut Listing) {
         let Some(oldest) = listing.oldest_base() else {
             return;
@@ -91,7 +93,7 @@ impl Inventory {
 pub struct Hole {
     /// The name of the object.
     pub name: String,
-    /// What it is about; `None` for a base of all collections.
+    /// The database or collection that the object is about; `None` for a base of all collections.
     pub subject: Option<Subject>,
     /// A sentence that names the subject and the object, and says what is wrong.
     pub problem: String,
@@ -104,7 +106,7 @@ impl fmt::Display for Hole {
 }
 
 impl History {
-    /// The history of a timeline that the metadata have left.
+    /// Opens the history of an earlier timeline than the current one.
     pub(crate) fn of_timeline(manifests: Arc<Manifests>, timeline: Timeline) -> Self {
         Self {
             timeline: OnceCell::from(timeline),
@@ -112,8 +114,8 @@ impl History {
         }
     }
 
-    /// What there is, and what there must be. Reading an entry that the store lacks fails with its
-    /// name.
+    /// Lists the history, including the entries that the inventory says must exist. Reading an
+    /// entry that the store lacks fails with the object's name.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -147,7 +149,7 @@ impl History {
             let subject = match entry.kind {
                 Kind::Base(only) => only.map(Subject::Collection),
                 Kind::Change(subject) => Some(subject),
-                // Only the names of the others are read.
+                // Gaps and purges are known by their names alone, so there is no content to check.
                 _ => continue,
             };
             reads.extend(is_wanted(subject).then_some(async move {
@@ -190,7 +192,8 @@ impl History {
     /// # Errors
     /// A store is unreachable.
     pub async fn prune_inventory(&self) -> Result<(), LoadError> {
-        // First, because a change has a base before it by the time it is committed.
+        // Read the inventory before the listing: by the time a change is committed, a base precedes
+        // it.
         let inventory = self.inventory().await?;
         if inventory.0.is_empty() {
             return Ok(());

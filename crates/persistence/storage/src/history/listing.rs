@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{CollectionId, DatabaseId, Timestamp};
 
-/// The folder of all of them.
+/// The folder of the history's objects.
 pub(crate) const FOLDER: &str = "history";
 
 const MINUTE_MS: u64 = 60_000;
-/// Of the bases that are older than one of these periods, the last of each such period stays.
+/// Bases older than one of these periods are thinned out to the last base per such period.
 const THINNING_MS: [u64; 2] = [60 * MINUTE_MS, 10 * MINUTE_MS];
 
 /// What a change is about.
@@ -34,12 +34,12 @@ pub enum Subject {
 /// What an object contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A base of this collection, or of all.
+    /// A base of this collection, or of all collections if `None`.
     Base(Option<CollectionId>),
     /// A definition before a change.
     Change(Subject),
-    /// Definitions changed after this timestamp, and it is unknown when. Those changes have the
-    /// timestamp of the entry.
+    /// Definitions changed at unknown times between this timestamp and the entry's. Those changes
+    /// are stored with the entry's timestamp.
     Gap(Timestamp),
     /// The earlier moments of this collection were purged. The object is empty.
     Purge(CollectionId),
@@ -48,14 +48,14 @@ pub enum Kind {
 /// An object of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// Its timestamp.
+    /// The timestamp in the object's name.
     pub ts: Timestamp,
-    /// What it contains.
+    /// What the object contains.
     pub kind: Kind,
 }
 
 impl Entry {
-    /// The name of its object in a timeline.
+    /// Returns the name of the entry's object in a timeline.
     #[must_use]
     pub fn name(self, timeline: u64) -> String {
         let kind = match self.kind {
@@ -69,7 +69,7 @@ impl Entry {
         format!("{FOLDER}/{timeline:010}/{:020}.{kind}", self.ts.0)
     }
 
-    /// The timeline and the entry of a name.
+    /// Parses an object's name into its timeline and entry.
     #[must_use]
     pub fn parse(name: &str) -> Option<(u64, Self)> {
         let rest = name.strip_prefix(FOLDER)?.strip_prefix('/')?;
@@ -98,7 +98,7 @@ pub struct Listing {
     timeline: u64,
     /// The timestamps of each kind, from the oldest base of all collections on. No set is empty.
     entries: BTreeMap<Kind, BTreeSet<Timestamp>>,
-    /// Names from before that base, and of earlier timelines.
+    /// The names of objects from before the oldest base, and of earlier timelines.
     stale: Vec<String>,
     newest: Timestamp,
 }
@@ -155,7 +155,8 @@ impl Listing {
         bases
     }
 
-    /// The moments of a collection before this were purged; zero if none were.
+    /// Returns the timestamp before which a collection's history was purged, or zero if it never
+    /// was.
     #[must_use]
     pub fn purged(&self, id: CollectionId) -> Timestamp {
         self.of_kind(Kind::Purge(id))
@@ -163,7 +164,8 @@ impl Listing {
             .map_or(Timestamp::ZERO, |purge| purge.ts)
     }
 
-    /// Everything that has changed, with the timestamp of its last change.
+    /// Returns each database and collection that has changed, with the timestamp of its last
+    /// change.
     pub fn changed(&self) -> impl Iterator<Item = (Subject, Timestamp)> {
         self.entries.iter().filter_map(|(kind, all)| match kind {
             Kind::Change(subject) => Some((*subject, *all.last()?)),
@@ -177,7 +179,7 @@ impl Listing {
         all.filter(move |ts| *ts > after)
     }
 
-    /// The beginning and the end of a time around `at` for which the definitions are unknown.
+    /// If the definitions at `at` are unknown, returns the beginning and end of that gap.
     #[must_use]
     pub fn gap_at(&self, at: Timestamp) -> Option<(Timestamp, Timestamp)> {
         self.entries.iter().find_map(|(kind, ends)| match *kind {
@@ -209,7 +211,8 @@ impl Listing {
         let mut kept = horizons
             .first()
             .map_or_else(BTreeSet::new, |first| thinned(&all, *first, now));
-        // A shorter window has kept nothing of the bases before its own first one.
+        // Keep the starting base of every horizon: a collection with a shorter window has no files
+        // left for earlier bases.
         kept.extend(
             horizons
                 .iter()

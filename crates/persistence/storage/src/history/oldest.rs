@@ -1,4 +1,5 @@
-//! A second copy of the oldest base. No earlier base can stand in for that one, and no other store has it.
+//! A second copy of the oldest base. No earlier base can replace the oldest, and no other store has
+//! it.
 //!
 //! **Invariant:** a copy is deleted before its base and the changes after it. So a copy without its base
 //! shows a loss.
@@ -15,7 +16,8 @@ use crate::manifests::LoadError;
 const COPIES: &str = "copies";
 
 impl History {
-    /// Writes the copy, unless it is intact. A failure is only logged, because no reader needs it.
+    /// Writes a copy of the oldest base, unless an intact one exists. A failure is only logged,
+    /// because no reader needs the copy.
     pub async fn copy_oldest_base(&self) {
         if let Err(error) = self.try_copy().await {
             tracing::info!(%error, "the oldest base of the history has no copy yet; it is tried again");
@@ -35,7 +37,7 @@ impl History {
         }
     }
 
-    /// The first base of which only the copy is left.
+    /// Returns the first base that is missing although its copy exists.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -54,7 +56,7 @@ impl History {
         Ok(None)
     }
 
-    /// Replaces a base by its copy. Returns whether it has an intact one.
+    /// Restores a base from its copy. Returns `false` if there is no intact copy.
     ///
     /// # Errors
     /// A store is unreachable or full.
@@ -75,7 +77,7 @@ impl History {
             .await?)
     }
 
-    /// Returns whether `from` is intact.
+    /// Copies the object `from` to `to` if it is intact, and returns whether it was.
     async fn duplicate(&self, from: &str, to: &str) -> Result<bool, LoadError> {
         let (store, Some(bytes)) = (self.manifests.store(), self.intact(from).await?) else {
             return Ok(false);

@@ -1,5 +1,5 @@
-//! The history of a site that follows others: since when it is complete, and how it takes over that of
-//! a primary.
+//! The history at a standby site: since when it is complete, and how it adopts the primary's
+//! history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::{
 
 /// Key of the timestamp from which the history has every change that other sites have made.
 pub(crate) const COMPLETE: &str = "coordinator/history-complete";
-/// Prefix of the paths of the objects that the past needs, and that no other site has sent.
+/// Prefix of the keys that list objects which the history needs and no other site has sent.
 pub(crate) const UNRECEIVED: &str = "coordinator/history-unreceived/";
 /// Objects that are written concurrently.
 const REQUESTS: usize = 16;
@@ -28,7 +28,8 @@ const REQUESTS: usize = 16;
 type Objects = BTreeMap<Entry, Vec<StoredKey>>;
 
 impl Entry {
-    /// The group that a change, or a base of one collection, belongs to.
+    /// Returns the replication group of the entry's database or collection. `None` for a gap or a
+    /// base of all collections.
     #[must_use]
     pub fn group(self, topology: &Topology) -> Option<&Group> {
         match self.kind {
@@ -40,7 +41,7 @@ impl Entry {
         }
     }
 
-    /// The key that the inventory has if this is a committed change.
+    /// Returns the key that this entry has in the inventory if it is a committed change.
     #[must_use]
     pub fn inventory_key(self) -> String {
         let name = self.name(0);
@@ -53,10 +54,10 @@ impl Entry {
 }
 
 impl Base {
-    /// This base, with those of the pointers for whose shards it has none.
+    /// Adds the `pointers` of those shards for which the base has no manifest yet.
     ///
     /// # Errors
-    /// One of them is damaged.
+    /// A pointer is damaged.
     pub fn with_pointers(
         mut self,
         pointers: impl IntoIterator<Item = (String, Bytes)>,
@@ -70,7 +71,8 @@ impl Base {
         Self::from_keys(self.keys)
     }
 
-    /// A base of one collection, if this base lacks manifests that an earlier one has for it.
+    /// Returns a base for the collection `id` in which the manifests that this base lacks are taken
+    /// from `earlier`. `None` if it lacks none.
     ///
     /// # Errors
     /// A pointer is damaged.
@@ -111,7 +113,8 @@ impl History {
         Ok(known.unwrap_or(now))
     }
 
-    /// Notes that the history may lack changes before a timestamp, or up to the present.
+    /// Records that the history may lack changes before `before`, or up to the present if that is
+    /// `None`.
     ///
     /// # Errors
     /// The metadata store fails.
@@ -141,7 +144,8 @@ impl History {
         }
     }
 
-    /// The objects that the past needs, and that no other site has sent. They may never come.
+    /// Returns the objects that the history needs and no other site has sent. They may never
+    /// arrive.
     ///
     /// # Errors
     /// The metadata store fails.
@@ -201,7 +205,7 @@ impl History {
                 others.push(put)
             }
         }
-        // The changes come last: after a break, only those that are missing are copied again.
+        // Write the changes last: after an interruption, only missing changes are copied again.
         self.commit(inventory).await?;
         for puts in [bases, others] {
             let puts = stream::iter(puts).buffer_unordered(REQUESTS);
@@ -219,8 +223,8 @@ impl History {
         Ok(())
     }
 
-    /// Replaces what the history says about a group by the objects of its primary, which have every
-    /// change from `since` on. No role may be running. It can be repeated.
+    /// Replaces a replication group's history by its primary's `objects`, which have every change
+    /// from `since` on. No role may be running. The call can be repeated.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -301,8 +305,9 @@ fn decode(value: &Bytes) -> Result<Timestamp, MetaError> {
     Ok(Timestamp(u64::from_le_bytes(bytes)))
 }
 
-/// Bases of all collections, made of the newest one of each site. A part that is older than its base
-/// only makes a replay longer.
+/// Merges two sites' bases of all collections. Each result combines both sites' newest bases at its
+/// timestamp, taking the keys that match `is_theirs` from `theirs`. A part that is older than its
+/// base only makes a replay longer.
 fn merged(ours: &Objects, theirs: &Objects, is_theirs: impl Fn(&str) -> bool) -> Objects {
     let merge = |entry: &Entry| {
         let (_, our) = ours.range(..=*entry).next_back()?;

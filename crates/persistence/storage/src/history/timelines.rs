@@ -35,7 +35,7 @@ pub(crate) async fn carry_over(
                     }
                     encode(Timeline { number: to, ..from }, &keys)
                 }
-                // It stays damaged, so that the moments that need it are refused.
+                // Copy a damaged object as it is, so that the moments that need it are refused.
                 Err(_) => bytes,
             };
             store.put_named(&entry.name(to), bytes).await
@@ -43,7 +43,8 @@ pub(crate) async fn carry_over(
         let copies: Vec<_> = copies.collect();
         let copies = stream::iter(copies).buffer_unordered(COPIES);
         match copies.try_collect::<()>().await {
-            // A server that still runs is pruning it. Without that object it may have a hole.
+            // A server that still runs is pruning the history. Going on without this object could
+            // leave a gap.
             Err(error @ StorageError::NotFound { .. }) => {
                 tracing::warn!(%error, "the history changes while it is copied, so the recovery window may be shorter");
                 return Ok(());

@@ -1,4 +1,4 @@
-//! Adds the changes to the inventory that a release without one has recorded.
+//! Builds the inventory for changes that were recorded by a release that kept no inventory.
 
 use holdfast_meta::{CatalogSnapshot, Definition, Txn, catalog::inventory::RecordedChange};
 use holdfast_types::{Code, Coded, Timestamp};
@@ -7,7 +7,8 @@ use super::{Entry, History, Kind, Listing, Subject};
 use crate::manifests::LoadError;
 
 impl History {
-    /// Gives a key to each change that has led to `catalog` and has none. Returns how many those are.
+    /// Adds an inventory key for each change that led to `catalog` and has none. Returns the number
+    /// of keys added.
     ///
     /// # Errors
     /// A store is unreachable. It can be repeated.
@@ -40,8 +41,9 @@ impl History {
         Ok(count)
     }
 
-    /// The changes that took effect, from the newest back to the last hole. Readers find such a hole by
-    /// themselves, but only while no earlier change has a key.
+    /// Returns the changes of `subject` that took effect, newest first, back to the latest missing
+    /// or damaged one. Readers detect that loss by themselves, but only while no earlier change has
+    /// an inventory key.
     async fn committed(
         &self,
         listing: &Listing,

@@ -1,4 +1,5 @@
-//! The only values of rows that a manifest has. They are encrypted like the segment's Keys file.
+//! The ranges of a segment's keys and times, which are the only row values in a manifest. They are
+//! encrypted like the segment's Keys file.
 
 use std::borrow::Cow;
 
@@ -14,16 +15,17 @@ pub struct Bounds {
     pub pk_min: Pk,
     /// Largest key.
     pub pk_max: Pk,
-    /// One for each `Timestamptz` field that the collection had when the segment was written.
+    /// The deciles of each `Timestamptz` field that the collection had when the segment was
+    /// written.
     pub times: Vec<TimeDeciles>,
 }
 
 /// [`Bounds`] as a manifest has them. [`Store::bounds`] reads both kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredBounds {
-    /// Those of a segment whose Keys file is plain.
+    /// The bounds of a segment whose Keys file is not encrypted.
     Plain(Bounds),
-    /// A message whose associated data are the hash of the Keys file.
+    /// The encrypted bounds, with the hash of the Keys file as associated data.
     Encrypted(Bytes),
 }
 
@@ -60,10 +62,11 @@ impl SegmentEntry {
 }
 
 impl Store {
-    /// The bounds for the entry of a segment with these files.
+    /// Converts a segment's bounds to their stored form. Encrypts them if the Keys file among
+    /// `files` is encrypted.
     ///
     /// # Errors
-    /// `Locked`.
+    /// `Locked` if the key is not available.
     pub async fn stored_bounds(
         &self,
         files: &[FileEntry],
@@ -78,10 +81,10 @@ impl Store {
         Ok(StoredBounds::Plain(bounds))
     }
 
-    /// The bounds of a segment. It reads no object.
+    /// Returns a segment's bounds, decrypting them if needed. Reads no object.
     ///
     /// # Errors
-    /// `Locked`, `Corrupt`.
+    /// `Locked` if the key is not available, `Corrupt` if the bounds are damaged.
     pub async fn bounds<'s>(&self, segment: &'s SegmentEntry) -> Result<Cow<'s, Bounds>, Failure> {
         let message = match &segment.bounds {
             StoredBounds::Plain(bounds) => return Ok(Cow::Borrowed(bounds)),

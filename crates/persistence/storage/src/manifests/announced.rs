@@ -12,10 +12,11 @@ use holdfast_types::CollectionId;
 use super::{LoadError, Manifests};
 use crate::{ObjectPath, paths::ObjectName};
 
-/// Prefix of these keys. The path of the manifest follows.
+/// Prefix of the keys that announce manifests. The path of the manifest follows.
 const ANNOUNCED: &str = "coordinator/announced/";
 
-/// The paths of all announced manifests. Read them after the objects, and before the pointers.
+/// Returns the paths of all announced manifests. Call it after listing the objects and before
+/// reading the pointers.
 pub(super) async fn list(meta: &dyn MetaStore) -> Result<BTreeSet<String>, MetaError> {
     let items = meta.range(ANNOUNCED).await?.items;
     let paths = items.iter().filter_map(|it| it.key.strip_prefix(ANNOUNCED));

@@ -10,9 +10,9 @@ use super::{CommitError, LoadError, Manifests, NextManifest, successor};
 use crate::{Manifest, paths};
 
 impl Manifests {
-    /// Commits the first manifest of a new shard, whose segments may have files of other collections.
-    /// The caller keeps those from being collected until this returns, and has made sure that every
-    /// process understands such manifests.
+    /// Commits the first manifest of a new shard, whose segments may use files of other
+    /// collections. The caller must keep those files pinned until this returns, and must have
+    /// checked that every process understands such manifests.
     ///
     /// # Errors
     /// As [`Self::commit`]. It can't be repeated for the same shard.
@@ -30,7 +30,8 @@ impl Manifests {
         let puts = notes.iter().map(|note| self.store.put(note, Bytes::new()));
         let puts: Vec<_> = puts.collect();
         let noting = async { Ok::<_, LoadError>(try_join_all(puts).await?) };
-        // One round trip. The pointer comes last, so no manifest in use shares files without a note.
+        // These run concurrently, in one round trip. The pointer moves last, so no manifest in use
+        // shares files without an ancestor note.
         let checking = self.is_dropped(shard.collection);
         let (_, is_dropped, object) = try_join3(noting, checking, self.put(&manifest)).await?;
         if is_dropped {

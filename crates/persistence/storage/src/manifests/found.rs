@@ -1,5 +1,4 @@
-//! The newest manifest of each shard by the names of the objects alone, for when the pointers are
-//! lost.
+//! Finds the newest manifest of each shard from the objects alone, for when the pointers are lost.
 //!
 //! Versions are consecutive, so the highest one is the newest. Several manifests may have that
 //! version: only one became the shard's, and the others lost a race or were left by a crash.
@@ -42,9 +41,9 @@ const MANIFESTS: &str = "man";
 struct Objects {
     sizes: HashMap<ObjectPath, u64>,
     lost: LostManifests,
-    /// Whether hashes are compared too.
+    /// Whether hashes are compared in addition to sizes.
     verifies: bool,
-    /// Those that were read, and what is wrong with each.
+    /// The objects that were read, each with its damage, if any.
     verified: Mutex<HashMap<ObjectPath, Option<String>>>,
 }
 
@@ -95,13 +94,13 @@ pub(crate) struct FoundManifests {
 /// What is left of a shard.
 #[derive(Debug)]
 pub(crate) struct FoundShard {
-    /// The pointer to its newest manifest.
+    /// A pointer to the shard's newest manifest.
     pub(crate) newest: Pointer,
-    /// What is wrong with that manifest, or with an object that it names.
+    /// What is wrong with the newest manifest, or with an object that it names.
     pub(crate) problem: Option<String>,
-    /// The last position that it covers; `None` if it can't be read.
+    /// The last position that the newest manifest covers; `None` if that manifest can't be read.
     pub(crate) covers_lsn: Option<Lsn>,
-    /// The newest manifest that has all its rows, without the indexes that are missing.
+    /// The newest manifest whose row data is complete, with any missing indexes removed.
     pub(crate) state: Option<Manifest>,
     /// The first manifest, if no manifest has all its rows.
     pub(crate) first: Option<FirstManifest>,
@@ -109,12 +108,12 @@ pub(crate) struct FoundShard {
     whole: ManifestVersion,
 }
 
-/// The first manifest of a shard, which lacks rows.
+/// A shard's first manifest, when some of its row data is missing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FirstManifest {
-    /// Whether a flush wrote it, so that the shard was empty before.
+    /// Whether a flush wrote the manifest, so that the shard was empty before.
     pub(crate) is_flush: bool,
-    /// Whether some of its objects exist.
+    /// Whether any of the manifest's objects exist.
     pub(crate) has_objects: bool,
 }
 
@@ -126,8 +125,8 @@ pub(crate) async fn find(store: &Store) -> Result<FoundManifests, StorageError> 
     find_some(store, None, false, LostManifests::default()).await
 }
 
-/// Like [`find`], for some shards or all. If it `verifies`, it reads every byte, so that a damaged object
-/// counts like a missing one.
+/// Like [`find`], for the given `shards` or all. With `verifies`, reads every byte, so that a
+/// damaged object counts as missing.
 pub(crate) async fn find_some(
     store: &Store,
     shards: Option<&BTreeSet<ShardId>>,
@@ -184,8 +183,9 @@ async fn pointers(meta: &dyn MetaStore) -> Result<BTreeMap<ShardId, ManifestVers
     Ok(pointers)
 }
 
-/// Whether clients see a collection, or its definition is damaged. At a standby site, one that is
-/// being dropped loses its pointers before it gets the proof.
+/// Whether a collection is visible to clients; also true if its definition is damaged. At a standby
+/// site, a collection that is being dropped loses its pointers before the proof of the drop is
+/// written.
 async fn is_visible(meta: &dyn MetaStore, id: CollectionId) -> Result<bool, LoadError> {
     let key = keys::collection(id);
     let value = meta.get(&key).await?.map(|found| found.value);
@@ -195,9 +195,9 @@ async fn is_visible(meta: &dyn MetaStore, id: CollectionId) -> Result<bool, Load
     ))
 }
 
-/// The shards of visible collections that have a manifest without missing objects more than `lead`
-/// versions ahead of their pointer, each with the version of the pointer; and the highest id in the
-/// name of any object. Pointers are read after the objects, so others may commit meanwhile.
+/// Finds the shards of visible collections that have a complete manifest more than `lead` versions
+/// ahead of their pointer. Returns each with its pointer's version, and the highest id in any
+/// object's name. Pointers are read after the objects, so concurrent commits are safe.
 async fn ahead(
     store: &Store,
     meta: &dyn MetaStore,
@@ -223,7 +223,8 @@ async fn ahead(
             let is_within_lead = group.primary != topology.me
                 && (pointer == 0 || versions.contains(&pointer))
                 && versions.range(pointer + 1..).count() as u64 <= lead;
-            // A seed replaces the manifests and then the pointers, and is repeated after a break.
+            // Seeding replaces the manifests and then the pointers, and is repeated after an
+            // interruption.
             if is_within_lead || group.phase == Phase::Seeding {
                 continue;
             }
@@ -286,7 +287,8 @@ pub async fn catch_up(store: &Store, meta: &dyn MetaStore) -> Result<bool, LoadE
     if leads.any(|(_, pointer, found)| found.newest.version > pointer.next()) {
         return Ok(true);
     }
-    // A copy of the metadata from shortly before looks the same, and lacks the last ids.
+    // A slightly outdated copy of the metadata looks the same and lacks the latest ids, so skip ids
+    // too.
     let ids = meta.get(keys::NEXT_ID).await?.map(|ids| ids.value);
     let mut moved = vec![ids_above(ids.as_ref(), id)?];
     for (shard, _, FoundShard { newest, .. }) in ahead {
@@ -314,7 +316,8 @@ impl FoundManifests {
         {
             self.restored.insert(shard);
         }
-        // No log could continue above the epoch of a merge at another site than the first.
+        // Ignore the epochs of workers at sites other than the first: they are too high for a log
+        // to continue above them.
         if epoch.0 < WORKER_EPOCHS || matches!(name, ObjectName::Manifest { .. }) {
             self.epoch = self.epoch.max(epoch);
         }
@@ -325,7 +328,7 @@ impl FoundManifests {
 /// One manifest of a shard, compared with the existing objects.
 struct Candidate {
     pointer: Pointer,
-    /// `None` if it can't be read.
+    /// `None` if the manifest can't be read.
     manifest: Option<Manifest>,
     problem: Option<String>,
     has_rows: bool,

@@ -40,7 +40,7 @@ impl Moves {
             if let Some(shard) = self.queue.pop_front() {
                 return Ok(Some(shard));
             }
-            // A listing leaves room for all shards.
+            // After a listing, the queue has capacity for all shards.
             self.queue.shrink_to_fit();
             match self.changes.next().await {
                 None => return Ok(None),

@@ -12,7 +12,8 @@ use crate::{Manifest, ObjectPath};
 /// Maximum encoded size of all manifests in memory. Decoded, they take a small multiple of it.
 const BYTES_MAX: u64 = 32 << 20;
 
-/// Manifests never change and paths are never used twice, so no entry can be out of date.
+/// A cache of decoded manifests. Manifests never change and paths are never reused, so no entry can
+/// be out of date.
 #[derive(Debug, Default)]
 pub(super) struct RecentManifests {
     entries: HashMap<ObjectPath, Entry>,

@@ -17,7 +17,7 @@ use super::{LoadError, parse, shard_of};
 /// What happened to a shard's pointer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ManifestEvent {
-    /// This is the newest version.
+    /// The pointer now names this version.
     Moved {
         /// The shard.
         shard: ShardId,
@@ -65,7 +65,7 @@ impl Watch {
             if let Some(event) = self.queue.pop_front() {
                 return Ok(Some(event));
             }
-            // A listing leaves room for all shards.
+            // After a listing, the queue has capacity for all shards.
             self.queue.shrink_to_fit();
             match self.changes.next().await {
                 None => return Ok(None),

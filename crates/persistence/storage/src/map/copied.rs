@@ -35,7 +35,8 @@ pub(crate) struct Copied {
 }
 
 impl Copied {
-    /// Whether a file of this size should be read, when this many are mapped.
+    /// Whether a file of `size` bytes should be read into memory instead of mapped, given the
+    /// current number of `maps`.
     pub(super) fn is_better(size: u64, maps: usize) -> bool {
         size == 0 || (size <= SMALL_BYTES && maps >= MAPS_FOR_SMALL)
     }
@@ -47,7 +48,8 @@ impl Copied {
         Ok(copied)
     }
 
-    /// Room for a file, unless all such files would then take more than `total_max`.
+    /// Allocates a zeroed buffer for a file. Fails if all copied files together would exceed
+    /// `total_max` bytes.
     pub(crate) fn zeroed(size: u64, total_max: u64) -> io::Result<Self> {
         let size = usize::try_from(size).map_err(io::Error::other)?;
         let within_limit =

@@ -52,7 +52,8 @@ fn check_for_disk_reads() {
     if READS_SEEN.replace(reads) != reads {
         CHECKS_LEFT.store(QUIET_CHECKS, Relaxed);
     } else if let Some(left) = CHECKS_LEFT.load(Relaxed).checked_sub(1) {
-        // Another thread's change may be lost. Its next read from disk makes it again.
+        // This may overwrite another thread's update, which that thread repeats on its next disk
+        // read.
         CHECKS_LEFT.store(left, Relaxed);
     }
 }

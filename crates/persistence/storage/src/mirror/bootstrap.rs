@@ -46,7 +46,7 @@ pub use outcome::{Completeness, LogRemains, Outcome};
 
 /// Metadata that were recovered from the objects of a store.
 pub struct Recovered {
-    /// Keys and values, without what is kept about channels. Pointers name the newest manifests.
+    /// The recovered keys and values, except those of channels. Pointers name the newest manifests.
     pub keys: Vec<(String, Bytes)>,
     /// The registrations of log-nodes in the last complete copy.
     pub log_nodes: Vec<(String, Bytes)>,
@@ -68,7 +68,7 @@ pub struct Recovered {
     verifies: bool,
     /// The timeline that begins with these metadata.
     timeline: u64,
-    /// The timeline in which the archive and the history were left.
+    /// The timeline in which the archive and the history were last written.
     parent: Timeline,
     origin: Origin,
     found: FoundManifests,
@@ -94,8 +94,9 @@ impl Recovered {
         self.catalog.snapshot()
     }
 
-    /// Whether the objects show changes of definitions that the store lacks. A second bucket gets those
-    /// first, so its objects without a definition belong to a collection that was just dropped.
+    /// Whether the objects show that schema changes are missing from the mirror. A second bucket
+    /// receives definitions first, so objects without a definition there only mean that a
+    /// collection was just dropped.
     #[must_use]
     pub fn lacks_definitions(&self) -> bool {
         self.undone_from.is_some() || !(self.was_second || self.undefined.is_empty())
@@ -109,7 +110,7 @@ impl Recovered {
         state.map_or(Lsn(0), crate::Manifest::last_lsn)
     }
 
-    /// The archive of a channel as it was left.
+    /// Returns a channel's archive as it was before the bootstrap.
     ///
     /// # Errors
     /// The object store is unreachable.
@@ -126,14 +127,15 @@ impl Recovered {
         archive.fork(self.timeline, last).await
     }
 
-    /// The history as it was left.
+    /// Returns the history as it was before the bootstrap.
     fn history(&self) -> History {
         let manifests = crate::Manifests::new(Arc::clone(&self.meta), Arc::clone(&self.store));
         History::of_timeline(Arc::new(manifests), self.parent)
     }
 
-    /// Expects no manifest of a restored shard whose first rows were lost in a failover. Some of its
-    /// files may be left, but it began again empty, and a salvage writes to the log.
+    /// Stops expecting a manifest for restored shards whose initial rows were lost in a failover.
+    /// Such a shard may have leftover files, but it started again empty, and a salvage writes to
+    /// the log.
     async fn forget_lost_restores(&mut self) -> Result<(), Failure> {
         let catalog = self.catalog();
         let Some(topology) = catalog.topology() else {
@@ -151,7 +153,8 @@ impl Recovered {
         Ok(())
     }
 
-    /// Whether a second bucket's note or a base says so. A failover may spare some shards of a collection.
+    /// Whether a second bucket's note, or a base at or after `since`, shows that the shard had a
+    /// manifest. A failover may spare some shards of a collection.
     async fn had_manifest_since(&self, shard: ShardId, since: Timestamp) -> Result<bool, Failure> {
         let id = shard.collection;
         let history = self.history();
@@ -190,11 +193,12 @@ impl Recovered {
         &self,
         logs: &BTreeMap<ChannelId, LogRemains>,
     ) -> Result<(), StorageError> {
-        // Below that level changes are not recorded, so the history would get holes.
+        // Below level 2, changes are not recorded, so the history would get gaps.
         if self.catalog().format_level() < FormatLevel::V2 {
             return Ok(());
         }
-        // Later positions are given to new records, which a replay from such a base would skip.
+        // Reject bases beyond the end of a log: those positions go to new records, which a replay
+        // from such a base would skip.
         let is_valid = |base: &Base| {
             base.checkpoints().all(|(channel, lsn)| {
                 let covered = self.covered.get(&channel).map(|covered| covered.lsn);
@@ -261,7 +265,7 @@ impl Mirror {
         let Some(before) = self.read().await? else {
             return Ok(None);
         };
-        // Before anything is changed.
+        // Check the format level before anything is changed.
         FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
         let was_second = second_bucket::promote(&self.store).await?;
         let timeline = self

@@ -32,7 +32,7 @@ pub enum History {
     Contains,
     /// The store lacks a change that was made at or before this position.
     Lacks(Position),
-    /// The present keys do not tell.
+    /// The store's current keys are not enough to decide.
     Unknown(LastPut),
 }
 
@@ -40,14 +40,14 @@ pub enum History {
 /// If the store's history contains this put, the store lacks nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastPut {
-    /// Its timeline and revision.
+    /// The put's timeline and revision.
     pub position: Position,
-    /// Its key.
+    /// The key that was put.
     pub key: String,
-    /// Its value.
+    /// The value that was put.
     pub value: Bytes,
-    /// Whether a definition is absent from the store that is newer than all that both have. Either
-    /// the store never had it, or its deletion was not mirrored.
+    /// Whether the store lacks a mirrored definition that is newer than every put that the two
+    /// share. Either the store never had it, or its deletion was not mirrored.
     pub is_any_absent: bool,
     /// Whether the store has a change that the mirror lacks although it has later ones.
     pub has_other_changes: bool,
@@ -60,10 +60,11 @@ impl Mirror {
     /// # Errors
     /// A store is unreachable.
     pub async fn compare_history(&self, meta: &dyn MetaStore) -> Result<History, MirrorError> {
-        // The mirror first: then the true store has all that was read.
+        // Read the mirror first, so that an up-to-date store has everything that was read.
         let (mirrored, changes) = match self.last_changes().await {
             Ok(changes) => (changes.as_ref().map(|changes| changes.position), changes),
-            // The next complete copy repairs that, so it must not keep anybody from starting.
+            // The next complete copy repairs a damaged mirror, so the damage must not prevent a
+            // start.
             Err(error @ StorageError::Damaged { .. }) => {
                 tracing::warn!(%error, "the copy of the catalog is damaged: only its revision is compared with the metadata");
                 (self.position().await?, None)
@@ -90,7 +91,8 @@ impl Mirror {
     }
 }
 
-/// `stored` has the compared keys of a store, read after the mirror.
+/// Compares the mirror with `stored`, the compared keys of a metadata store, which must have been
+/// read after the mirror.
 fn compare(mirror: &LastChanges, stored: &BTreeMap<String, Versioned>) -> History {
     let at = |revision| Position {
         timeline: mirror.position.timeline,

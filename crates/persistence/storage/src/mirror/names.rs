@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-/// The folder of all of them.
+/// The folder of the mirror's objects.
 pub(super) const FOLDER: &str = "catalog";
 const COMPLETE: &str = "complete";
 
@@ -34,7 +34,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    /// What the object of this name is; `None` if it has no keys.
+    /// Parses an object's name. Returns `None` unless the object holds changes or a complete copy.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (timeline, file) = split(text)?;
         let (revision, kind) = file.split_once('.')?;
@@ -68,17 +68,17 @@ impl fmt::Display for Name {
     }
 }
 
-/// The object that begins a timeline.
+/// Returns the name of the object that marks the beginning of a timeline.
 pub(super) fn begun(timeline: u64) -> String {
     format!("{FOLDER}/{timeline:010}/begun")
 }
 
-/// The object with the disks of log-nodes.
+/// Returns the name of the object that lists the disks of log-nodes.
 pub(super) fn disks(timeline: u64, revision: u64) -> String {
     format!("{FOLDER}/{timeline:010}/disks.{revision:020}")
 }
 
-/// Whether this is the name of such an object.
+/// Whether `text` names an object that lists the disks of log-nodes.
 pub(super) fn is_disks(text: &str) -> bool {
     let parsed = split(text).and_then(|(timeline, file)| {
         let revision = file.strip_prefix("disks.")?.parse().ok()?;

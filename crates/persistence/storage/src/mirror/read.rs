@@ -39,8 +39,7 @@ impl LastChanges {
     }
 }
 
-/// The last timeline with a complete copy. An abandoned bootstrap leaves an
-/// timeline without one.
+/// The last timeline with a complete copy. An abandoned bootstrap leaves a timeline without one.
 pub(super) fn newest_timeline(names: &[Name]) -> Option<u64> {
     let complete = names.iter().filter(|name| name.kind == Kind::Complete);
     complete.map(|name| name.timeline).max()

@@ -18,8 +18,9 @@ const COMPARED: [&str; 5] = [
 ];
 
 impl Mirror {
-    /// The objects of a timeline that are damaged, each with what is wrong. If none is, but a change up to
-    /// `present` is missing, the folder stands for its object. That change may still be on its way.
+    /// Returns the name and problem of each damaged object of a timeline. If none is damaged but a
+    /// change up to `present` is missing, reports the folder instead; that change may still be on
+    /// its way.
     ///
     /// # Errors
     /// The store is unreachable.
@@ -77,8 +78,8 @@ impl Mirror {
         Ok(damaged)
     }
 
-    /// Writes a complete copy, and deletes an object that [`Self::verify`] has named. Returns whether
-    /// `present` is recent enough to replace it.
+    /// Writes `present` as a complete copy, and deletes the damaged `object` that [`Self::verify`]
+    /// reported. Returns `false` and does nothing if `present` is older than the object.
     ///
     /// # Errors
     /// The store fails.

@@ -51,9 +51,9 @@ pub enum AttachError {
         found.revision, found.timeline, mirrored.revision, mirrored.timeline
     )]
     Outdated {
-        /// Where the metadata store is.
+        /// The position of the metadata store.
         found: Position,
-        /// Where the mirror is.
+        /// The position of the mirror.
         mirrored: Position,
     },
     /// The mirror can't be read or written.
@@ -76,13 +76,13 @@ pub enum MirrorError {
          with those; if that attempt was given up, delete the object {begun}"
     )]
     Superseded {
-        /// The object that says so.
+        /// The name of the object that began the later timeline.
         begun: String,
     },
 }
 
 impl MirrorError {
-    /// The error of a call that has changed nothing.
+    /// Converts the error for a call that has changed nothing.
     fn of_refusal(self) -> MetaError {
         match self {
             Self::Meta(error) => error,
@@ -93,7 +93,7 @@ impl MirrorError {
         }
     }
 
-    /// The error of a transaction that was executed.
+    /// Converts the error for a transaction that was committed but not mirrored.
     fn of_change(self) -> MetaError {
         match self {
             Self::Superseded { .. } => MetaError::Closed(self.to_string()),
@@ -134,13 +134,13 @@ struct Sink {
     timeline: u64,
 }
 
-/// What has to be written.
+/// The changes that have not been written to the mirror yet.
 #[derive(Default)]
 struct Outbox {
     changes: Vec<KeyChange>,
-    /// How many times something happened that only a complete copy repairs.
+    /// How many times a complete copy was requested.
     copies_owed: u64,
-    /// How many of them have been repaired by copies.
+    /// How many of the requests for a complete copy have been satisfied.
     copies_made: u64,
 }
 
@@ -150,8 +150,8 @@ impl Outbox {
     }
 }
 
-/// A transaction whose outcome is unknown until this is resolved. If it never is, a complete copy
-/// is owed.
+/// Guards a transaction whose outcome is not known yet. Dropping it unresolved requests a complete
+/// copy.
 struct Undecided<'s>(Option<&'s Mutex<Outbox>>);
 
 impl Undecided<'_> {
@@ -321,14 +321,15 @@ impl Shared {
         if is_acknowledged {
             self.confirm_timeline(sink).await?;
         }
-        // Nobody else takes anything out, and this was not interrupted since.
+        // The first `count` changes are still those that were written, because no other task
+        // removes any.
         self.outbox.lock().changes.drain(..count);
         Ok(())
     }
 
-    /// Writes everything, unless the last copy was the same and nothing waits. `checksum` is that of
-    /// the last copy. It can't tell that a key was put and deleted since, and objects with changes may
-    /// have only the put.
+    /// Writes a complete copy, unless the outbox is empty and the keys match `checksum`, which is
+    /// that of the last copy. The checksum alone is not enough: it misses a key that was put and
+    /// deleted since, of which the mirror may have only the put.
     async fn copy(&self, sink: &Sink, checksum: &mut Option<u32>) -> Result<(), MirrorError> {
         let (count, owed, is_settled) = {
             let outbox = self.outbox.lock();
@@ -464,7 +465,8 @@ impl MetaStore for MirroredStore {
             return self.0.inner.txn(txn).await;
         }
         let begins_restore = txn.compares.is_empty() && changes.iter().all(is_note_of_restore);
-        // A change that has a timestamp was put into the history a moment ago.
+        // A change that has a timestamp was just written to the history, so the object store is
+        // known to answer.
         let has_answered = changes.iter().any(|change| change.key == LAST_CHANGE);
         if let Some(sink) = self
             .0
@@ -491,7 +493,7 @@ impl MetaStore for MirroredStore {
         if begins_restore {
             let store = Arc::clone(&self.0);
             drop(tokio::spawn(async move {
-                // It stays in the outbox, for the next change.
+                // On failure the note stays in the outbox, and is written with the next change.
                 if let Err(error) = store.settle_for_call().await {
                     log_waiting(&error);
                 }

@@ -1,4 +1,4 @@
-//! Which stores may be a second bucket, and of whom.
+//! Decides whether a store may be used as a second bucket, and by which cluster.
 //!
 //! A second bucket has a marker with the id of its cluster. A bootstrap removes it, so neither the
 //! old server nor the new one can take the store that is in use for a second bucket.
@@ -10,15 +10,16 @@ use holdfast_types::Failure;
 
 use crate::{StorageError, Store, store::OWNER};
 
-/// The name of the marker.
+/// The name of the object that marks a store as a second bucket.
 const MARKER: &str = "second-bucket";
 
-/// The name of the object that says where the second bucket is, which tells it from a copy.
+/// The name of the object that records the second bucket's location, which distinguishes the bucket
+/// from a copy of it.
 const LOCATION: &str = "second-bucket.location";
-/// In the marker of an isolated server, this stands between the id of its cluster and its own.
+/// Separates the cluster id from the server's own id in the marker of an isolated server.
 const ISOLATED: &str = ", isolated as ";
 
-/// What the marker of this server says.
+/// Returns the text that identifies this server in a second bucket's marker.
 pub(super) async fn owner(meta: &dyn MetaStore, cluster: String) -> Result<String, Failure> {
     let stored = meta.get(keys::ORIGIN).await?;
     let origin = Origin::decode(stored.as_ref().map(|it| &it.value))?;
@@ -29,8 +30,8 @@ pub(super) async fn owner(meta: &dyn MetaStore, cluster: String) -> Result<Strin
     })
 }
 
-/// The location under which a server has used this store as its second bucket, or the store that
-/// this one is a copy of.
+/// Returns the location under which a server used this store as its second bucket, if any. A copy
+/// of a second bucket returns the location of the original.
 ///
 /// # Errors
 /// The store is unreachable.
@@ -41,7 +42,7 @@ pub async fn location(store: &Store) -> Result<Option<String>, StorageError> {
     }
 }
 
-/// Writes what [`location`] reads.
+/// Records the second bucket's location in the bucket, for [`location`].
 pub(super) async fn note_location(second: &Store, at: &str) -> Result<(), StorageError> {
     if location(second).await?.unwrap_or_default() == at {
         return Ok(());
@@ -49,8 +50,8 @@ pub(super) async fn note_location(second: &Store, at: &str) -> Result<(), Storag
     second.put_named(LOCATION, at.to_owned().into()).await
 }
 
-/// Makes sure that the store is the second bucket of this cluster. An empty store becomes that, and
-/// so does one that `was_claimed` by this process and has been wiped since.
+/// Makes sure that the store is the second bucket of this cluster. Claims a store that is empty, or
+/// that this process claimed earlier (`was_claimed`) and that has been wiped since.
 pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> Result<(), Failure> {
     if !is_ours(second, cluster).await? {
         let first = second.objects().list(None).next().await;
@@ -58,7 +59,7 @@ pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> R
             None | Some(Err(object_store::Error::NotFound { .. })) => None,
             Some(first) => Some(first.map_err(|e| StorageError::of_store("list", &"/", e))?),
         };
-        // The lanes may have put objects before they noticed the loss.
+        // The copy tasks may have put objects before they noticed the wipe.
         let is_wiped = was_claimed && !second.has_named(OWNER).await?;
         if let Some(object) = first.filter(|_| !is_wiped) {
             return Err(Failure::invalid(format!(
@@ -70,7 +71,7 @@ pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> R
         let id = Bytes::copy_from_slice(cluster.as_bytes());
         second.put_named(MARKER, id).await?;
     }
-    // With this object, the store can be that of the cluster after a bootstrap.
+    // Also write the owner object, so that the bucket can be the cluster's store after a bootstrap.
     let id = cluster.split_once(ISOLATED).map_or(cluster, |(id, _)| id);
     Ok(second.claim(id).await?)
 }
@@ -78,7 +79,7 @@ pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> R
 /// Whether the store has the marker of this cluster.
 ///
 /// # Errors
-/// It has that of another one, or is unreachable.
+/// The store has another cluster's marker, or is unreachable.
 pub(super) async fn is_ours(second: &Store, cluster: &str) -> Result<bool, Failure> {
     let owner = match second.get_named(MARKER).await {
         Err(StorageError::NotFound { .. }) => return Ok(false),
@@ -104,7 +105,7 @@ pub(crate) async fn promote(store: &Store) -> Result<bool, StorageError> {
     Ok(is_second)
 }
 
-/// The refusal of a second bucket that has what the server has lost.
+/// Returns the error for a second bucket that has later data than the server.
 pub(super) fn has_more(what: &str) -> Failure {
     Failure::invalid(format!(
         "it has later {what} than this server, which went back to an older state, so it is left as it is: bootstrap \

@@ -1,4 +1,5 @@
-//! The lane of the definitions: it watches the metadata, and writes their mirror and their history.
+//! The task that copies definitions: it watches the metadata, and writes their mirror and history
+//! to the second bucket.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -29,8 +30,8 @@ const PUTS: usize = 32;
 const DATING_MAX: Duration = Duration::from_secs(2);
 
 impl Session<'_> {
-    /// Brings the definitions from what the second bucket has to the present ones. `earlier` is its
-    /// timeline, if the metadata were bootstrapped since.
+    /// Brings the second bucket's definitions up to `present`. `earlier` is the bucket's timeline,
+    /// if the metadata were bootstrapped since.
     pub(super) async fn catch_up(
         &self,
         present: Range,
@@ -51,7 +52,8 @@ impl Session<'_> {
         Ok(self.mirror.delete_old(timeline).await?)
     }
 
-    /// Copies every change after `revision`, until the metadata store has forgotten one.
+    /// Copies every change after `revision`, until the watch fails because its history was
+    /// compacted.
     pub(super) async fn follow_definitions(&self, revision: u64) -> Result<Infallible, Failure> {
         let progress = &self.parts.progress;
         let watch = self.parts.meta.watch("", revision).await?;
@@ -110,7 +112,7 @@ impl Session<'_> {
         }
     }
 
-    /// The time of changes that were made after `since`.
+    /// Returns the time bounds of changes that were made between `since` and now.
     fn observed(&self, since: Instant) -> Observed {
         let age = since.elapsed();
         let after = || Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(age));
@@ -120,7 +122,7 @@ impl Session<'_> {
         }
     }
 
-    /// Puts what must be there before the definitions.
+    /// Writes the notes and history objects, which must be stored before the definitions.
     async fn put_history(&self, puts: &Puts) -> Result<(), Failure> {
         let mut all = Vec::new();
         for note in &puts.notes {

@@ -26,7 +26,8 @@ enum Comparison {
 }
 
 impl Session<'_> {
-    /// Refuses a second bucket whose archive of a channel, which ends at `last`, is no prefix of the log.
+    /// Fails if the second bucket's archive of a channel, which ends at `last`, is not a prefix of
+    /// the server's log.
     pub(super) async fn check_not_diverged(
         &self,
         channel: ChannelId,

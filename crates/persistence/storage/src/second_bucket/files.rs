@@ -1,5 +1,5 @@
-//! The lane of the files: the newest manifest of each shard after what it names, then flush marks
-//! and a base. Versions that were replaced before their turn are left out.
+//! The task that copies files: each shard's newest manifest after its objects, then flush marks and
+//! a base. Versions that are replaced before they were copied are skipped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,22 +31,24 @@ use crate::{
     transfer::{Destination, Throttle, copy_lacking},
 };
 
-/// Time between two looks at the state.
+/// How often the state is polled for changes.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Longest time between two bases while something changes, and between two checks of the marker.
 const BASE_PERIOD: Duration = Duration::from_secs(60);
 /// Longest time between two searches for garbage.
 const GARBAGE_PERIOD: Duration = Duration::from_secs(3_600);
-/// Shards that are copied concurrently, and objects of each. An object takes up to 8 MiB of memory.
+/// How many shards are copied concurrently, and below, how many objects of each. An object takes up
+/// to 8 MiB of memory.
 const SHARDS: usize = 3;
 const OBJECTS: usize = 3;
 
-/// What the second bucket has of the shards.
+/// Tracks which manifests the second bucket has.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     /// The newest manifest of each shard.
     pub(super) newest: BTreeMap<ShardId, (ManifestVersion, ObjectPath)>,
-    /// What that manifest covers, once it is known to have all its objects.
+    /// The log position that each shard's newest manifest covers, once it is known to have all its
+    /// objects.
     pub(super) covers: BTreeMap<ShardId, Lsn>,
     /// The collections with a proof that they were dropped.
     pub(super) dropped: BTreeSet<CollectionId>,
@@ -81,7 +83,7 @@ impl Files {
         }
     }
 
-    /// Has a base of all collections written soon, even if nothing has changed.
+    /// Requests that a base of all collections is written soon, even if nothing has changed.
     pub(super) fn request_base(&mut self) {
         (self.base, self.is_base_requested) = (None, true);
     }
@@ -160,7 +162,8 @@ impl Files {
             let is_reachable = is_ours.is_ok();
             let copied = match is_ours {
                 Ok(_) => self.copy(session, shards, base).await,
-                // Another cluster has claimed it since it was wiped, so no lane may go on.
+                // Another cluster has claimed the bucket since it was wiped, so all tasks must
+                // stop.
                 Err(failure) if failure.code == Code::InvalidArgument => return Err(failure),
                 Err(failure) => Err(failure),
             };
@@ -169,7 +172,8 @@ impl Files {
                     let problem = "it has lost its schemas";
                     return Err(Failure::new(Code::Unavailable, problem));
                 }
-                // Between two copies, so that no object is waiting for its manifest.
+                // Collect garbage between two rounds of copying, so that no object is waiting for
+                // its manifest.
                 match Box::pin(session.delete_garbage(self)).await {
                     Ok(()) => progress.done(Lane::Garbage),
                     Err(failure) => progress.failed(Lane::Garbage, &failure),
@@ -191,8 +195,8 @@ impl Files {
         }
     }
 
-    /// Copies the manifests of these shards and those that are owed. With a timestamp, it also
-    /// writes flush marks and a base. A shard that fails does not hold up the others.
+    /// Copies the manifests of `shards` and the pending manifests. If `base` is set, also writes
+    /// flush marks and a base at that timestamp. A shard that fails does not hold up the others.
     async fn copy(
         &mut self,
         session: &Session<'_>,
@@ -237,8 +241,8 @@ impl Files {
         self.prove_drops(session).await?;
         if let Some(ts) = base {
             self.mark(session, &shards, &lacking).await?;
-            // A later base would let go of the records that stand in for a damaged file. Without a first
-            // one, no collection has a past here.
+            // If a file is damaged, write only the very first base, without which no collection has
+            // any history here. A later base would release the records that replace the file.
             let is_allowed = match &failure {
                 None => true,
                 Some(failure) => {
@@ -278,8 +282,8 @@ impl Files {
         }
     }
 
-    /// Writes the proof for each collection that has lost its definition. A bootstrap then leaves
-    /// its objects to the recovery window, and later to garbage collection.
+    /// Writes a proof of the drop for each collection that no longer has a definition. A bootstrap
+    /// then leaves its objects to the recovery window, and later to garbage collection.
     pub(super) async fn prove_drops(&mut self, session: &Session<'_>) -> Result<(), StorageError> {
         let state = session.state.lock().await;
         let gone = self.newest.keys().map(|shard| shard.collection);
@@ -293,7 +297,8 @@ impl Files {
         Ok(())
     }
 
-    /// Writes the flush marks that have changed. They cover no shard that is `lacking`.
+    /// Writes the flush marks that have changed. The marks do not vouch for shards in `lacking`,
+    /// whose manifests were not copied.
     async fn mark(
         &mut self,
         session: &Session<'_>,
@@ -313,7 +318,8 @@ impl Files {
             let mut mark = FlushMark {
                 lsn,
                 end,
-                // A collection that is created later must count as later.
+                // Cap at the current time, so that a collection created from now on is newer than
+                // the mark.
                 ts: ts.min(session.parts.now()),
                 shards: BTreeMap::new(),
             };
@@ -329,7 +335,7 @@ impl Files {
                     mark.shards.insert(shard, covers.min(lsn));
                 }
             }
-            // It would replace an older mark that covers more shards.
+            // Such a mark would replace an older one that covers more shards.
             let is_worse =
                 mark.shards.keys().any(|id| lacking.contains_key(id)) && !records.has_gap();
             if lsn > Lsn(0) && !is_worse && self.marks.get(channel) != Some(&mark) {
@@ -342,8 +348,8 @@ impl Files {
 }
 
 impl Session<'_> {
-    /// Copies a manifest after its objects, and returns what it covers. `previous` is a manifest that
-    /// the second bucket has with all its objects.
+    /// Copies a manifest after its objects, and returns the log position that it covers. `previous`
+    /// is a manifest that the second bucket has with all its objects.
     pub(super) async fn copy_manifest(
         &self,
         object: &ObjectInfo,
@@ -353,7 +359,7 @@ impl Session<'_> {
         if previous.as_ref() == Some(&object.path) {
             return match manifest {
                 Ok(manifest) => Ok(manifest.last_lsn()),
-                // The first store may have lost it.
+                // The first store may have lost the manifest, so read the second bucket's copy.
                 Err(error) => match self.read_manifest(&object.path).await? {
                     Some(copy) => Ok(copy.last_lsn()),
                     None => Err(error.into()),
@@ -376,7 +382,7 @@ impl Session<'_> {
         Ok(manifest.last_lsn())
     }
 
-    /// Copies those of the objects that are not there.
+    /// Copies the objects that the second bucket does not have yet.
     pub(super) async fn copy_objects(&self, objects: &[ObjectInfo]) -> Result<(), Failure> {
         copy_lacking(objects, self, OBJECTS).await.map(drop)
     }

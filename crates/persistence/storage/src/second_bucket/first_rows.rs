@@ -1,7 +1,8 @@
 //! Copies the bases of the collections that a standby site has received as restores or branches.
 //!
-//! Their files may never come: the primary may have deleted them, or be lost. That looks like a delay
-//! from here, so a purge lets the collection's past begin later for as long as they are missing.
+//! Their files may never arrive: the primary may have deleted them, or be lost. From here that
+//! looks like a delay, so while the files are missing, a purge entry makes the collection's history
+//! begin later.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use super::{Session, files::Files};
 use crate::history::{Entry, History, Kind, Listing};
 
 impl Session<'_> {
-    /// Copies each awaited base whose files have reached the first store. Fails if one is left.
+    /// Copies each awaited base whose files have reached the first store. Fails if any base is
+    /// still awaited.
     pub(super) async fn copy_first_rows(&self, files: &mut Files) -> Result<(), Failure> {
         let awaited = self.state.lock().await.awaited.clone();
         if awaited.is_empty() {
@@ -37,7 +39,8 @@ impl Session<'_> {
         outcome
     }
 
-    /// Copies a base, or else lets the collection's past begin later. Fails while its files may still come.
+    /// Copies a base, or makes the collection's history begin later if the base's files are
+    /// missing. Fails while the files may still arrive.
     async fn settle_base(
         &self,
         id: CollectionId,
@@ -85,7 +88,7 @@ impl Session<'_> {
     ) -> Result<(), Failure> {
         for entry in Vec::from_iter(listing.entries()) {
             if entry.kind == Kind::Purge(id) {
-                // It may also stand for the files of a later base.
+                // The purge may also cover missing files of a later base.
                 files.owed.search_again();
                 self.second
                     .delete_named(&entry.name(self.timeline.number))
@@ -95,9 +98,10 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// From when on a collection that was `created` with rows in this number of `shards` needs no base of
-    /// its own. A base of all collections may lack them, because the site was behind. Asks for a new one if
-    /// that would have them.
+    /// Returns the timestamp from which a collection, created at `created` with rows in `shards`
+    /// shards, can be restored without its own base. Bases of all collections may lack those
+    /// shards, because the site was behind. If there is no such timestamp yet, returns `None`, and
+    /// requests a new base if that would have the shards.
     async fn later_beginning(
         &self,
         id: CollectionId,
@@ -134,7 +138,8 @@ impl Session<'_> {
         Ok(beginning)
     }
 
-    /// Whether the second bucket has the definition of a collection. Fails if that is still to come.
+    /// Whether the second bucket has a collection's definition. Fails if the definition exists but
+    /// has not been copied yet.
     pub(super) async fn is_defined(&self, id: CollectionId) -> Result<bool, Failure> {
         let is_known = self.state.lock().await.knows(id);
         for key in [keys::restoring(id), keys::collection(id)] {

@@ -1,7 +1,8 @@
 //! Deletes from the second bucket what is older than its retention.
 //!
-//! What stays is decided by its own bases and manifests, never by the first store. The base from
-//! which the retention begins always stays, so a server that has stopped writing empties nothing.
+//! The second bucket's own bases and manifests decide what is kept, never the first store. The base
+//! at which the retention period begins is always kept, so the bucket is not emptied when a server
+//! stops writing.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -20,13 +21,15 @@ use crate::{
     store::ListedObject,
 };
 
-/// Younger objects stay: a coordinator that was just replaced may be about to put their manifest.
+/// Objects younger than this are kept: a coordinator that was just replaced may be about to put
+/// their manifest.
 const GRACE: Duration = Duration::from_secs(3_600);
 /// Objects that are read or deleted concurrently.
 const REQUESTS: usize = 16;
 
 impl Session<'_> {
-    /// One pass. It also finds manifests that have lost objects, which are then copied again.
+    /// Runs one garbage collection pass over the second bucket. Also finds manifests that have lost
+    /// objects, which are then copied again.
     pub(super) async fn delete_garbage(&self, files: &mut Files) -> Result<(), Failure> {
         let clock = &self.parts.clock;
         let retention = self.parts.retention;
@@ -115,7 +118,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The newest manifests and those of the bases, and all that they name.
+    /// Returns the objects to keep: the newest manifests, the manifests of the bases, and
+    /// everything that they name.
     async fn needed(
         &self,
         files: &mut Files,
@@ -128,7 +132,7 @@ impl Session<'_> {
         for entry in bases {
             match self.history.base(entry).await {
                 Ok(base) => needed.extend(base.manifests().values().map(|m| m.path.clone())),
-                // No moment can be restored from it.
+                // A damaged base can't be restored from, so it keeps no objects.
                 Err(error) if error.code() == Code::Corrupt => {
                     tracing::error!(%error, "a base in the second bucket is damaged");
                 }

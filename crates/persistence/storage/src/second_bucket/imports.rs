@@ -1,7 +1,8 @@
 //! Copies the files that the record of an import names.
 //!
-//! A purge or a trim may delete them before their turn, while the log still has the record. All later
-//! records of the channel wait for it, so it goes without the files that only the past needs.
+//! A purge or a trim may delete the files before they are copied, while the log still has the
+//! record. All later records of the channel wait for that record, so it is copied without the files
+//! that only point-in-time recovery needs.
 
 use bytes::Bytes;
 use holdfast_types::{Code, Failure, Lsn, ShardId};
@@ -27,7 +28,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Fails with `error` while a bootstrap would need the file.
+    /// Stores a marker in place of a file that can't be copied. Fails with `error` as long as a
+    /// bootstrap would need the file.
     async fn leave_out(&self, lsn: Lsn, file: &ObjectInfo, error: Failure) -> Result<(), Failure> {
         let Some((shard, note)) = file
             .path

@@ -1,8 +1,9 @@
 //! Copies the manifests that the bases of single collections name.
 //!
-//! Such a base is put with its definition, which must not wait for files. By the time of their turn,
-//! no pointer may name these manifests, so only the base says that they are owed. The first store
-//! keeps nothing for the second, so a trim or a long outage may take them for good.
+//! Such a base is written with its definition, which must not wait for files. By the time the files
+//! are copied, the pointers may have moved on, so only the base shows that these manifests are
+//! pending. The first store keeps nothing for the second bucket, so after a trim or a long outage
+//! they may be gone.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +20,14 @@ use crate::{
     paths::ObjectName,
 };
 
-/// The manifests that have not arrived.
+/// Manifests that a base names and that have not been copied to the second bucket yet.
 #[derive(Debug, Default)]
 pub(super) struct Owed {
     manifests: BTreeMap<ObjectPath, ObjectInfo>,
-    /// Whether those include what the stored bases lack, which an earlier session may have left.
+    /// Whether the stored bases were searched for manifests that an earlier session did not copy.
     has_searched: bool,
-    /// Those of them that the first store did not have intact at the last attempt, and why.
+    /// The pending manifests that were missing or damaged in the first store at the last attempt,
+    /// with the errors.
     lost: BTreeMap<ObjectPath, Failure>,
 }
 
@@ -39,13 +41,15 @@ impl Owed {
         self.has_searched = false;
     }
 
-    /// Whether a collection's past has to begin at a new base of all collections.
+    /// Whether a manifest is lost, so that its collection's history has to begin at a new base of
+    /// all collections.
     pub(super) fn needs_base(&self) -> bool {
         !self.lost.is_empty()
     }
 
-    /// Lets the past of each collection whose first state is lost begin at the next base. Otherwise
-    /// the scrub would report damage that nothing can repair. Fails while there is no such base.
+    /// Makes the history of each collection whose initial state is lost begin at the next base.
+    /// Otherwise the scrub would report damage that nothing can repair. Fails while there is no
+    /// such base.
     pub(super) async fn give_up_lost(&mut self, session: &Session<'_>) -> Result<(), Failure> {
         if self.lost.is_empty() {
             return Ok(());
@@ -81,7 +85,8 @@ impl Owed {
     }
 }
 
-/// The manifests in the bases of single collections that were not given up, each with its base's timestamp.
+/// Returns the manifests in all single-collection bases that were not purged, each with its base's
+/// timestamp.
 pub(super) async fn first_manifests(
     session: &Session<'_>,
     listing: &Listing,
@@ -98,8 +103,8 @@ pub(super) async fn first_manifests(
     Ok(found)
 }
 
-/// Whether a bootstrap could prefer this manifest to the present one. A lost failover may leave a base
-/// that names such a one.
+/// Whether a bootstrap could prefer this manifest to the shard's current one. A site that lost a
+/// failover may have a base that names such a manifest.
 fn is_ahead(path: &ObjectPath, shards: &Shards) -> bool {
     let version_of = |path: &ObjectPath| match path.name() {
         ObjectName::Manifest { shard, version, .. } => Some((shard, version)),
@@ -116,7 +121,7 @@ fn is_ahead(path: &ObjectPath, shards: &Shards) -> bool {
 }
 
 impl Files {
-    /// What an outage keeps from being copied stays owed.
+    /// Copies the pending manifests. Those that fail because of an outage stay pending.
     pub(super) async fn copy_owed(
         &mut self,
         session: &Session<'_>,
@@ -130,7 +135,8 @@ impl Files {
         for (path, manifest) in self.owed.manifests.clone() {
             match session.copy_manifest(&manifest, None).await {
                 Ok(_) => {
-                    // If its collection is dropped already, it needs the proof.
+                    // Track the manifest, so that its collection gets a proof of the drop if it is
+                    // dropped already.
                     self.note(&path);
                     self.owed.manifests.remove(&path);
                 }

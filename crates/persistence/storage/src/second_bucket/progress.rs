@@ -1,4 +1,4 @@
-//! How far each lane is behind, and why.
+//! How far each of the second bucket's tasks is behind, and why.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
@@ -16,20 +16,20 @@ use crate::Store;
 /// Time between two updates of the metrics.
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 
-/// Something that the second bucket may lack.
+/// A part of the work on the second bucket whose lag and problems are tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
-    /// Everything, while it is unknown what it has.
+    /// Opening the bucket. Until that is done, anything may be missing.
     Opening,
     Definitions,
     Records(ChannelId),
-    /// Records that it will never get, until manifests replace them.
+    /// Closing a gap: records that the bucket will never get, and that manifests must replace.
     Gap(ChannelId),
-    /// Collections whose rows it has neither as files nor as records.
+    /// Copying collections whose rows the bucket has neither as files nor as records.
     Collections,
-    /// Files, whose rows it also has as records.
+    /// Copying files whose rows the bucket already has as records.
     Files,
-    /// Nothing is lacking, but deleting may fail.
+    /// Deleting old objects. A failure here does not mean that data is missing.
     Garbage,
 }
 
@@ -56,9 +56,11 @@ struct Backlog {
 /// How far a second bucket is behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// For how long a bootstrap from it would have missed something that was acknowledged.
+    /// The age of the oldest acknowledged change that a bootstrap from the second bucket would
+    /// miss.
     pub lag: Duration,
-    /// For how long flushed files have been waiting. It has their rows in its archive.
+    /// How long flushed files have been waiting to be copied. Their rows are in the second bucket's
+    /// archive.
     pub files_lag: Duration,
     /// What fails or is missing, in a sentence each.
     pub problems: Vec<String>,
@@ -97,7 +99,7 @@ impl Progress {
     /// The second bucket, if this process has claimed it and it still belongs to this cluster.
     ///
     /// # Errors
-    /// It is unreachable, or belongs to another cluster.
+    /// The bucket is unreachable, or belongs to another cluster.
     pub async fn store(&self) -> Result<Option<Arc<Store>>, Failure> {
         let Some((store, cluster)) = self.claimed.lock().clone() else {
             return Ok(None);
@@ -105,7 +107,7 @@ impl Progress {
         Ok(claim::is_ours(&store, &cluster).await?.then_some(store))
     }
 
-    /// Whether it is known to hold this server's history, and no later one.
+    /// Whether the second bucket is known to hold this server's history, and nothing later.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.lanes
@@ -128,7 +130,8 @@ impl Progress {
         *self.claimed.lock() = Some((Arc::clone(store), cluster.to_owned()));
     }
 
-    /// Keeps the metrics up to date. There is a status until this is dropped.
+    /// Keeps the metrics up to date. [`Self::status`] returns a status until this future is
+    /// dropped.
     pub(super) async fn publish(&self) -> Infallible {
         struct Active<'p>(&'p Progress);
         impl Drop for Active<'_> {
@@ -152,25 +155,25 @@ impl Progress {
         gauge!("holdfast_second_bucket_files_lag_seconds").set(status.files_lag);
     }
 
-    /// Notes that a lane has work, unless it is behind already.
+    /// Marks a task as behind from now on, unless it is behind already.
     pub(super) fn behind(&self, lane: Lane) {
         self.update(lane, |backlog| {
             backlog.since.get_or_insert_with(Instant::now);
         });
     }
 
-    /// Notes since when the oldest work of a lane has been waiting, if it has any.
+    /// Sets since when a task's oldest work has been waiting. `None` means that it has no work.
     pub(super) fn waiting(&self, lane: Lane, since: Option<Instant>) {
         self.update(lane, |backlog| backlog.since = since);
     }
 
-    /// Notes what a lane is waiting for.
+    /// Marks a task as behind, and records what it is waiting for.
     pub(super) fn lacks(&self, lane: Lane, what: String) {
         self.behind(lane);
         self.update(lane, |backlog| backlog.problem = Some(what));
     }
 
-    /// Notes a failure, and logs the first of a series.
+    /// Records a task's failure, and logs it if it is the first of a series.
     pub(super) fn failed(&self, lane: Lane, failure: &Failure) {
         counter!("holdfast_second_bucket_failures_total").increment(1);
         self.update(lane, |backlog| {
@@ -180,17 +183,18 @@ impl Progress {
         });
     }
 
-    /// Notes that a lane has had success.
+    /// Clears a task's problem after a success, but keeps its lag.
     pub(super) fn works(&self, lane: Lane) {
         self.update(lane, |backlog| backlog.problem = None);
     }
 
-    /// Notes that a lane lacks nothing.
+    /// Marks a task as caught up.
     pub(super) fn done(&self, lane: Lane) {
         self.update(lane, |backlog| *backlog = Backlog::default());
     }
 
-    /// Notes that the lanes take over. Each inherits the lag until it has found its own.
+    /// Records that the bucket is open. The tasks that copy records inherit the lag of the opening
+    /// until they have measured their own.
     pub(super) fn opened(&self) {
         if let Some(lanes) = self.lanes.lock().as_mut() {
             let since = lanes.remove(&Lane::Opening).and_then(|lane| lane.since);
@@ -203,7 +207,7 @@ impl Progress {
         tracing::info!("the second bucket follows this server");
     }
 
-    /// Since when a lane has been behind.
+    /// Returns since when a task has been behind.
     pub(super) fn since(&self, lane: Lane) -> Option<Instant> {
         self.lanes.lock().as_ref()?.get(&lane)?.since
     }
@@ -215,7 +219,7 @@ impl Progress {
     }
 }
 
-/// Counts a time whose moments can't be restored from the second bucket.
+/// Counts a period that can't be restored from the second bucket.
 pub(super) fn count_gap() {
     counter!("holdfast_second_bucket_gaps_total").increment(1);
 }

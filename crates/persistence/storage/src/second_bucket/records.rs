@@ -1,4 +1,4 @@
-//! The lane of a channel's archive.
+//! The task that copies a channel's archive to the second bucket.
 //!
 //! It asks the owner of the channel for the last record, so the lag counts from when a write was
 //! acknowledged. Records are read from the log, but only once the first store has them: a server that
@@ -25,19 +25,19 @@ use crate::{
     timeline::Timeline,
 };
 
-/// Time between two questions to the owner.
+/// How often the channel's owner is asked for its last record.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// An owner that takes longer counts as absent.
+/// A channel's owner that takes longer than this to answer counts as absent.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// If the owner and the log take longer for a batch, the first store is listed instead.
 const READ_MAX: Duration = Duration::from_secs(3);
 /// Shortest and longest time between two reads that find nothing.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(2);
-/// Maximum answers that are remembered.
+/// The maximum number of acknowledged positions that are remembered to measure the lag.
 const WAITING_MAX: usize = 1_024;
 
-/// The archive of one channel in both stores.
+/// Copies one channel's archive from the first store to the second bucket.
 pub(super) struct Records {
     channel: ChannelId,
     first: Archive,
@@ -49,25 +49,26 @@ pub(super) struct Records {
 struct Positions {
     /// Where the archive of the second bucket ends.
     copied: Lsn,
-    /// The last record before that which it lacks, until a flush mark covers that.
+    /// The last record up to `copied` that the second bucket lacks. Cleared when a flush mark
+    /// covers it.
     missing: Option<Lsn>,
     /// The checkpoint of the manifests that were last copied.
     flushed: Lsn,
-    /// Later positions, each with a moment before it was acknowledged.
+    /// Positions after `copied`, each with a lower bound of when it was acknowledged.
     waiting: VecDeque<(Lsn, Instant)>,
-    /// Whether the owner has answered the last question.
+    /// Whether the channel's owner answered the last poll.
     is_known: bool,
     /// Gaps that are new or from an earlier session, for [`Records::fill_gaps`] to take.
     passed: Vec<Passed>,
 }
 
-/// Records that the first store did not have when their turn came.
+/// A range of records that was skipped because the first store did not have them at the time.
 #[derive(Debug)]
 struct Passed {
     next: Lsn,
     last: Lsn,
     since: Instant,
-    /// When to look for them again.
+    /// When to look for the records again.
     due: Instant,
 }
 
@@ -85,8 +86,8 @@ impl Passed {
 }
 
 impl Records {
-    /// Finds out where the archive of the second bucket ends. `earlier` is its timeline, if the metadata
-    /// were bootstrapped since.
+    /// Creates a channel's copier, which continues where the second bucket's archive ends.
+    /// `earlier` is the bucket's timeline, if the metadata were bootstrapped since.
     pub(super) async fn open(
         session: &Session<'_>,
         channel: ChannelId,
@@ -148,8 +149,8 @@ impl Records {
         }
     }
 
-    /// Where the archive of the second bucket ends, given that it now has the manifests up to
-    /// `flushed`.
+    /// Records that the second bucket has the manifests up to `flushed`, and returns where its
+    /// archive ends.
     pub(super) fn copied(&self, flushed: Lsn) -> Lsn {
         let mut positions = self.positions.lock();
         positions.flushed = flushed;
@@ -230,7 +231,8 @@ impl Records {
         }
     }
 
-    /// Pauses after a read that has found nothing. `oldest` is since when a record is known to wait.
+    /// Pauses after a read that found nothing. `oldest` is since when the oldest known record has
+    /// been waiting to be copied.
     async fn wait_for_records(&self, oldest: Option<Instant>) {
         if let Some(since) = oldest {
             return sleep((since.elapsed() / 8).clamp(POLL_MIN, POLL_MAX)).await;
@@ -242,7 +244,8 @@ impl Records {
         }
     }
 
-    /// Some archived records from `from` on, from the log while that has them.
+    /// Reads archived records from `from` on: from the log if it still has them, otherwise from the
+    /// first store.
     async fn read(
         &self,
         session: &Session<'_>,
@@ -258,7 +261,7 @@ impl Records {
         }
     }
 
-    /// Copies what the first store has. Returns whether there was anything.
+    /// Copies newly archived records to the second bucket. Returns whether it made progress.
     async fn copy(&self, session: &Session<'_>) -> Result<bool, Failure> {
         let before = self.positions.lock().copied;
         let mut batches = self.read(session, before.next()).await;
@@ -297,9 +300,9 @@ impl Records {
         }
     }
 
-    /// Copies records that reach the first store after later ones: a standby site gets those from before
-    /// its log in the background. Also those before the checkpoint at which the lane began, which the log
-    /// may be about to delete.
+    /// Copies records that were skipped. At a standby site, the records from before its log reach
+    /// the first store later, in the background. Also copies the records before the checkpoint at
+    /// which copying began, which the log may be about to delete.
     async fn fill_gaps(&self, session: &Session<'_>) -> Infallible {
         let mut gaps: Vec<Passed> = Vec::new();
         loop {
@@ -343,7 +346,8 @@ impl Records {
         Ok(())
     }
 
-    /// A damaged or missing file is passed once the manifests have its rows. Returns up to where.
+    /// Returns the position to skip to after a damaged or missing file, together with `failure`.
+    /// Fails unless copied manifests already cover later records.
     fn pass_damage(&self, failure: Failure) -> Result<(Lsn, Failure), Failure> {
         let positions = self.positions.lock();
         if failure.code == Code::Corrupt && positions.flushed > positions.copied {
@@ -385,7 +389,8 @@ impl Positions {
         if last <= newest.unwrap_or(self.copied) {
             return;
         }
-        // The lag may then seem longer than it is, but never shorter.
+        // When the queue is full, merge with its last entry. The lag may then seem longer than it
+        // is, but never shorter.
         let is_full = self.waiting.len() >= WAITING_MAX;
         let merged = self.waiting.pop_back_if(|_| is_full);
         let since = merged.map_or(since, |(_, earlier)| earlier);

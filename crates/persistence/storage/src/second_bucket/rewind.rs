@@ -1,8 +1,9 @@
-//! Lets the second bucket of a site that has lost a failover follow the history that has won.
+//! After a site has lost a failover, switches its second bucket to the new primary's history.
 //!
-//! The site has salvaged what only it had, and was seeded. So its records and manifests have positions
-//! and versions under which the second bucket has others. The records stay behind in the former
-//! timeline, and the manifests are deleted. The definitions are written afterwards, so an interrupted attempt is repeated.
+//! The site has salvaged what only it had, and was seeded. So it now uses positions and versions
+//! under which the second bucket has different records and manifests. The bucket's old records stay
+//! in the former timeline, and its old manifests are deleted. The definitions are written last, so
+//! an interrupted attempt is repeated.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -30,7 +31,8 @@ use crate::{
 /// For each channel whose history was replaced, a record that both histories have.
 type Forks = BTreeMap<ChannelId, Lsn>;
 
-/// Compares the definitions that the second bucket has with the present ones of the same timeline.
+/// Finds where each channel's history was replaced by a seeding, by comparing the second bucket's
+/// definitions, `before`, with the `present` ones of the same timeline.
 pub(super) fn forks(
     before: &BTreeMap<String, Bytes>,
     present: &Range,
@@ -132,7 +134,7 @@ impl Session<'_> {
                 .get(shard.index as usize)?;
             forks.get(channel).copied()
         };
-        // First, so that it is without the rows of a shard only for a moment.
+        // Copy the current manifests first, so that the bucket lacks a shard's rows only briefly.
         let mut pointers = BTreeMap::new();
         for item in &present.items {
             if item.key.starts_with(keys::MANIFESTS)
@@ -140,7 +142,7 @@ impl Session<'_> {
                 && fork_of(shard).is_some()
             {
                 match self.copy_manifest(&pointer.manifest, None).await {
-                    // The lane of the files reports it, and the other shards go on.
+                    // The task that copies files reports the damage, and the other shards go on.
                     Err(failure) if failure.code == Code::Corrupt => {}
                     copied => drop(copied?),
                 }
@@ -183,7 +185,8 @@ impl Session<'_> {
             "this site was seeded: the second bucket continues from where the histories have parted"
         );
         self.delete_all(diverged.into_iter().collect()).await?;
-        // With its note, a shard would be refused until its first flush in the present history.
+        // Delete the notes of shards without a manifest, or a bootstrap would refuse them until
+        // their first flush in the new history.
         let mut notes = Vec::new();
         for (&collection, channels) in &shards.channels {
             for (index, channel) in (0..).zip(channels) {

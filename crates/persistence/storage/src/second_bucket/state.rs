@@ -1,4 +1,5 @@
-//! The metadata that the second bucket has, and the history that a change of them makes. No I/O.
+//! Tracks the metadata that the second bucket has, and derives history objects from their changes.
+//! Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +18,16 @@ use crate::{
     paths,
 };
 
-/// The key that names the first store. A cluster that is bootstrapped from the second one must not
-/// insist on that.
+/// The key that names the first store. It is not copied, because a cluster that is bootstrapped
+/// from the second bucket must not require the first store.
 const FIRST_STORE: &str = "cluster/store";
 
-/// What has to be put for some changes: first the notes and the history, then the definitions.
+/// The objects to write for a batch of changes: first the notes and the history, then the
+/// definitions.
 #[derive(Debug, Default)]
 pub(super) struct Puts {
-    /// Notes that a shard has rows which no record has, so that a bootstrap refuses it without its
-    /// manifest.
+    /// Marker objects for shards with rows that are in no log record. A bootstrap refuses such a
+    /// shard if its manifest is missing.
     pub(super) notes: Vec<ObjectPath>,
     pub(super) history: Vec<(Entry, Vec<StoredKey>)>,
     pub(super) definitions: Vec<KeyChange>,
@@ -34,7 +36,7 @@ pub(super) struct Puts {
 /// When changes were made, as far as a watch tells.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Observed {
-    /// They were made after this; `None` if that is only a moment ago.
+    /// The changes were made after this timestamp; `None` if they were made just now.
     pub(super) after: Option<Timestamp>,
     pub(super) now: Timestamp,
 }
@@ -50,12 +52,12 @@ pub(super) struct Shards {
     pub(super) changed: Timestamp,
 }
 
-/// How far a restored collection has come at a site.
+/// How much of a restored collection has arrived at a standby site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Arrival {
     id: CollectionId,
     is_known: bool,
-    /// The number of its shards that have a manifest.
+    /// The number of the collection's shards that have a manifest.
     pub(super) pointers: usize,
     /// See [`Topology::lost_until`].
     pub(super) lost_until: Timestamp,
@@ -64,7 +66,7 @@ pub(super) struct Arrival {
 /// The metadata at one revision.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// What a complete copy of the definitions has.
+    /// The keys that go into a complete copy of the definitions.
     definitions: BTreeMap<String, KeyChange>,
     /// Pointers and checkpoints.
     positions: BTreeMap<String, Bytes>,
@@ -79,7 +81,7 @@ pub(super) struct State {
     noted: BTreeSet<ShardId>,
     /// Counts the changes that concern [`Self::shards`].
     pub(super) version: u64,
-    /// The manifests of the bases of single collections, until they are taken to be copied.
+    /// The manifests of single-collection bases, until the task that copies files takes them.
     pub(super) owed: Vec<ObjectInfo>,
     /// Restored collections whose base is to be copied from the first store, with its timestamp. A
     /// standby site gets their definitions before their pointers.
@@ -99,8 +101,8 @@ impl State {
         state
     }
 
-    /// Moves to the present metadata, over changes that nobody has watched. `newest` is the last
-    /// timestamp of the history in the second bucket.
+    /// Advances to the `present` metadata, skipping changes that were not watched, and returns the
+    /// objects to write. `newest` is the last timestamp of the second bucket's history.
     pub(super) fn jump(&mut self, present: Range, newest: Timestamp, now: Timestamp) -> Puts {
         let gone = self.definitions.keys().map(|key| (key.clone(), None));
         let mut values: BTreeMap<String, Option<Bytes>> = gone.collect();
@@ -122,7 +124,8 @@ impl State {
         let mut puts = Puts::default();
         self.apply_at(&events, present.revision, ts, Some(newest), &mut puts);
         if self.is_site() {
-            // A site that catches up has the inventory before the definitions, which make the gap.
+            // A site that catches up gets the inventory before the definitions, whose change then
+            // records the gap.
             missed.retain(|change| puts.history.is_empty() || change.ts <= newest);
             self.add_followed(&missed, &mut puts);
         }
@@ -138,7 +141,7 @@ impl State {
         let keys = self.with_prefix(keys::MANIFESTS);
         let pointers = keys.iter().filter_map(|key| pointer(key)?.ok());
         self.noted.extend(pointers.map(|(shard, _)| shard));
-        // The lane of the files begins with a search for what the stored bases lack.
+        // The task that copies files begins by searching the stored bases for missing manifests.
         self.owed.clear();
         if self.is_site() {
             let recorded = events.iter().filter_map(recorded);
@@ -148,7 +151,7 @@ impl State {
         puts
     }
 
-    /// Moves over one transaction.
+    /// Applies one transaction, and adds the objects to write to `puts`.
     pub(super) fn apply(&mut self, changes: &Changes, observed: Observed, puts: &mut Puts) {
         let Changes { revision, events } = changes;
         let recorded = self.newly_recorded(events);
@@ -164,7 +167,8 @@ impl State {
         if self.is_site() {
             self.add_followed(&recorded, puts);
         }
-        // Until it has its pointers, the topology keeps a bootstrap from opening such a collection.
+        // Until an awaited collection has its pointers, the topology keeps a bootstrap from opening
+        // it.
         if events.iter().any(|event| event.key == keys::TOPOLOGY) {
             for id in Vec::from_iter(self.awaited.keys().copied()) {
                 let pointers = self.with_prefix(&keys::manifests(id));
@@ -183,7 +187,7 @@ impl State {
         new.filter_map(recorded).collect()
     }
 
-    /// Whether it has these definitions, or later values of them.
+    /// Whether the state has every key in `stored`, at the same or a later revision.
     pub(super) fn has_all(&self, stored: &Range) -> bool {
         stored.items.iter().all(|item| {
             let known = self.definitions.get(&item.key);
@@ -195,8 +199,9 @@ impl State {
         self.definitions.contains_key(keys::TOPOLOGY)
     }
 
-    /// Accounts for the changes in the inventory whose objects the transaction has not made. A standby
-    /// site that was away gets only the outcome of those changes, so their time is a gap.
+    /// Handles new inventory entries for which `puts` has no history object. A standby site that
+    /// was disconnected gets only the result of those changes, so their period is recorded as a
+    /// gap.
     fn add_followed(&mut self, recorded: &[RecordedChange], puts: &mut Puts) {
         let mut missed = BTreeSet::new();
         for change in recorded {
@@ -219,7 +224,8 @@ impl State {
         }
     }
 
-    /// Applies events, and dates them `ts`. With `after`, they may be from any time since then.
+    /// Applies events with the timestamp `ts`. If `after` is set, they may have happened at any
+    /// time since then, which is recorded as a gap.
     fn apply_at(
         &mut self,
         events: &[Event],
@@ -273,8 +279,8 @@ impl State {
         }
     }
 
-    /// Adds what a collection needs that has rows when it appears: it was restored or branched, or
-    /// the second bucket has missed its beginning.
+    /// Adds the base and notes for a collection that already has rows when it appears: it was
+    /// restored or branched, or the second bucket missed its creation.
     fn add_first_rows(&mut self, id: CollectionId, ts: Timestamp, puts: &mut Puts) {
         let mut base = self.with_prefix(&keys::manifests(id));
         if base.is_empty() {
@@ -287,7 +293,7 @@ impl State {
         }
         base.extend(self.with_prefix(keys::CHANNELS));
         let kind = Kind::Base(Some(id));
-        // A base of all collections that was begun meanwhile may lack this one.
+        // A base of all collections that was begun meanwhile may lack this collection.
         if self.based >= ts {
             let ts = self.based;
             puts.history.push((Entry { ts, kind }, base.clone()));
@@ -352,7 +358,7 @@ impl State {
         }
     }
 
-    /// How far the awaited collections have come.
+    /// Returns how much of each awaited collection has arrived.
     pub(super) fn arrivals(&self) -> Vec<Arrival> {
         self.awaited.keys().map(|id| self.arrival(*id)).collect()
     }
@@ -369,14 +375,16 @@ impl State {
         }
     }
 
-    /// The number of collections with a note for a shard that `is_absent`. Forgets the other notes.
+    /// Counts the collections that have a noted shard for which `is_absent` is true. Forgets the
+    /// other noted shards.
     pub(super) fn count_absent(&mut self, is_absent: impl Fn(&ShardId) -> bool) -> usize {
         let channels = &self.channels;
         (self.noted).retain(|shard| channels.contains_key(&shard.collection) && is_absent(shard));
         BTreeSet::from_iter(self.noted.iter().map(|shard| shard.collection)).len()
     }
 
-    /// The timestamp for a base of [`Self::shards`].
+    /// Assigns the timestamp for a new base of [`Self::shards`], later than all earlier changes and
+    /// bases.
     pub(super) fn date_base(&mut self, now: Timestamp) -> Timestamp {
         self.based = now.max(self.changed.max(self.based).next());
         self.based
@@ -416,7 +424,8 @@ fn is_copied(key: &str) -> bool {
     is_mirrored(key) && !is_about_first_store(key)
 }
 
-/// Whether a key does not hold for the second bucket, which has its own name and its own history.
+/// Whether a key describes only the first store, and so must not be copied. The second bucket has
+/// its own name and history.
 pub(crate) fn is_about_first_store(key: &str) -> bool {
     key == FIRST_STORE || key == COMPLETE || key.starts_with(UNRECEIVED)
 }

@@ -36,7 +36,7 @@ use crate::{
 
 const CHANNEL: ChannelId = ChannelId(0);
 const RETENTION: Duration = Duration::from_secs(40);
-/// Long enough for any lane to do what it can, and for a base.
+/// Long enough for every copy task to do what it can, and for a base to be written.
 const A_WHILE: Duration = Duration::from_secs(15);
 
 /// Starts at the time of the machine, by which objects are dated, and follows virtual time.
@@ -73,7 +73,7 @@ impl Server for FakeServer {
         Ok(Lsn(self.last.load(Ordering::SeqCst)))
     }
 
-    /// As with a log that is always trimmed.
+    /// Behaves like a server whose log is always trimmed.
     async fn archived_records(
         &self,
         _: ChannelId,
@@ -170,7 +170,7 @@ impl World {
         History::new(Arc::new(manifests))
     }
 
-    /// A session whose lanes do not run.
+    /// A session whose copy tasks do not run.
     fn session(&self, state: State) -> Session<'_> {
         Session {
             parts: &self.parts,
@@ -208,7 +208,7 @@ impl World {
         self.catalog.finish_drop_collection(id).await.unwrap();
     }
 
-    /// Acknowledges a record, and archives it unless it `is_lost`.
+    /// Acknowledges a record, and archives it unless `is_lost` is set.
     async fn write(&self, is_lost: bool) {
         let lsn = Lsn(self.server.last.fetch_add(1, Ordering::SeqCst) + 1);
         let record = ArchivedRecord {
@@ -533,7 +533,7 @@ async fn restore() -> (World, ShardId, ObjectPath) {
     (world, brief, file)
 }
 
-/// Like [`restore`], but the shard is gone before the lane of the files could look.
+/// Like [`restore`], but the shard is dropped before the task that copies files has seen it.
 async fn restore_and_drop() -> (World, ShardId, ObjectPath) {
     let (world, brief, file) = restore().await;
     let txn = Txn::new().delete(keys::collection(brief.collection));
@@ -631,7 +631,7 @@ async fn the_past_at_a_standby_begins_later_while_first_rows_are_missing() {
     for is_dropped in [true, false] {
         let mut world = World::new("ours", bucket()).await;
         world.restart().await;
-        // Between two looks of the lane.
+        // Between two polls of the task that copies files.
         sleep(Duration::from_millis(100)).await;
         let ts = world.parts.now();
         let branch = world.create("branch").await;

@@ -1,7 +1,7 @@
 //! Plain copies of the encrypted objects of a local store, which searches can map.
 //!
-//! They are files without a name, so each is gone when its last reader is, or the process. On a full
-//! disk they are kept in memory, so that reads go on.
+//! The copies are unnamed files, so each disappears when its last reader or the process ends. On a
+//! full disk they are kept in memory, so that reads go on.
 
 use std::{
     collections::HashMap,
@@ -27,7 +27,8 @@ use crate::{
     map::{HUGE_PAGE, MappedFile},
 };
 
-/// The stored bytes of a huge page. A copy is written in such pages, so that it is cached in them.
+/// The ciphertext size of one huge page of plaintext. A copy is written in such steps, so that the
+/// kernel caches it in huge pages.
 const STEP_BYTES: usize = HUGE_PAGE / CHUNK_BYTES * STORED_CHUNK_BYTES;
 
 /// The copies that are in use.
@@ -96,7 +97,8 @@ impl Decryption {
     fn copy_to_disk(&self, from: &File) -> Result<MappedFile, StorageError> {
         let object = &self.object;
         let copy = unnamed_file(&self.folder).map_err(|e| self.write_error(e))?;
-        // The log may need the same disk. Only a standalone server says how much of it.
+        // Leave room for the log, which may use the same disk. Only a standalone server says how
+        // much it needs.
         let margin = match self.log_reserve {
             0 => object.size,
             reserve => reserve / 2,

@@ -22,8 +22,8 @@ impl Store {
         &self.keys
     }
 
-    /// Copies an object to a new name in this store, encrypted with `key`. It is read from its own
-    /// name here, or else `from` another place. Its plain bytes reach no disk.
+    /// Copies an object to `path` in this store, encrypted with `key`. Reads it from `from` if
+    /// given, and otherwise from this store. The plaintext reaches no disk.
     ///
     /// # Errors
     /// As [`Self::copy_from`]; or the object's own key is not available.

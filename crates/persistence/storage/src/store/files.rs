@@ -93,7 +93,7 @@ pub(super) async fn list(name: &str, folder: PathBuf) -> Result<Vec<String>, Sto
     .await
 }
 
-/// `None` for what does not exist yet, or was just deleted.
+/// Turns a "not found" error into `None`: the file does not exist yet, or was just deleted.
 fn unless_gone<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),

@@ -17,7 +17,7 @@ impl Digest {
         Self(*blake3::hash(bytes).as_bytes())
     }
 
-    /// The hash with this text, if it is one.
+    /// Parses a hash from its canonical hexadecimal text.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         let hash = Self(*blake3::Hash::from_hex(text).ok()?.as_bytes());
@@ -41,24 +41,25 @@ impl fmt::Debug for Digest {
 /// An object that was written: its name, and what its bytes must be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Its name.
+    /// The object's name.
     pub path: ObjectPath,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// The hash of its bytes.
+    /// The hash of the object's stored bytes.
     pub blake3: Digest,
-    /// Its first bytes, if it is encrypted. Size and hash are then those of the ciphertext.
+    /// The encryption header, if the object is encrypted. Size and hash are then those of the
+    /// ciphertext.
     pub encryption: Option<Box<Header>>,
 }
 
 impl ObjectInfo {
-    /// The key that it is encrypted with.
+    /// The id of the key that the object is encrypted with, if any.
     #[must_use]
     pub fn key(&self) -> Option<KeyId> {
         self.encryption.as_ref().map(|header| header.key)
     }
 
-    /// The number of bytes that its readers get.
+    /// The object's size after decryption.
     #[must_use]
     pub fn plain_size(&self) -> u64 {
         match self.encryption {
@@ -76,7 +77,7 @@ impl ObjectInfo {
     /// [`StorageError::Damaged`].
     pub fn check(&self, bytes: &[u8]) -> Result<(), StorageError> {
         if self.encryption.is_some() && bytes.len() as u64 == self.plain_size() {
-            // Decrypting has authenticated them.
+            // Decryption has already authenticated the bytes.
             return Ok(());
         }
         check_hash(self, Digest::of(bytes))

@@ -6,8 +6,8 @@ use super::{Backing, Store};
 use crate::{cache::Cache, space::Space};
 
 impl Store {
-    /// Held to add a backup from another site to this store, and to withdraw unfinished ones.
-    /// Otherwise one could be withdrawn just as it is completed.
+    /// Takes the lock for adding a backup from another site to this store, and for removing
+    /// unfinished backups. Without it, a backup could be removed just as it is completed.
     pub async fn lock_backups(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.backups_lock.lock().await
     }
@@ -24,7 +24,7 @@ impl Store {
         &self.space
     }
 
-    /// Has a local store decrypt its objects into this folder, which is created when it is needed.
+    /// Sets the folder into which a local store decrypts its objects. It is created when needed.
     #[must_use]
     pub fn with_cache_folder(self, cache_folder: PathBuf) -> Self {
         Self {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::Store;
 use crate::{StorageError, metrics::Operation};
 
-/// The object that is asked for.
+/// The name of a nonexistent object, which is requested to probe the store.
 const NOTHING: &str = "no-such-object";
 /// A store that takes longer to say that an object is missing counts as down.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ impl Store {
     /// Checks that the store answers at the moment.
     ///
     /// # Errors
-    /// It refuses, or is silent for some seconds.
+    /// The store returns an error, or does not answer within a few seconds.
     pub async fn check_answers(&self) -> Result<(), StorageError> {
         let operation = Operation::start("head");
         let answer = timeout(ANSWER_MAX, self.objects.head(&Location::from(NOTHING))).await;
@@ -38,8 +38,8 @@ impl Store {
         }))
     }
 
-    /// The result of `work`, which needs the store. If it takes longer than `patience`, it is
-    /// abandoned as soon as the store is found to be down.
+    /// Awaits `work`, which needs the store. Once it has taken longer than `patience`, abandons it
+    /// as soon as the store is found to be down.
     ///
     /// # Errors
     /// Those of `work` and of [`Self::check_answers`].

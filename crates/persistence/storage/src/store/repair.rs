@@ -1,4 +1,4 @@
-//! Finds out whether an object has the bytes that were written, and puts them back.
+//! Verifies objects, and repairs damaged ones from a copy.
 
 use std::collections::HashMap;
 
@@ -72,10 +72,10 @@ impl Store {
         Ok(all)
     }
 
-    /// One object, as a listing has it.
+    /// Returns the size and modification time of one object.
     ///
     /// # Errors
-    /// It is missing, or the store is unreachable.
+    /// The object is missing, or the store is unreachable.
     pub async fn head(&self, path: &ObjectPath) -> Result<ListedObject, StorageError> {
         let found = self.objects.head(&location(path)).await;
         let found = found.map_err(|e| StorageError::of_store("head", path, e))?;
@@ -89,7 +89,7 @@ impl Store {
     /// Replaces an object by the one of the same name in another store.
     ///
     /// # Errors
-    /// That is missing or damaged too, or a store fails. Nothing was replaced.
+    /// The other store's object is missing or damaged too, or a store fails. Nothing was replaced.
     pub async fn repair_from(
         &self,
         other: &Self,

@@ -14,13 +14,14 @@ use holdfast_types::Failure;
 use crate::space::SpaceReservation;
 use crate::{StorageError, Store, map::MappedFile, space::DiskSpace, store::blocking};
 
-/// Bytes are collected in memory up to this number. Fewer never reach the disk.
+/// The size of the memory buffer. Scratch data that fits in it never reaches the disk.
 const BUFFER_BYTES: usize = 4 << 20;
 
 impl Store {
-    /// The bytes that `fill` writes. Unless they are few, they are mapped from a file without a name, in
-    /// the folder of the objects or of the cache. The file is gone when they are dropped or the process
-    /// ends. [`Self::put`] sends them in parts, without a copy. Blocks.
+    /// Returns the bytes that `fill` writes. Unless they are few, they are mapped from an unnamed
+    /// file in the folder of the objects or of the cache, which disappears when the bytes are
+    /// dropped or the process ends. [`Self::put`] uploads them in parts, without a copy. This call
+    /// blocks.
     ///
     /// # Errors
     /// Those of `fill`; the disk is full or fails.

@@ -18,8 +18,9 @@ use crate::{
 };
 
 impl Store {
-    /// The same objects, but [`Self::map`] copies each to a temporary file beyond the cache's limit. That
-    /// file is gone when its bytes are dropped or the process ends. `None` if there is no cache.
+    /// Returns a view of the store whose [`Self::map`] copies each object to a temporary file
+    /// outside the cache's limit. The file disappears when its bytes are dropped or the process
+    /// ends. `None` if the store has no cache.
     #[must_use]
     pub fn uncached(&self) -> Option<Self> {
         let Backing::Remote {

@@ -19,7 +19,8 @@ use holdfast_types::{ChannelId, Epoch, ShardId};
 use super::{Seeding, list, of_last_seeding};
 use crate::Manifest;
 
-/// The manifests that a search by names must pass over.
+/// The manifests that a search of the object store must skip, because they cover records that a
+/// failover lost.
 #[derive(Debug, Default)]
 pub(crate) struct LostManifests(HashMap<ShardId, LostRecords>);
 
@@ -95,7 +96,8 @@ impl Seeding<'_> {
     }
 }
 
-/// Whether an owner of an earlier term has last flushed the shard. A restore writes the epoch 0 in any term.
+/// Whether the manifest was last flushed by an owner of a term before `term`. A restore writes the
+/// epoch 0 in any term.
 fn is_before(manifest: &Manifest, term: u64) -> bool {
     manifest.epoch > Epoch(0) && term_of(manifest.epoch) < term
 }

@@ -7,12 +7,13 @@ use holdfast_types::Failure;
 
 use crate::{Manifest, ObjectInfo};
 
-/// Objects of which a destination is asked concurrently whether it has them.
+/// How many objects are checked for existence at the destination concurrently.
 const CHECKS: usize = 32;
 
 /// Where objects are copied to.
 pub trait Destination: Sync {
-    /// Whether it has the object already: a branch shares it, or a copy was interrupted.
+    /// Whether the destination has the object already, because a branch shares it or an earlier run
+    /// was interrupted.
     fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>>;
 
     /// Copies an object, and verifies it on the way. This is called for all objects that are
@@ -24,7 +25,7 @@ pub trait Destination: Sync {
 /// there were any.
 ///
 /// # Errors
-/// The first one of the destination. What was copied stays, for the next attempt.
+/// The destination's first error. Objects that were copied stay, for the next attempt.
 pub async fn copy_lacking(
     objects: &[ObjectInfo],
     to: &dyn Destination,
@@ -42,7 +43,7 @@ pub async fn copy_lacking(
 }
 
 impl Manifest {
-    /// The objects that a destination may lack if it has all those of `previous`.
+    /// Returns the manifest's objects that `previous` does not name.
     #[must_use]
     pub fn objects_since(&self, previous: Option<&Self>) -> Vec<ObjectInfo> {
         let present: HashSet<_> = previous.into_iter().flat_map(Self::paths).collect();

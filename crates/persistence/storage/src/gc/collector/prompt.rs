@@ -1,7 +1,7 @@
-//! A pass that frees space without waiting for the grace time.
+//! An expedited pass, which frees space without waiting for the grace time.
 //!
-//! That time protects files whose commit is still to come, and readers of replaced files. This pass
-//! deletes only files that are known to be past their commit, and gives readers a few seconds.
+//! The grace time protects files whose commit is still to come, and readers of replaced files. This
+//! pass deletes only files that are known to be past their commit, and gives readers a few seconds.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -16,12 +16,12 @@ use crate::{
     paths::ObjectName,
 };
 
-/// What a prompt pass has done, in bytes.
+/// The result of an expedited garbage collection pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reclaimed {
-    /// What it has deleted.
+    /// Bytes deleted.
     pub freed: u64,
-    /// Files that were replaced too recently.
+    /// Bytes of files that were replaced too recently to be deleted.
     pub waiting: u64,
 }
 
@@ -41,11 +41,11 @@ impl Collector {
         Ok(dropped)
     }
 
-    /// Deletes the unreachable files that were replaced more than `read_grace` ago. Meanwhile nobody
-    /// may be between reading a manifest and pinning it.
+    /// Deletes the unreachable files that were replaced more than `read_grace` ago. While this
+    /// runs, no task may be between reading a manifest and pinning it.
     ///
-    /// `now` and `dropped` must be from before the history was read for its pins: a base that they
-    /// lack may name what was replaced or dropped since.
+    /// Get `now` and `dropped` before reading the history to pin its bases: a base that is not
+    /// pinned may name files that were replaced or dropped since.
     ///
     /// # Errors
     /// As [`Self::run_once`].
@@ -61,7 +61,7 @@ impl Collector {
             ObjectName::Dropped { collection } => dropped.contains(&collection),
             _ => true,
         });
-        // Before the evidence, which then has every later commit.
+        // Do this before gathering the evidence, so that the evidence includes every later commit.
         let mut replaced = self.replaced_files().await?;
         let (evidence, _) = self.evidence(&objects, now, read_grace).await?;
         for path in self.pins.during_pass() {
@@ -100,7 +100,8 @@ impl Collector {
         Ok(Reclaimed { freed, waiting })
     }
 
-    /// The files that an earlier version of a shard names, and no newest one.
+    /// Returns the files that an earlier manifest version names, but no shard's newest manifest
+    /// does.
     async fn replaced_files(&self) -> Result<HashSet<ObjectPath>, LoadError> {
         let mut replaced = HashSet::new();
         let mut live = HashSet::new();

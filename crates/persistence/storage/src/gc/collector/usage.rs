@@ -8,9 +8,9 @@ use super::{Collector, Now};
 use crate::{Manifest, ObjectPath, manifests::LoadError, space::Usage};
 
 impl Collector {
-    /// Measures the objects of shards. `window` has the bytes of the objects that bases need, and the
-    /// last such base; those that serve another purpose are removed from it. Sizes that no manifest
-    /// tells are, for a bucket, those of the last pass.
+    /// Measures the objects of shards by purpose. `window` maps each object that a base needs to
+    /// its size and the timestamp of the last such base; objects that also serve another purpose
+    /// are removed from it. For a bucket, sizes that no manifest records come from the last pass.
     ///
     /// # Errors
     /// A store is unreachable.
@@ -68,7 +68,8 @@ impl Collector {
     }
 }
 
-/// The part of `bytes` that dead rows take, if all rows are alike and each pending delete hits one.
+/// Estimates how many of `bytes` belong to dead rows, assuming that rows have equal size and each
+/// pending delete hits one row.
 fn dead_share(manifest: &Manifest, bytes: u64) -> u64 {
     let rows: u64 = manifest.segments.iter().map(|it| it.rows).sum();
     let pending: u64 = manifest.delete_logs.iter().map(|it| it.count).sum();

@@ -68,7 +68,8 @@ impl Definitions {
 }
 
 impl Mirror {
-    /// The newest consistent state. `all` are the keys with every change that the mirror has.
+    /// Returns the newest consistent state of the definitions. `all` has the keys with every
+    /// mirrored change applied.
     pub(super) async fn whole_definitions(
         &self,
         mut all: BTreeMap<String, Bytes>,

@@ -26,9 +26,9 @@ const FIELD_IDS_SKIPPED: i64 = 100;
 /// What is left of the log of a channel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogRemains {
-    /// The position before its first record.
+    /// The position before the log's first remaining record.
     pub before: Lsn,
-    /// Its last record. Between the two none is missing.
+    /// The log's last remaining record. No record between `before` and this one is missing.
     pub last: Lsn,
     /// The timestamp of the last record that could be read; zero if there is none.
     pub last_ts: Timestamp,
@@ -46,7 +46,7 @@ pub struct LogRemains {
     pub imported: Vec<ObjectInfo>,
 }
 
-/// What a collection has.
+/// How much of a collection a bootstrap has recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Completeness {
     /// Every write that was acknowledged.
@@ -55,16 +55,17 @@ pub enum Completeness {
     UpTo {
         /// The moment.
         moment: Timestamp,
-        /// Whether it may have writes that came after one that it lacks.
+        /// Whether the collection may have writes that came after a missing one.
         has_later: bool,
         /// Why newer manifests are not used.
         problem: Option<String>,
     },
-    /// It can't be opened.
+    /// The collection can't be opened.
     Damaged {
         /// What is missing.
         problem: String,
-        /// Whether it has an earlier state, from which it could continue if the loss were accepted.
+        /// Whether the collection has an earlier state, from which it could continue if the loss
+        /// were accepted.
         has_earlier: bool,
     },
 }
@@ -74,7 +75,7 @@ pub enum Completeness {
 pub struct Outcome {
     /// Keys and values that replace those in [`Recovered::keys`].
     pub keys: Vec<(String, Bytes)>,
-    /// What each collection has, by `database.collection`.
+    /// How complete each collection is, by `database.collection`.
     pub collections: BTreeMap<String, Completeness>,
     /// The [`LogRemains::gaps`] of all channels.
     pub gaps: Vec<String>,
@@ -85,7 +86,7 @@ pub struct Outcome {
 }
 
 impl Completeness {
-    /// What a collection has that consists of both.
+    /// Combines the completeness of two parts of a collection into the worse of the two.
     fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Complete, other) | (other, Self::Complete) => other,
@@ -136,10 +137,11 @@ fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
 }
 
 impl Recovered {
-    /// Decides from which state each shard continues, given what is left of the logs. A shard whose
-    /// newest manifest lacks objects gets another one with its newest complete state, if the log
-    /// has the rest or `accepts_loss`. Otherwise it keeps the newest, and its collection is
-    /// refused. The recovery window continues too.
+    /// Decides from which state each shard continues, given what is left of the logs. If a shard's
+    /// newest manifest lacks objects, its newest complete state is written as a new manifest,
+    /// provided that the log has the rest or `accepts_loss` is set. Otherwise the shard keeps the
+    /// damaged manifest, and its collection is refused. Also carries the recovery window over to
+    /// the new timeline.
     ///
     /// # Errors
     /// [`BootstrapError`].
@@ -207,7 +209,8 @@ impl Recovered {
         Ok(outcome)
     }
 
-    /// The collections whose replay needs an imported file that is missing or damaged, and which.
+    /// Returns the collections whose replay needs a missing or damaged imported file, each with a
+    /// message that names the file.
     async fn damaged_imports(
         &self,
         logs: &BTreeMap<ChannelId, LogRemains>,
@@ -351,7 +354,8 @@ impl Recovered {
         Ok((keys::manifest(shard), codec::encode_pointer(&pointer)))
     }
 
-    /// The key and the value of a collection whose next field gets an id that was never used.
+    /// Advances a collection's next field id past any that may have been used, and returns the key
+    /// and value to store.
     async fn skip_field_ids(
         &self,
         collection: &CollectionMeta,

@@ -11,7 +11,7 @@ impl Recovered {
     /// The schedules that write outside the server's own store.
     ///
     /// # Errors
-    /// One is damaged.
+    /// A schedule is damaged.
     pub async fn outside_schedules(&self) -> Result<Vec<Schedule>, BootstrapError> {
         let (all, _) = self.catalog.schedules().await?;
         let all = all.into_iter().map(|stored| stored.schedule);
@@ -20,8 +20,8 @@ impl Recovered {
             .collect())
     }
 
-    /// Removes [`Self::outside_schedules`] from the keys, and keeps the server from their locations,
-    /// and from the sites and the second bucket of its source.
+    /// Removes [`Self::outside_schedules`] from the keys, and cuts the server off from their backup
+    /// locations and from its source's sites and second bucket.
     ///
     /// # Errors
     /// A schedule is damaged.
@@ -62,7 +62,8 @@ impl Recovered {
                 };
                 origin.positions.insert(*channel, position);
             }
-            // A primary sends only what comes after the end of a log.
+            // A primary sends only records after the end of a log, so fence a group that lacks
+            // earlier ones.
             let mut former = (**topology).clone();
             for (channel, log) in logs {
                 if let Some(group) = former.group_mut(&topology.group_of(*channel).name)

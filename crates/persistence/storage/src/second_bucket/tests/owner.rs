@@ -1,8 +1,8 @@
-//! What the lane of the records gets from the owner of a channel, and from its log.
+//! What the task that copies records gets from a channel's owner, and from its log.
 
 use super::*;
 
-/// Its log has every record, and it answers only from a moment on.
+/// A channel's owner whose log has every record, and that answers only after a given time.
 struct Owner {
     server: Arc<FakeServer>,
     since: Instant,
