@@ -16,7 +16,7 @@
 //! | `imports`     | the files that records name                                      |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the task that copies manifests and files; flush marks and bases  |
-//! | `owed`        | the first manifests of restored collections                      |
+//! | `pending`     | the first manifests of restored collections                      |
 //! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
 //! | `garbage`     | deletes what is older than its retention                         |
@@ -34,7 +34,7 @@ mod first_rows;
 mod garbage;
 mod imports;
 mod keyrings;
-mod owed;
+mod pending;
 mod progress;
 mod records;
 mod rewind;
@@ -58,7 +58,7 @@ use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use object_store::ObjectStore;
 use tokio::sync::Mutex;
 
-use self::{files::Files, progress::Lane, records::Records, state::State};
+use self::{files::Files, progress::Task, records::Records, state::State};
 use crate::{
     Manifests, Mirror, Store,
     archive::{Archive, ArchivedRecord},
@@ -166,9 +166,9 @@ impl SecondBucket {
             let mut pause = BACKOFF;
             let mut was_claimed = false;
             loop {
-                self.progress.behind(Lane::Opening);
+                self.progress.behind(Task::Opening);
                 let Err(failure) = Box::pin(self.session(&mut was_claimed)).await;
-                self.progress.failed(Lane::Opening, &failure);
+                self.progress.failed(Task::Opening, &failure);
                 pause.wait().await;
             }
         };
@@ -271,7 +271,7 @@ impl SecondBucket {
 
 impl Session<'_> {
     /// Returns the record copier of each channel.
-    fn lanes(&self) -> BTreeMap<ChannelId, Arc<Records>> {
+    fn record_copiers(&self) -> BTreeMap<ChannelId, Arc<Records>> {
         self.records.lock().clone()
     }
 
@@ -281,7 +281,7 @@ impl Session<'_> {
         let mut running = FuturesUnordered::new();
         loop {
             for id in channels.now().into_iter().skip(running.len()) {
-                running.push(self.run_lane(id));
+                running.push(self.run_record_copier(id));
             }
             tokio::select! {
                 () = channels.changed() => {}
@@ -290,13 +290,13 @@ impl Session<'_> {
         }
     }
 
-    async fn run_lane(&self, id: ChannelId) -> Result<Infallible, Failure> {
-        let lane = match self.lanes().remove(&id) {
-            Some(lane) => lane,
+    async fn run_record_copier(&self, id: ChannelId) -> Result<Infallible, Failure> {
+        let copier = match self.record_copiers().remove(&id) {
+            Some(copier) => copier,
             // The channel is newer than the session, so all its records are copied.
             None => Records::open(self, id, None, &[]).await?.1,
         };
-        self.records.lock().insert(id, Arc::clone(&lane));
-        Ok(lane.run(self).await)
+        self.records.lock().insert(id, Arc::clone(&copier));
+        Ok(copier.run(self).await)
     }
 }

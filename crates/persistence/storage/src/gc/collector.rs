@@ -1,6 +1,6 @@
 //! Lists the objects, calls [`plan`] and deletes.
 
-mod prompt;
+mod expedited;
 mod usage;
 
 use std::{
@@ -12,7 +12,7 @@ use std::{
 use futures::TryStreamExt;
 use holdfast_types::{Code, Coded, CollectionId, Lsn};
 
-pub use self::prompt::Reclaimed;
+pub use self::expedited::Reclaimed;
 use super::{AgedObject, Condemned, Evidence, Pins, Plan, plan};
 use crate::{
     Manifests, ObjectInfo, ObjectPath, StorageError,

@@ -139,14 +139,14 @@ struct Sink {
 struct Outbox {
     changes: Vec<KeyChange>,
     /// How many times a complete copy was requested.
-    copies_owed: u64,
+    copies_requested: u64,
     /// How many of the requests for a complete copy have been satisfied.
     copies_made: u64,
 }
 
 impl Outbox {
     fn is_empty(&self) -> bool {
-        self.changes.is_empty() && self.copies_owed == self.copies_made
+        self.changes.is_empty() && self.copies_requested == self.copies_made
     }
 }
 
@@ -163,7 +163,7 @@ impl Undecided<'_> {
 impl Drop for Undecided<'_> {
     fn drop(&mut self) {
         if let Some(outbox) = self.0 {
-            outbox.lock().copies_owed += 1;
+            outbox.lock().copies_requested += 1;
         }
     }
 }
@@ -210,7 +210,7 @@ impl MirroredStore {
     /// Demands a complete copy, so that the mirror has everything, no matter which process wrote
     /// it. Until that has succeeded, no definition is changed through this store.
     pub fn demand_copy(&self) {
-        self.0.outbox.lock().copies_owed += 1;
+        self.0.outbox.lock().copies_requested += 1;
     }
 
     /// [Demands](Self::demand_copy) a complete copy, and writes it.
@@ -304,12 +304,12 @@ impl Shared {
             return Ok(());
         }
         let mut writing = self.writing.lock().await;
-        let (changes, owes_copy) = {
+        let (changes, needs_copy) = {
             let outbox = self.outbox.lock();
-            let owes_copy = outbox.copies_owed > outbox.copies_made;
-            (outbox.changes.clone(), owes_copy)
+            let needs_copy = outbox.copies_requested > outbox.copies_made;
+            (outbox.changes.clone(), needs_copy)
         };
-        if owes_copy {
+        if needs_copy {
             return self.copy(sink, &mut writing).await;
         }
         if changes.is_empty() {
@@ -331,10 +331,10 @@ impl Shared {
     /// that of the last copy. The checksum alone is not enough: it misses a key that was put and
     /// deleted since, of which the mirror may have only the put.
     async fn copy(&self, sink: &Sink, checksum: &mut Option<u32>) -> Result<(), MirrorError> {
-        let (count, owed, is_settled) = {
+        let (count, requested, is_settled) = {
             let outbox = self.outbox.lock();
             let count = outbox.changes.len();
-            (count, outbox.copies_owed, outbox.is_empty())
+            (count, outbox.copies_requested, outbox.is_empty())
         };
         let listed = self.inner.range("").await?;
         let now = listed.items.iter().filter(|item| is_mirrored(&item.key));
@@ -361,7 +361,7 @@ impl Shared {
         self.confirm_timeline(sink).await?;
         let mut outbox = self.outbox.lock();
         outbox.changes.drain(..count);
-        outbox.copies_made = owed;
+        outbox.copies_made = requested;
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use holdfast_types::{Code, Failure, Timestamp};
 use tokio::time::Instant;
 
 use super::{
-    BACKOFF, Lane, Session,
+    BACKOFF, Session, Task,
     progress::count_gap,
     state::{Observed, Puts},
 };
@@ -48,7 +48,7 @@ impl Session<'_> {
         self.put_history(&puts).await?;
         let at = Position { timeline, revision };
         self.mirror.write_complete(at, state.complete()).await?;
-        self.parts.progress.done(Lane::Definitions);
+        self.parts.progress.done(Task::Definitions);
         Ok(self.mirror.delete_old(timeline).await?)
     }
 
@@ -65,7 +65,7 @@ impl Session<'_> {
             let batch = match batches.next().now_or_never() {
                 Some(waiting) => waiting,
                 None => {
-                    progress.done(Lane::Definitions);
+                    progress.done(Task::Definitions);
                     let next = batches.next().await;
                     received = Instant::now();
                     next
@@ -89,7 +89,7 @@ impl Session<'_> {
             if puts.definitions.is_empty() {
                 continue;
             }
-            progress.waiting(Lane::Definitions, Some(since));
+            progress.waiting(Task::Definitions, Some(since));
             objects = (objects + 1) % CHANGES_MAX;
             let timeline = self.mirror_timeline;
             let mut pause = BACKOFF;
@@ -105,10 +105,10 @@ impl Session<'_> {
                     Ok::<_, Failure>(())
                 };
                 let Err(failure) = putting.await else { break };
-                progress.failed(Lane::Definitions, &failure);
+                progress.failed(Task::Definitions, &failure);
                 pause.wait().await;
             }
-            progress.works(Lane::Definitions);
+            progress.works(Task::Definitions);
         }
     }
 

@@ -16,8 +16,8 @@ use holdfast_types::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    BACKOFF, Lane, Session, claim,
-    owed::Owed,
+    BACKOFF, Session, Task, claim,
+    pending::PendingManifests,
     state::{self, Shards},
 };
 use crate::{
@@ -52,7 +52,7 @@ pub(super) struct Files {
     pub(super) covers: BTreeMap<ShardId, Lsn>,
     /// The collections with a proof that they were dropped.
     pub(super) dropped: BTreeSet<CollectionId>,
-    pub(super) owed: Owed,
+    pub(super) pending: PendingManifests,
     /// The last flush marks and the last base that this session has written.
     marks: BTreeMap<ChannelId, FlushMark>,
     base: Option<Shards>,
@@ -136,8 +136,13 @@ impl Files {
             }
             let began = Instant::now();
             // The next flush mark may close a new gap, and a bootstrap fails until then.
-            let gaps = session.lanes().values().filter(|it| it.has_gap()).count();
-            let needs_base = std::mem::take(&mut self.is_base_requested) || self.owed.needs_base();
+            let gaps = session
+                .record_copiers()
+                .values()
+                .filter(|it| it.has_gap())
+                .count();
+            let needs_base =
+                std::mem::take(&mut self.is_base_requested) || self.pending.needs_base();
             if gaps > std::mem::replace(&mut known_gaps, gaps) || needs_base {
                 base_due = began;
             }
@@ -150,10 +155,10 @@ impl Files {
             let version = state.version;
             let shards = state.shards();
             let base = (began >= base_due).then(|| state.date_base(session.parts.now()));
-            self.owed.add(state.owed.drain(..));
+            self.pending.add(state.pending.drain(..));
             drop(state);
 
-            progress.behind(Lane::Files);
+            progress.behind(Task::Files);
             let is_ours = claim::is_ours(&session.second, &session.cluster).await;
             if matches!(is_ours, Ok(false)) {
                 let problem = "it was wiped, or a server was bootstrapped from it";
@@ -175,20 +180,20 @@ impl Files {
                 // Collect garbage between two rounds of copying, so that no object is waiting for
                 // its manifest.
                 match Box::pin(session.delete_garbage(self)).await {
-                    Ok(()) => progress.done(Lane::Garbage),
-                    Err(failure) => progress.failed(Lane::Garbage, &failure),
+                    Ok(()) => progress.done(Task::Garbage),
+                    Err(failure) => progress.failed(Task::Garbage, &failure),
                 }
                 garbage_due = Instant::now() + GARBAGE_PERIOD.min(period);
             }
             match copied {
                 Ok(()) => {
-                    progress.done(Lane::Files);
+                    progress.done(Task::Files);
                     (seen, pause) = (Some(version), BACKOFF);
                     base_due = base.map_or(base_due, |_| began + BASE_PERIOD.min(period));
                     sleep(LOOK_EVERY).await;
                 }
                 Err(failure) => {
-                    progress.failed(Lane::Files, &failure);
+                    progress.failed(Task::Files, &failure);
                     pause.wait().await;
                 }
             }
@@ -237,7 +242,7 @@ impl Files {
             }
         }
         self.report_absent(session).await;
-        let owed = Box::pin(self.copy_owed(session, &shards)).await;
+        let pending_result = Box::pin(self.copy_pending(session, &shards)).await;
         self.prove_drops(session).await?;
         if let Some(ts) = base {
             self.mark(session, &shards, &lacking).await?;
@@ -260,8 +265,8 @@ impl Files {
                 self.base = Some(shards);
             }
         }
-        failure.map_or(owed, Err)?;
-        Box::pin(self.owed.give_up_lost(session)).await
+        failure.map_or(pending_result, Err)?;
+        Box::pin(self.pending.give_up_lost(session)).await
     }
 
     fn has(&self, shard: ShardId, manifest: &ObjectInfo) -> bool {
@@ -274,9 +279,9 @@ impl Files {
         let mut state = session.state.lock().await;
         let progress = &session.parts.progress;
         match state.count_absent(|shard| !self.newest.contains_key(shard)) {
-            0 => progress.done(Lane::Collections),
+            0 => progress.done(Task::Collections),
             count => progress.lacks(
-                Lane::Collections,
+                Task::Collections,
                 format!("a bootstrap would refuse {count} of them"),
             ),
         }
@@ -308,7 +313,7 @@ impl Files {
         let stored: BTreeMap<&str, &Bytes> = (shards.keys.iter())
             .filter_map(|(key, value)| Some((key.as_str(), value.as_ref()?)))
             .collect();
-        for (channel, records) in &session.lanes() {
+        for (channel, records) in &session.record_copiers() {
             let key = keys::channel_checkpoint(*channel);
             let Some(value) = stored.get(key.as_str()) else {
                 continue;

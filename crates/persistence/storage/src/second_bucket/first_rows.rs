@@ -89,7 +89,7 @@ impl Session<'_> {
         for entry in Vec::from_iter(listing.entries()) {
             if entry.kind == Kind::Purge(id) {
                 // The purge may also cover missing files of a later base.
-                files.owed.search_again();
+                files.pending.search_again();
                 self.second
                     .delete_named(&entry.name(self.timeline.number))
                     .await?;

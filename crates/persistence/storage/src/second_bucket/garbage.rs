@@ -50,7 +50,7 @@ impl Session<'_> {
         let began = oldest.ts;
         let oldest = self.history.base(oldest).await?;
         self.delete_files(files, &listing, (began, &oldest)).await?;
-        for (channel, records) in &self.lanes() {
+        for (channel, records) in &self.record_copiers() {
             records.second.clean_up(oldest.checkpoint(*channel)).await?;
         }
         Ok(())

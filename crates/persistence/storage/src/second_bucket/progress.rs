@@ -18,7 +18,7 @@ const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 
 /// A part of the work on the second bucket whose lag and problems are tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lane {
+pub(super) enum Task {
     /// Opening the bucket. Until that is done, anything may be missing.
     Opening,
     Definitions,
@@ -33,7 +33,7 @@ pub(super) enum Lane {
     Garbage,
 }
 
-impl fmt::Display for Lane {
+impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Opening => f.write_str("it can't be used"),
@@ -69,7 +69,7 @@ pub struct Status {
 /// Shows how far a second bucket is behind while this process writes to it. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    lanes: Arc<Mutex<Option<BTreeMap<Lane, Backlog>>>>,
+    tasks: Arc<Mutex<Option<BTreeMap<Task, Backlog>>>>,
     claimed: Arc<Mutex<Option<Claimed>>>,
     loss: Arc<Notify>,
 }
@@ -82,16 +82,16 @@ impl Progress {
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         let mut status = Status::default();
-        for (lane, backlog) in self.lanes.lock().as_ref()? {
-            let lag = match lane {
-                Lane::Files => &mut status.files_lag,
+        for (task, backlog) in self.tasks.lock().as_ref()? {
+            let lag = match task {
+                Task::Files => &mut status.files_lag,
                 _ => &mut status.lag,
             };
             *lag = (*lag).max(backlog.since.map_or(Duration::ZERO, |at| at.elapsed()));
             let problem = backlog.problem.iter();
             status
                 .problems
-                .extend(problem.map(|problem| format!("{lane}: {problem}")));
+                .extend(problem.map(|problem| format!("{task}: {problem}")));
         }
         Some(status)
     }
@@ -110,10 +110,10 @@ impl Progress {
     /// Whether the second bucket is known to hold this server's history, and nothing later.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.lanes
+        self.tasks
             .lock()
             .as_ref()
-            .is_some_and(|lanes| !lanes.contains_key(&Lane::Opening))
+            .is_some_and(|tasks| !tasks.contains_key(&Task::Opening))
     }
 
     /// Reports that the second bucket has lost objects. The copier then lists it again, and copies what is missing.
@@ -136,11 +136,11 @@ impl Progress {
         struct Active<'p>(&'p Progress);
         impl Drop for Active<'_> {
             fn drop(&mut self) {
-                *self.0.lanes.lock() = None;
+                *self.0.tasks.lock() = None;
                 self.0.set_gauges();
             }
         }
-        *self.lanes.lock() = Some(BTreeMap::new());
+        *self.tasks.lock() = Some(BTreeMap::new());
         let _active = Active(self);
         counter!("holdfast_second_bucket_gaps_total").increment(0);
         loop {
@@ -156,50 +156,52 @@ impl Progress {
     }
 
     /// Marks a task as behind from now on, unless it is behind already.
-    pub(super) fn behind(&self, lane: Lane) {
-        self.update(lane, |backlog| {
+    pub(super) fn behind(&self, task: Task) {
+        self.update(task, |backlog| {
             backlog.since.get_or_insert_with(Instant::now);
         });
     }
 
     /// Sets since when a task's oldest work has been waiting. `None` means that it has no work.
-    pub(super) fn waiting(&self, lane: Lane, since: Option<Instant>) {
-        self.update(lane, |backlog| backlog.since = since);
+    pub(super) fn waiting(&self, task: Task, since: Option<Instant>) {
+        self.update(task, |backlog| backlog.since = since);
     }
 
     /// Marks a task as behind, and records what it is waiting for.
-    pub(super) fn lacks(&self, lane: Lane, what: String) {
-        self.behind(lane);
-        self.update(lane, |backlog| backlog.problem = Some(what));
+    pub(super) fn lacks(&self, task: Task, what: String) {
+        self.behind(task);
+        self.update(task, |backlog| backlog.problem = Some(what));
     }
 
     /// Records a task's failure, and logs it if it is the first of a series.
-    pub(super) fn failed(&self, lane: Lane, failure: &Failure) {
+    pub(super) fn failed(&self, task: Task, failure: &Failure) {
         counter!("holdfast_second_bucket_failures_total").increment(1);
-        self.update(lane, |backlog| {
+        self.update(task, |backlog| {
             if backlog.problem.replace(failure.message.clone()).is_none() {
-                tracing::warn!(error = %failure, "second bucket: {lane}; it is tried again");
+                tracing::warn!(error = %failure, "second bucket: {task}; it is tried again");
             }
         });
     }
 
     /// Clears a task's problem after a success, but keeps its lag.
-    pub(super) fn works(&self, lane: Lane) {
-        self.update(lane, |backlog| backlog.problem = None);
+    pub(super) fn works(&self, task: Task) {
+        self.update(task, |backlog| backlog.problem = None);
     }
 
     /// Marks a task as caught up.
-    pub(super) fn done(&self, lane: Lane) {
-        self.update(lane, |backlog| *backlog = Backlog::default());
+    pub(super) fn done(&self, task: Task) {
+        self.update(task, |backlog| *backlog = Backlog::default());
     }
 
     /// Records that the bucket is open. The tasks that copy records inherit the lag of the opening
     /// until they have measured their own.
     pub(super) fn opened(&self) {
-        if let Some(lanes) = self.lanes.lock().as_mut() {
-            let since = lanes.remove(&Lane::Opening).and_then(|lane| lane.since);
-            for (lane, backlog) in lanes {
-                if let Lane::Records(_) = lane {
+        if let Some(tasks) = self.tasks.lock().as_mut() {
+            let since = tasks
+                .remove(&Task::Opening)
+                .and_then(|backlog| backlog.since);
+            for (task, backlog) in tasks {
+                if let Task::Records(_) = task {
                     backlog.since = backlog.since.into_iter().chain(since).min();
                 }
             }
@@ -208,13 +210,13 @@ impl Progress {
     }
 
     /// Returns since when a task has been behind.
-    pub(super) fn since(&self, lane: Lane) -> Option<Instant> {
-        self.lanes.lock().as_ref()?.get(&lane)?.since
+    pub(super) fn since(&self, task: Task) -> Option<Instant> {
+        self.tasks.lock().as_ref()?.get(&task)?.since
     }
 
-    fn update(&self, lane: Lane, change: impl FnOnce(&mut Backlog)) {
-        if let Some(lanes) = self.lanes.lock().as_mut() {
-            change(lanes.entry(lane).or_default());
+    fn update(&self, task: Task, change: impl FnOnce(&mut Backlog)) {
+        if let Some(tasks) = self.tasks.lock().as_mut() {
+            change(tasks.entry(task).or_default());
         }
     }
 }

@@ -18,7 +18,7 @@ use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{BACKOFF, Lane, Session, claim, progress::count_gap, state};
+use super::{BACKOFF, Session, Task, claim, progress::count_gap, state};
 use crate::{
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
     imported,
@@ -120,7 +120,7 @@ impl Records {
             (copied, missing) = (checkpoint, checkpoint);
         }
         let gaps = listing.missing(Lsn(0), copied);
-        let lane = Self {
+        let copier = Self {
             channel,
             first,
             second,
@@ -131,13 +131,13 @@ impl Records {
             }),
         };
         let progress = &session.parts.progress;
-        progress.behind(Lane::Records(channel));
+        progress.behind(Task::Records(channel));
         if missing > listing.marked() {
-            lane.note_missing(session, missing);
+            copier.note_missing(session, missing);
         } else {
-            progress.done(Lane::Gap(channel));
+            progress.done(Task::Gap(channel));
         }
-        Ok((channel, Arc::new(lane)))
+        Ok((channel, Arc::new(copier)))
     }
 
     /// Copies new records.
@@ -175,17 +175,17 @@ impl Records {
             .take_if(|last| *last <= mark.lsn)
             .is_some()
         {
-            session.parts.progress.done(Lane::Gap(self.channel));
+            session.parts.progress.done(Task::Gap(self.channel));
         }
         Ok(())
     }
 
     async fn ask_owner(&self, session: &Session<'_>) -> Infallible {
-        let lane = Lane::Records(self.channel);
+        let task = Task::Records(self.channel);
         let server = &session.parts.server;
         let progress = &session.parts.progress;
         // Whatever the next answer adds was acknowledged after this.
-        let mut answered = progress.since(lane).unwrap_or_else(Instant::now);
+        let mut answered = progress.since(task).unwrap_or_else(Instant::now);
         loop {
             let asked = Instant::now();
             let answer = timeout(ANSWER_MAX, server.last_record(self.channel)).await;
@@ -194,7 +194,7 @@ impl Records {
                 positions.is_known = matches!(answer, Ok(Ok(_)));
                 if let Ok(Ok(last)) = answer {
                     positions.note(last, std::mem::replace(&mut answered, asked));
-                    progress.waiting(lane, positions.oldest());
+                    progress.waiting(task, positions.oldest());
                 }
             }
             sleep(ASK_EVERY).await;
@@ -202,7 +202,7 @@ impl Records {
     }
 
     async fn keep_up(&self, session: &Session<'_>) -> Infallible {
-        let lane = Lane::Records(self.channel);
+        let task = Task::Records(self.channel);
         let progress = &session.parts.progress;
         let mut pause = BACKOFF;
         loop {
@@ -211,20 +211,20 @@ impl Records {
                 (positions.is_known, positions.oldest())
             };
             if is_known && oldest.is_none() {
-                progress.works(lane);
+                progress.works(task);
                 sleep(POLL_MIN).await;
                 continue;
             }
             match self.copy(session).await {
                 Ok(has_copied) => {
                     pause = BACKOFF;
-                    progress.works(lane);
+                    progress.works(task);
                     if !has_copied {
                         self.wait_for_records(oldest).await;
                     }
                 }
                 Err(failure) => {
-                    progress.failed(lane, &failure);
+                    progress.failed(task, &failure);
                     pause.wait().await;
                 }
             }
@@ -361,15 +361,15 @@ impl Records {
         let mut positions = self.positions.lock();
         positions.copied = last;
         positions.waiting.retain(|(lsn, _)| *lsn > last);
-        let lane = Lane::Records(self.channel);
-        session.parts.progress.waiting(lane, positions.oldest());
+        let task = Task::Records(self.channel);
+        session.parts.progress.waiting(task, positions.oldest());
     }
 
     fn note_missing(&self, session: &Session<'_>, last: Lsn) {
         self.positions.lock().missing = Some(last);
         let what =
             format!("it lacks records up to {last}, until files with their rows have arrived");
-        session.parts.progress.lacks(Lane::Gap(self.channel), what);
+        session.parts.progress.lacks(Task::Gap(self.channel), what);
     }
 }
 

@@ -19,7 +19,7 @@ use holdfast_meta::{
 };
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ShardId, Timestamp};
 
-use super::{Session, owed::first_manifests, state::State};
+use super::{Session, pending::first_manifests, state::State};
 use crate::{
     ObjectPath,
     archive::Archive,

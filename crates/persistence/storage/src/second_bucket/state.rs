@@ -82,7 +82,7 @@ pub(super) struct State {
     /// Counts the changes that concern [`Self::shards`].
     pub(super) version: u64,
     /// The manifests of single-collection bases, until the task that copies files takes them.
-    pub(super) owed: Vec<ObjectInfo>,
+    pub(super) pending: Vec<ObjectInfo>,
     /// Restored collections whose base is to be copied from the first store, with its timestamp. A
     /// standby site gets their definitions before their pointers.
     pub(super) awaited: BTreeMap<CollectionId, Timestamp>,
@@ -142,7 +142,7 @@ impl State {
         let pointers = keys.iter().filter_map(|key| pointer(key)?.ok());
         self.noted.extend(pointers.map(|(shard, _)| shard));
         // The task that copies files begins by searching the stored bases for missing manifests.
-        self.owed.clear();
+        self.pending.clear();
         if self.is_site() {
             let recorded = events.iter().filter_map(recorded);
             self.awaited
@@ -289,7 +289,7 @@ impl State {
         for (shard, manifest) in base.iter().filter_map(|key| pointer(key)?.ok()) {
             puts.notes.push(paths::ancestor(shard, id));
             self.noted.insert(shard);
-            self.owed.push(manifest);
+            self.pending.push(manifest);
         }
         base.extend(self.with_prefix(keys::CHANNELS));
         let kind = Kind::Base(Some(id));

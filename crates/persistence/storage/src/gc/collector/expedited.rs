@@ -49,7 +49,7 @@ impl Collector {
     ///
     /// # Errors
     /// As [`Self::run_once`].
-    pub async fn run_promptly(
+    pub async fn run_expedited(
         &mut self,
         now: Now,
         dropped: &HashSet<CollectionId>,

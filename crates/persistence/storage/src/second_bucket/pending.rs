@@ -22,7 +22,7 @@ use crate::{
 
 /// Manifests that a base names and that have not been copied to the second bucket yet.
 #[derive(Debug, Default)]
-pub(super) struct Owed {
+pub(super) struct PendingManifests {
     manifests: BTreeMap<ObjectPath, ObjectInfo>,
     /// Whether the stored bases were searched for manifests that an earlier session did not copy.
     has_searched: bool,
@@ -31,7 +31,7 @@ pub(super) struct Owed {
     lost: BTreeMap<ObjectPath, Failure>,
 }
 
-impl Owed {
+impl PendingManifests {
     pub(super) fn add(&mut self, manifests: impl IntoIterator<Item = ObjectInfo>) {
         let by_path = manifests.into_iter().map(|it| (it.path.clone(), it));
         self.manifests.extend(by_path);
@@ -122,26 +122,26 @@ fn is_ahead(path: &ObjectPath, shards: &Shards) -> bool {
 
 impl Files {
     /// Copies the pending manifests. Those that fail because of an outage stay pending.
-    pub(super) async fn copy_owed(
+    pub(super) async fn copy_pending(
         &mut self,
         session: &Session<'_>,
         shards: &Shards,
     ) -> Result<(), Failure> {
-        if !self.owed.has_searched {
-            self.owed.search(session, shards).await?;
+        if !self.pending.has_searched {
+            self.pending.search(session, shards).await?;
         }
         let mut outcome = Ok(());
-        self.owed.lost.clear();
-        for (path, manifest) in self.owed.manifests.clone() {
+        self.pending.lost.clear();
+        for (path, manifest) in self.pending.manifests.clone() {
             match session.copy_manifest(&manifest, None).await {
                 Ok(_) => {
                     // Track the manifest, so that its collection gets a proof of the drop if it is
                     // dropped already.
                     self.note(&path);
-                    self.owed.manifests.remove(&path);
+                    self.pending.manifests.remove(&path);
                 }
                 Err(failure) if failure.code == Code::Corrupt => {
-                    self.owed.lost.insert(path, failure);
+                    self.pending.lost.insert(path, failure);
                 }
                 Err(failure) => outcome = Err(failure),
             }
