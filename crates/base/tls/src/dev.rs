@@ -8,8 +8,8 @@ use std::{fs, path::Path};
 
 use crate::authority::{Authority, IssueError, LOCAL_HOSTS, Use, about};
 
-/// Writes a set into `dir`, which is created if need be. The certificates of servers and processes
-/// are for this machine and `hosts`.
+/// Writes a set of development certificates into `dir`, creating it if needed. The server and peer
+/// certificates are valid for this machine and `hosts`.
 ///
 /// | file                      | what it is                                              |
 /// |---------------------------|---------------------------------------------------------|

@@ -51,9 +51,9 @@ pub enum AttachError {
         found.revision, found.timeline, mirrored.revision, mirrored.timeline
     )]
     Outdated {
-        /// Where the metadata store is.
+        /// The position of the metadata store.
         found: Position,
-        /// Where the mirror is.
+        /// The position of the mirror.
         mirrored: Position,
     },
     /// The mirror can't be read or written.
@@ -76,13 +76,13 @@ pub enum MirrorError {
          with those; if that attempt was given up, delete the object {begun}"
     )]
     Superseded {
-        /// The object that says so.
+        /// The name of the object that began the later timeline.
         begun: String,
     },
 }
 
 impl MirrorError {
-    /// The error of a call that has changed nothing.
+    /// Converts the error for a call that has changed nothing.
     fn of_refusal(self) -> MetaError {
         match self {
             Self::Meta(error) => error,
@@ -93,7 +93,7 @@ impl MirrorError {
         }
     }
 
-    /// The error of a transaction that was executed.
+    /// Converts the error for a transaction that was committed but not mirrored.
     fn of_change(self) -> MetaError {
         match self {
             Self::Superseded { .. } => MetaError::Closed(self.to_string()),
@@ -134,13 +134,13 @@ struct Sink {
     timeline: u64,
 }
 
-/// What has to be written.
+/// The changes that have not been written to the mirror yet.
 #[derive(Default)]
 struct Outbox {
     changes: Vec<KeyChange>,
-    /// How many times something happened that only a complete copy repairs.
-    copies_owed: u64,
-    /// How many of them have been repaired by copies.
+    /// How many times a complete copy was requested.
+    copies_requested: u64,
+    /// How many of the requests for a complete copy have been satisfied.
     copies_made: u64,
 }
 
@@ -150,12 +150,12 @@ impl Outbox {
     }
 
     fn is_empty(&self) -> bool {
-        self.changes.is_empty() && self.copies_owed == self.copies_made
+        self.changes.is_empty() && self.copies_requested == self.copies_made
     }
 }
 
-/// A transaction whose outcome is unknown until this is resolved. If it never is, a complete copy
-/// is owed.
+/// Guards a transaction whose outcome is not known yet. Dropping it unresolved requests a complete
+/// copy.
 struct Undecided<'s>(Option<&'s Mutex<Outbox>>);
 
 impl Undecided<'_> {
@@ -167,7 +167,7 @@ impl Undecided<'_> {
 impl Drop for Undecided<'_> {
     fn drop(&mut self) {
         if let Some(outbox) = self.0 {
-            outbox.lock().copies_owed += 1;
+            outbox.lock().copies_requested += 1;
         }
     }
 }
@@ -214,7 +214,7 @@ impl MirroredStore {
     /// Demands a complete copy, so that the mirror has everything, no matter which process wrote
     /// it. Until that has succeeded, no definition is changed through this store.
     pub fn demand_copy(&self) {
-        self.0.outbox.lock().copies_owed += 1;
+        self.0.outbox.lock().copies_requested += 1;
     }
 
     /// [Demands](Self::demand_copy) a complete copy, and writes it.
@@ -319,12 +319,12 @@ impl Shared {
             return Ok(());
         }
         let mut writing = self.writing.lock().await;
-        let (changes, owes_copy) = {
+        let (changes, needs_copy) = {
             let outbox = self.outbox.lock();
-            let owes_copy = outbox.copies_owed > outbox.copies_made;
-            (outbox.changes.clone(), owes_copy)
+            let needs_copy = outbox.copies_requested > outbox.copies_made;
+            (outbox.changes.clone(), needs_copy)
         };
-        if owes_copy {
+        if needs_copy {
             return self.copy(sink, &mut writing).await;
         }
         if changes.is_empty() {
@@ -336,19 +336,20 @@ impl Shared {
         if is_acknowledged {
             self.confirm_timeline(sink).await?;
         }
-        // Nobody else takes anything out, and this was not interrupted since.
+        // The first `count` changes are still those that were written, because no other task
+        // removes any.
         self.outbox.lock().changes.drain(..count);
         Ok(())
     }
 
-    /// Writes everything, unless the last copy was the same and nothing waits. `checksum` is that of
-    /// the last copy. It can't tell that a key was put and deleted since, and objects with changes may
-    /// have only the put.
+    /// Writes a complete copy, unless the outbox is empty and the keys match `checksum`, which is
+    /// that of the last copy. The checksum alone is not enough: it misses a key that was put and
+    /// deleted since, of which the mirror may have only the put.
     async fn copy(&self, sink: &Sink, checksum: &mut Option<u32>) -> Result<(), MirrorError> {
-        let (count, owed, is_settled) = {
+        let (count, requested, is_settled) = {
             let outbox = self.outbox.lock();
             let count = outbox.changes.len();
-            (count, outbox.copies_owed, outbox.is_empty())
+            (count, outbox.copies_requested, outbox.is_empty())
         };
         let listed = self.inner.range("").await?;
         let now = listed.items.iter().filter(|item| is_mirrored(&item.key));
@@ -375,7 +376,7 @@ impl Shared {
         self.confirm_timeline(sink).await?;
         let mut outbox = self.outbox.lock();
         outbox.changes.drain(..count);
-        outbox.copies_made = owed;
+        outbox.copies_made = requested;
         Ok(())
     }
 
@@ -477,7 +478,8 @@ impl MetaStore for MirroredStore {
             return self.0.inner.txn(txn).await;
         }
         let begins_restore = txn.compares.is_empty() && changes.iter().all(is_note_of_restore);
-        // A change that has a timestamp was put into the history a moment ago.
+        // A change that has a timestamp was just written to the history, so the object store is
+        // known to answer.
         let has_answered = changes.iter().any(|change| change.key == LAST_CHANGE);
         if let Some(sink) = self
             .0
@@ -504,7 +506,7 @@ impl MetaStore for MirroredStore {
         if begins_restore {
             let store = Arc::clone(&self.0);
             drop(tokio::spawn(async move {
-                // It stays in the outbox, for the next change.
+                // On failure the note stays in the outbox, and is written with the next change.
                 if let Err(error) = store.settle_for_call().await {
                     log_waiting(&error);
                 }

@@ -1,4 +1,4 @@
-//! How far each lane is behind, and why.
+//! How far each of the second bucket's tasks is behind, and why.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
@@ -16,24 +16,24 @@ use crate::Store;
 /// Time between two updates of the metrics.
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 
-/// Something that the second bucket may lack.
+/// A part of the work on the second bucket whose lag and problems are tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lane {
-    /// Everything, while it is unknown what it has.
+pub(super) enum Task {
+    /// Opening the bucket. Until that is done, anything may be missing.
     Opening,
     Definitions,
     Records(ChannelId),
-    /// Records that it will never get, until manifests replace them.
+    /// Closing a gap: records that the bucket will never get, and that manifests must replace.
     Gap(ChannelId),
-    /// Collections whose rows it has neither as files nor as records.
+    /// Copying collections whose rows the bucket has neither as files nor as records.
     Collections,
-    /// Files, whose rows it also has as records.
+    /// Copying files whose rows the bucket already has as records.
     Files,
-    /// Nothing is lacking, but deleting may fail.
+    /// Deleting old objects. A failure here does not mean that data is missing.
     Garbage,
 }
 
-impl fmt::Display for Lane {
+impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Opening => f.write_str("it can't be used"),
@@ -56,9 +56,11 @@ struct Backlog {
 /// How far a second bucket is behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// For how long a bootstrap from it would have missed something that was acknowledged.
+    /// The age of the oldest acknowledged change that a bootstrap from the second bucket would
+    /// miss.
     pub lag: Duration,
-    /// For how long flushed files have been waiting. It has their rows in its archive.
+    /// How long flushed files have been waiting to be copied. Their rows are in the second bucket's
+    /// archive.
     pub files_lag: Duration,
     /// What fails or is missing, in a sentence each.
     pub problems: Vec<String>,
@@ -67,7 +69,7 @@ pub struct Status {
 /// Shows how far a second bucket is behind while this process writes to it. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    lanes: Arc<Mutex<Option<BTreeMap<Lane, Backlog>>>>,
+    tasks: Arc<Mutex<Option<BTreeMap<Task, Backlog>>>>,
     claimed: Arc<Mutex<Option<Claimed>>>,
     loss: Arc<Notify>,
 }
@@ -80,16 +82,16 @@ impl Progress {
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         let mut status = Status::default();
-        for (lane, backlog) in self.lanes.lock().as_ref()? {
-            let lag = match lane {
-                Lane::Files => &mut status.files_lag,
+        for (task, backlog) in self.tasks.lock().as_ref()? {
+            let lag = match task {
+                Task::Files => &mut status.files_lag,
                 _ => &mut status.lag,
             };
             *lag = (*lag).max(backlog.since.map_or(Duration::ZERO, |at| at.elapsed()));
             let problem = backlog.problem.iter();
             status
                 .problems
-                .extend(problem.map(|problem| format!("{lane}: {problem}")));
+                .extend(problem.map(|problem| format!("{task}: {problem}")));
         }
         Some(status)
     }
@@ -97,7 +99,7 @@ impl Progress {
     /// The second bucket, if this process has claimed it and it still belongs to this cluster.
     ///
     /// # Errors
-    /// It is unreachable, or belongs to another cluster.
+    /// The bucket is unreachable, or belongs to another cluster.
     pub async fn store(&self) -> Result<Option<Arc<Store>>, Failure> {
         let Some((store, cluster)) = self.claimed.lock().clone() else {
             return Ok(None);
@@ -105,13 +107,13 @@ impl Progress {
         Ok(claim::is_ours(&store, &cluster).await?.then_some(store))
     }
 
-    /// Whether it is known to hold this server's history, and no later one.
+    /// Whether the second bucket is known to hold this server's history, and nothing later.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.lanes
+        self.tasks
             .lock()
             .as_ref()
-            .is_some_and(|lanes| !lanes.contains_key(&Lane::Opening))
+            .is_some_and(|tasks| !tasks.contains_key(&Task::Opening))
     }
 
     /// Reports that the second bucket has lost objects. The copier then lists it again, and copies what is missing.
@@ -128,16 +130,17 @@ impl Progress {
         *self.claimed.lock() = Some((Arc::clone(store), cluster.to_owned()));
     }
 
-    /// Keeps the metrics up to date. There is a status until this is dropped.
+    /// Keeps the metrics up to date. [`Self::status`] returns a status until this future is
+    /// dropped.
     pub(super) async fn publish(&self) -> Infallible {
         struct Active<'p>(&'p Progress);
         impl Drop for Active<'_> {
             fn drop(&mut self) {
-                *self.0.lanes.lock() = None;
+                *self.0.tasks.lock() = None;
                 self.0.set_gauges();
             }
         }
-        *self.lanes.lock() = Some(BTreeMap::new());
+        *self.tasks.lock() = Some(BTreeMap::new());
         let _active = Active(self);
         counter!("holdfast_second_bucket_gaps_total").increment(0);
         loop {
@@ -152,50 +155,53 @@ impl Progress {
         gauge!("holdfast_second_bucket_files_lag_seconds").set(status.files_lag);
     }
 
-    /// Notes that a lane has work, unless it is behind already.
-    pub(super) fn behind(&self, lane: Lane) {
-        self.update(lane, |backlog| {
+    /// Marks a task as behind from now on, unless it is behind already.
+    pub(super) fn behind(&self, task: Task) {
+        self.update(task, |backlog| {
             backlog.since.get_or_insert_with(Instant::now);
         });
     }
 
-    /// Notes since when the oldest work of a lane has been waiting, if it has any.
-    pub(super) fn waiting(&self, lane: Lane, since: Option<Instant>) {
-        self.update(lane, |backlog| backlog.since = since);
+    /// Sets since when a task's oldest work has been waiting. `None` means that it has no work.
+    pub(super) fn waiting(&self, task: Task, since: Option<Instant>) {
+        self.update(task, |backlog| backlog.since = since);
     }
 
-    /// Notes what a lane is waiting for.
-    pub(super) fn lacks(&self, lane: Lane, what: String) {
-        self.behind(lane);
-        self.update(lane, |backlog| backlog.problem = Some(what));
+    /// Marks a task as behind, and records what it is waiting for.
+    pub(super) fn lacks(&self, task: Task, what: String) {
+        self.behind(task);
+        self.update(task, |backlog| backlog.problem = Some(what));
     }
 
-    /// Notes a failure, and logs the first of a series.
-    pub(super) fn failed(&self, lane: Lane, failure: &Failure) {
+    /// Records a task's failure, and logs it if it is the first of a series.
+    pub(super) fn failed(&self, task: Task, failure: &Failure) {
         counter!("holdfast_second_bucket_failures_total").increment(1);
-        self.update(lane, |backlog| {
+        self.update(task, |backlog| {
             if backlog.problem.replace(failure.message.clone()).is_none() {
-                tracing::warn!(error = %failure, "second bucket: {lane}; it is tried again");
+                tracing::warn!(error = %failure, "second bucket: {task}; it is tried again");
             }
         });
     }
 
-    /// Notes that a lane has had success.
-    pub(super) fn works(&self, lane: Lane) {
-        self.update(lane, |backlog| backlog.problem = None);
+    /// Clears a task's problem after a success, but keeps its lag.
+    pub(super) fn works(&self, task: Task) {
+        self.update(task, |backlog| backlog.problem = None);
     }
 
-    /// Notes that a lane lacks nothing.
-    pub(super) fn done(&self, lane: Lane) {
-        self.update(lane, |backlog| *backlog = Backlog::default());
+    /// Marks a task as caught up.
+    pub(super) fn done(&self, task: Task) {
+        self.update(task, |backlog| *backlog = Backlog::default());
     }
 
-    /// Notes that the lanes take over. Each inherits the lag until it has found its own.
+    /// Records that the bucket is open. The tasks that copy records inherit the lag of the opening
+    /// until they have measured their own.
     pub(super) fn opened(&self) {
-        if let Some(lanes) = self.lanes.lock().as_mut() {
-            let since = lanes.remove(&Lane::Opening).and_then(|lane| lane.since);
-            for (lane, backlog) in lanes {
-                if let Lane::Records(_) = lane {
+        if let Some(tasks) = self.tasks.lock().as_mut() {
+            let since = tasks
+                .remove(&Task::Opening)
+                .and_then(|backlog| backlog.since);
+            for (task, backlog) in tasks {
+                if let Task::Records(_) = task {
                     backlog.since = backlog.since.into_iter().chain(since).min();
                 }
             }
@@ -203,19 +209,19 @@ impl Progress {
         tracing::info!("the second bucket follows this server");
     }
 
-    /// Since when a lane has been behind.
-    pub(super) fn since(&self, lane: Lane) -> Option<Instant> {
-        self.lanes.lock().as_ref()?.get(&lane)?.since
+    /// Returns since when a task has been behind.
+    pub(super) fn since(&self, task: Task) -> Option<Instant> {
+        self.tasks.lock().as_ref()?.get(&task)?.since
     }
 
-    fn update(&self, lane: Lane, change: impl FnOnce(&mut Backlog)) {
-        if let Some(lanes) = self.lanes.lock().as_mut() {
-            change(lanes.entry(lane).or_default());
+    fn update(&self, task: Task, change: impl FnOnce(&mut Backlog)) {
+        if let Some(tasks) = self.tasks.lock().as_mut() {
+            change(tasks.entry(task).or_default());
         }
     }
 }
 
-/// Counts a time whose moments can't be restored from the second bucket.
+/// Counts a period that can't be restored from the second bucket.
 pub(super) fn count_gap() {
     counter!("holdfast_second_bucket_gaps_total").increment(1);
 }

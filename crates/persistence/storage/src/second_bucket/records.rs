@@ -1,4 +1,4 @@
-//! The lane of a channel's archive.
+//! The task that copies a channel's archive to the second bucket.
 //!
 //! It asks the owner of the channel for the last record, so the lag counts from when a write was
 //! acknowledged. Records are read from the log, but only once the first store has them: a server that
@@ -18,26 +18,26 @@ use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{BACKOFF, Lane, Session, claim, progress::count_gap, state};
+use super::{BACKOFF, Session, Task, claim, progress::count_gap, state};
 use crate::{
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
     imported,
     timeline::Timeline,
 };
 
-/// Time between two questions to the owner.
+/// How often the channel's owner is asked for its last record.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// An owner that takes longer counts as absent.
+/// A channel's owner that takes longer than this to answer counts as absent.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// If the owner and the log take longer for a batch, the first store is listed instead.
 const READ_MAX: Duration = Duration::from_secs(3);
 /// Shortest and longest time between two reads that find nothing.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(2);
-/// Maximum answers that are remembered.
+/// The maximum number of acknowledged positions that are remembered to measure the lag.
 const WAITING_MAX: usize = 1_024;
 
-/// The archive of one channel in both stores.
+/// Copies one channel's archive from the first store to the second bucket.
 pub(super) struct Records {
     channel: ChannelId,
     first: Archive,
@@ -49,25 +49,26 @@ pub(super) struct Records {
 struct Positions {
     /// Where the archive of the second bucket ends.
     copied: Lsn,
-    /// The last record before that which it lacks, until a flush mark covers that.
+    /// The last record up to `copied` that the second bucket lacks. Cleared when a flush mark
+    /// covers it.
     missing: Option<Lsn>,
     /// The checkpoint of the manifests that were last copied.
     flushed: Lsn,
-    /// Later positions, each with a moment before it was acknowledged.
+    /// Positions after `copied`, each with a lower bound of when it was acknowledged.
     waiting: VecDeque<(Lsn, Instant)>,
-    /// Whether the owner has answered the last question.
+    /// Whether the channel's owner answered the last poll.
     is_known: bool,
     /// Gaps that are new or from an earlier session, for [`Records::fill_gaps`] to take.
     passed: Vec<Passed>,
 }
 
-/// Records that the first store did not have when their turn came.
+/// A range of records that was skipped because the first store did not have them at the time.
 #[derive(Debug)]
 struct Passed {
     next: Lsn,
     last: Lsn,
     since: Instant,
-    /// When to look for them again.
+    /// When to look for the records again.
     due: Instant,
 }
 
@@ -85,8 +86,8 @@ impl Passed {
 }
 
 impl Records {
-    /// Finds out where the archive of the second bucket ends. `earlier` is its timeline, if the metadata
-    /// were bootstrapped since.
+    /// Creates a channel's copier, which continues where the second bucket's archive ends.
+    /// `earlier` is the bucket's timeline, if the metadata were bootstrapped since.
     pub(super) async fn open(
         session: &Session<'_>,
         channel: ChannelId,
@@ -119,7 +120,7 @@ impl Records {
             (copied, missing) = (checkpoint, checkpoint);
         }
         let gaps = listing.missing(Lsn(0), copied);
-        let lane = Self {
+        let copier = Self {
             channel,
             first,
             second,
@@ -130,13 +131,13 @@ impl Records {
             }),
         };
         let progress = &session.parts.progress;
-        progress.behind(Lane::Records(channel));
+        progress.behind(Task::Records(channel));
         if missing > listing.marked() {
-            lane.note_missing(session, missing);
+            copier.note_missing(session, missing);
         } else {
-            progress.done(Lane::Gap(channel));
+            progress.done(Task::Gap(channel));
         }
-        Ok((channel, Arc::new(lane)))
+        Ok((channel, Arc::new(copier)))
     }
 
     /// Copies new records.
@@ -148,8 +149,8 @@ impl Records {
         }
     }
 
-    /// Where the archive of the second bucket ends, given that it now has the manifests up to
-    /// `flushed`.
+    /// Records that the second bucket has the manifests up to `flushed`, and returns where its
+    /// archive ends.
     pub(super) fn copied(&self, flushed: Lsn) -> Lsn {
         let mut positions = self.positions.lock();
         positions.flushed = flushed;
@@ -174,17 +175,17 @@ impl Records {
             .take_if(|last| *last <= mark.lsn)
             .is_some()
         {
-            session.parts.progress.done(Lane::Gap(self.channel));
+            session.parts.progress.done(Task::Gap(self.channel));
         }
         Ok(())
     }
 
     async fn ask_owner(&self, session: &Session<'_>) -> Infallible {
-        let lane = Lane::Records(self.channel);
+        let task = Task::Records(self.channel);
         let server = &session.parts.server;
         let progress = &session.parts.progress;
         // Whatever the next answer adds was acknowledged after this.
-        let mut answered = progress.since(lane).unwrap_or_else(Instant::now);
+        let mut answered = progress.since(task).unwrap_or_else(Instant::now);
         loop {
             let asked = Instant::now();
             let answer = timeout(ANSWER_MAX, server.last_record(self.channel)).await;
@@ -193,7 +194,7 @@ impl Records {
                 positions.is_known = matches!(answer, Ok(Ok(_)));
                 if let Ok(Ok(last)) = answer {
                     positions.note(last, std::mem::replace(&mut answered, asked));
-                    progress.waiting(lane, positions.oldest());
+                    progress.waiting(task, positions.oldest());
                 }
             }
             sleep(ASK_EVERY).await;
@@ -201,7 +202,7 @@ impl Records {
     }
 
     async fn keep_up(&self, session: &Session<'_>) -> Infallible {
-        let lane = Lane::Records(self.channel);
+        let task = Task::Records(self.channel);
         let progress = &session.parts.progress;
         let mut pause = BACKOFF;
         loop {
@@ -210,27 +211,28 @@ impl Records {
                 (positions.is_known, positions.oldest())
             };
             if is_known && oldest.is_none() {
-                progress.works(lane);
+                progress.works(task);
                 sleep(POLL_MIN).await;
                 continue;
             }
             match self.copy(session).await {
                 Ok(has_copied) => {
                     pause = BACKOFF;
-                    progress.works(lane);
+                    progress.works(task);
                     if !has_copied {
                         self.wait_for_records(oldest).await;
                     }
                 }
                 Err(failure) => {
-                    progress.failed(lane, &failure);
+                    progress.failed(task, &failure);
                     pause.wait().await;
                 }
             }
         }
     }
 
-    /// Pauses after a read that has found nothing. `oldest` is since when a record is known to wait.
+    /// Pauses after a read that found nothing. `oldest` is since when the oldest known record has
+    /// been waiting to be copied.
     async fn wait_for_records(&self, oldest: Option<Instant>) {
         if let Some(since) = oldest {
             return sleep((since.elapsed() / 8).clamp(POLL_MIN, POLL_MAX)).await;
@@ -242,7 +244,8 @@ impl Records {
         }
     }
 
-    /// Some archived records from `from` on, from the log while that has them.
+    /// Reads archived records from `from` on: from the log if it still has them, otherwise from the
+    /// first store.
     async fn read(
         &self,
         session: &Session<'_>,
@@ -258,7 +261,7 @@ impl Records {
         }
     }
 
-    /// Copies what the first store has. Returns whether there was anything.
+    /// Copies newly archived records to the second bucket. Returns whether it made progress.
     async fn copy(&self, session: &Session<'_>) -> Result<bool, Failure> {
         let before = self.positions.lock().copied;
         let mut batches = self.read(session, before.next()).await;
@@ -297,9 +300,9 @@ impl Records {
         }
     }
 
-    /// Copies records that reach the first store after later ones: a standby site gets those from before
-    /// its log in the background. Also those before the checkpoint at which the lane began, which the log
-    /// may be about to delete.
+    /// Copies records that were skipped. At a standby site, the records from before its log reach
+    /// the first store later, in the background. Also copies the records before the checkpoint at
+    /// which copying began, which the log may be about to delete.
     async fn fill_gaps(&self, session: &Session<'_>) -> Infallible {
         let mut gaps: Vec<Passed> = Vec::new();
         loop {
@@ -343,7 +346,8 @@ impl Records {
         Ok(())
     }
 
-    /// A damaged or missing file is passed once the manifests have its rows. Returns up to where.
+    /// Returns the position to skip to after a damaged or missing file, together with `failure`.
+    /// Fails unless copied manifests already cover later records.
     fn pass_damage(&self, failure: Failure) -> Result<(Lsn, Failure), Failure> {
         let positions = self.positions.lock();
         if failure.code == Code::Corrupt && positions.flushed > positions.copied {
@@ -357,15 +361,15 @@ impl Records {
         let mut positions = self.positions.lock();
         positions.copied = last;
         positions.waiting.retain(|(lsn, _)| *lsn > last);
-        let lane = Lane::Records(self.channel);
-        session.parts.progress.waiting(lane, positions.oldest());
+        let task = Task::Records(self.channel);
+        session.parts.progress.waiting(task, positions.oldest());
     }
 
     fn note_missing(&self, session: &Session<'_>, last: Lsn) {
         self.positions.lock().missing = Some(last);
         let what =
             format!("it lacks records up to {last}, until files with their rows have arrived");
-        session.parts.progress.lacks(Lane::Gap(self.channel), what);
+        session.parts.progress.lacks(Task::Gap(self.channel), what);
     }
 }
 
@@ -385,7 +389,8 @@ impl Positions {
         if last <= newest.unwrap_or(self.copied) {
             return;
         }
-        // The lag may then seem longer than it is, but never shorter.
+        // When the queue is full, merge with its last entry. The lag may then seem longer than it
+        // is, but never shorter.
         let is_full = self.waiting.len() >= WAITING_MAX;
         let merged = self.waiting.pop_back_if(|_| is_full);
         let since = merged.map_or(since, |(_, earlier)| earlier);
