@@ -14,7 +14,7 @@ const PERIODS_AT_REST: u32 = 5;
 /// While the process is within its budget, freed memory is kept for this many periods. It is likely
 /// to be needed again, and new pages cost more than the rows that are written to them.
 const PERIODS_KEPT: u32 = 50;
-/// Less than this is not worth returning.
+/// The smallest amount of freed memory that is worth returning to the system.
 const BYTES_MIN: u64 = 8 << 20;
 
 /// Sets up glibc's allocator. Must be called before there are other threads.
@@ -31,12 +31,13 @@ pub(crate) fn configure() {
         // SAFETY: only this thread exists, and the call changes nothing but a limit.
         #[expect(unsafe_code, reason = "the allocator has no other interface")]
         let accepted = unsafe { libc::mallopt(parameter, value.try_into().unwrap_or(i32::MAX)) };
-        // It refuses only parameters that it does not know.
+        // `mallopt` refuses only parameters that it does not know.
         debug_assert_eq!(accepted, 1);
     }
 }
 
-/// Returns freed memory to the system, and counts files that were read instead of mapped.
+/// Periodically returns freed memory to the system, and charges `budget` for files that were copied
+/// into memory instead of mapped. Never returns.
 pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
     let mut files = budget.charge(MemoryKind::Sealed, 0);
     let mut trimming = Trimming::default();
@@ -61,7 +62,7 @@ pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
 /// Decides when freed memory is returned.
 #[derive(Debug, Default)]
 struct Trimming {
-    /// The process's memory in excess of the accounted amount after the previous run.
+    /// Resident bytes beyond what the budget counts, at their lowest since the last trim.
     overhead: u64,
     periods: u32,
 }
@@ -75,7 +76,7 @@ impl Trimming {
         let wait = match (has_grown, resident > budget) {
             (true, true) => 0,
             (true, false) => PERIODS_KEPT,
-            // Unaccounted memory is freed without notice.
+            // Trim occasionally anyway: the budget does not show when unaccounted memory is freed.
             (false, _) => 6 * PERIODS_KEPT,
         };
         self.periods >= wait
@@ -115,7 +116,7 @@ mod tests {
         };
         assert_eq!(periods_until_due(600, 400), Some(1));
         assert_eq!(periods_until_due(400, 200), Some(50));
-        // Nothing was freed, so doing it often would only cost time.
+        // Nothing was freed, so frequent trimming would only cost time.
         assert_eq!(periods_until_due(530, 500), Some(300));
     }
 }

@@ -213,7 +213,7 @@ pub(crate) async fn branch(
     run(host, flags, None, task).await
 }
 
-/// A restore without users.
+/// Builds a restore task that does not restore users.
 fn restore_task(
     Source {
         from,
@@ -246,7 +246,7 @@ fn restore_task(
     })
 }
 
-/// The database and the name of a collection.
+/// Returns the database and name of the collection that `scope` selects.
 fn one_collection(scope: BackupScope) -> anyhow::Result<(String, String)> {
     match scope {
         BackupScope::Collection {
@@ -259,7 +259,8 @@ fn one_collection(scope: BackupScope) -> anyhow::Result<(String, String)> {
     }
 }
 
-/// `local` is given for tasks that can run without a server.
+/// Runs a backup or restore task, and returns its output and outcome. `local` is given for tasks
+/// that can run without a server.
 async fn run(
     host: &dyn Host,
     flags: &RemoteFlags,

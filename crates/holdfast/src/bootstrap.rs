@@ -9,7 +9,7 @@ use holdfast_storage::mirror::bootstrap::Completeness;
 
 use crate::cli::{BootstrapFlags, parse_backup};
 
-/// Advice for objects that may come from a copy.
+/// Advice that is printed when the object store may be a copy of the original one.
 const AS_COPIED: &str = "schemas, users and roles are as this object store has them. If it is a copy, later \
     changes are undone: drop the users and API keys again that were dropped since, and repeat revocations and new passwords\n";
 
@@ -70,7 +70,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
     }
 }
 
-/// Where the new server will write, and whom it will contact.
+/// Describes where the new server will write, and which other systems it will contact.
 fn reach(ties: &Ties, config: &Config, intent: Intent) -> String {
     let store = match config.store.bucket_options() {
         Some(bucket) => bucket.name(),

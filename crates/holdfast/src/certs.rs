@@ -5,7 +5,7 @@ use holdfast_tls::dev;
 
 use crate::cli::DevCertsFlags;
 
-/// Writes the set, and returns how it is used.
+/// Writes a set of development certificates, and returns instructions for using them.
 pub(crate) fn write_dev_set(flags: &DevCertsFlags) -> anyhow::Result<String> {
     let DevCertsFlags { dir, host } = flags;
     ensure!(!dir.as_os_str().is_empty(), "--dir: it takes a folder");

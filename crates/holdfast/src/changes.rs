@@ -103,7 +103,8 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
     }
 }
 
-/// Whether a server is busy, restarts or changes its role. With a source, the connection broke.
+/// Whether an error is transient: the server is busy, restarting or changing its role, or the
+/// connection broke (the status then has a source).
 fn is_passing(lost: &Status) -> bool {
     matches!(lost.code(), Code::Unavailable | Code::ResourceExhausted) || lost.source().is_some()
 }
@@ -160,7 +161,7 @@ fn read_cursor(file: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// After a crash the file has this cursor or an earlier one.
+/// Saves the cursor to `file`. After a crash, the file holds this cursor or an earlier one.
 fn write_cursor(file: &Path, cursor: &str) -> io::Result<()> {
     let new = file.with_added_extension("new");
     let mut written = fs::File::create(&new)?;

@@ -121,7 +121,8 @@ pub(crate) async fn run(
     Ok((answer.shown(flags.json), complete))
 }
 
-/// The verdict that `status` shows. An operator needs the status most during an outage, so this gives up soon.
+/// Fetches the verdict that `ctl status` shows. Times out quickly, because an operator needs the
+/// status most during an outage.
 async fn verdict_beside(status: &Status, flags: &ClusterFlags) -> anyhow::Result<Verdict> {
     const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(6);
     ensure!(status.etcd_problem.is_none(), "etcd can't be read");
@@ -190,7 +191,7 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A value as people read it.
+/// Formats a JSON value for a table cell.
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -199,7 +200,7 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// The output of a command, in both formats.
+/// The output of a command, as text and as JSON.
 pub(crate) struct Answer {
     pub(crate) json: serde_json::Value,
     pub(crate) text: String,

@@ -1,4 +1,5 @@
-//! What exists only once in a process. The simulator runs many servers in one, and gives each its own.
+//! Process-wide facilities: logging, metrics, signals and restarts. The simulator runs many servers
+//! in one process, and gives each its own [`Host`].
 
 use std::{
     env, ffi::OsString, io, os::unix::process::CommandExt, process::Command, sync::OnceLock,
@@ -20,7 +21,7 @@ pub trait Host {
     /// Starts the log, and the export of traces if it is configured.
     ///
     /// # Errors
-    /// Their settings are invalid.
+    /// The logging or tracing settings are invalid.
     fn start_logging(&self, config: &Config) -> anyhow::Result<Option<Traces>>;
 
     /// Changes which lines are logged.
@@ -38,7 +39,7 @@ pub trait Host {
     /// Sends the metrics of this process to `recorder`.
     ///
     /// # Errors
-    /// It has a recorder already.
+    /// The process already has a recorder.
     fn install_recorder(&self, recorder: Box<dyn Recorder + Send + Sync>) -> anyhow::Result<()>;
 
     /// Resolves with the name of the first signal that asks this process to stop.
@@ -50,14 +51,15 @@ pub trait Host {
     /// Resolves when the user cancels a command.
     fn ctrl_c(&self) -> BoxFuture<'static, io::Result<()>>;
 
-    /// Replaces this process with a fresh start of the program, whose exit code is then its own.
+    /// Replaces this process with a fresh start of the program. The new run's exit code becomes
+    /// that of this process.
     ///
     /// # Errors
     /// The program can't be started.
     fn restart(&self, arguments: &[OsString]) -> io::Result<u8>;
 }
 
-/// A process of the operating system.
+/// The [`Host`] of a real operating system process.
 #[derive(Debug)]
 pub struct System {
     log_filter: OnceLock<LogFilter>,

@@ -17,7 +17,8 @@ use crate::{
     program::print,
 };
 
-/// Rows and pages that need more than a part of this are refused.
+/// The import's memory budget in bytes. Rows and file pages that need too large a share of it are
+/// refused.
 const MEMORY_BUDGET: u64 = 4 << 30;
 
 #[derive(Debug, Args)]
@@ -94,13 +95,13 @@ pub(crate) struct ImportFlags {
     timezone: Option<String>,
 }
 
-/// Splits a name from a value that may have `=` in it.
+/// Parses `NAME=VALUE`, where the value may contain `=`.
 pub(crate) fn parse_setting(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("it has no =")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Splits a column, which may have `=` in its name, from a value.
+/// Parses `COLUMN=VALUE`, where the column name may contain `=`.
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     let (column, value) = text.rsplit_once('=').ok_or("it has no =")?;
     Ok((column.to_owned(), value.to_owned()))
@@ -148,7 +149,7 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         null: flags.null,
         timezone: flags.timezone,
     };
-    // It is drawn on standard error, if that is a terminal.
+    // The progress bar is drawn on standard error, if that is a terminal.
     let bar = ProgressBar::no_length();
     let current = Cell::new(None);
     let notes_shown = Cell::new(0);
@@ -170,7 +171,7 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
             Event::Plan(_) if as_json => {}
             Event::Plan(plan) => {
                 notes_shown.set(plan.notes.len());
-                // The report fails in the same way.
+                // Ignore a write error here: printing the final report will hit it again.
                 drop(bar.suspend(|| print(&schema(&plan))));
             }
         }

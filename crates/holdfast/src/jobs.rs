@@ -16,7 +16,7 @@ use crate::{backups::shown, cli::RemoteFlags, ctl::table::Table};
 
 /// Polling interval for a job that is being cancelled.
 const ASK_PERIOD: Duration = Duration::from_millis(100);
-/// How long `cancel` waits for that.
+/// How long `cancel` waits for the job to stop.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default, Subcommand)]
@@ -96,7 +96,7 @@ fn table(jobs: &[JobInfo]) -> String {
     text
 }
 
-/// One job, with the report that `holdfast backup` or `holdfast restore` prints for it.
+/// Formats one job, with the report that `holdfast backup` or `holdfast restore` prints for it.
 fn show(mut job: JobInfo, as_json: bool) -> anyhow::Result<String> {
     let mut text = table(std::slice::from_ref(&job));
     let mut json = to_json(&job);

@@ -39,7 +39,7 @@ pub(crate) async fn prepare_root(gate: &Gate, options: &Options) -> anyhow::Resu
                  update_password.\n",
             password.reveal()
         );
-        // Without a reader, nobody would know the password.
+        // A failed write is an error, because nobody would know the password.
         io::Write::write_all(&mut io::stdout(), line.as_bytes()).context(
                 "the generated password of root can't be shown: set auth.root_password and auth.reset_root_password",
             )?;
@@ -47,8 +47,8 @@ pub(crate) async fn prepare_root(gate: &Gate, options: &Options) -> anyhow::Resu
     Ok(())
 }
 
-/// The address of the public API if other machines reach it and nobody has to log in. Logs a
-/// warning then.
+/// Returns the public API's address, and logs a warning, if other machines can reach it without
+/// logging in.
 pub(crate) fn open_to_all(options: &Options, public: SocketAddr) -> Option<SocketAddr> {
     let is_open = !options.enabled && !public.ip().is_loopback();
     if is_open {

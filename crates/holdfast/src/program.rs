@@ -18,7 +18,7 @@ pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
     let matches = cli::command().try_get_matches_from(arguments);
     let cli = match matches.and_then(|it| cli::Cli::from_arg_matches(&it)) {
         Ok(cli) => cli,
-        // Also `--help` and `--version`.
+        // clap also returns `--help` and `--version` as errors.
         Err(usage) => {
             drop(usage.print());
             return u8::try_from(usage.exit_code()).unwrap_or(1);
@@ -32,7 +32,7 @@ pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
     {
         match host.restart(arguments) {
             Ok(code) => return code,
-            // A supervisor can still restart it.
+            // The restart failed, but a supervisor can still restart the process.
             Err(failed) => error = error.context(failed),
         }
     }

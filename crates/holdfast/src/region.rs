@@ -84,7 +84,7 @@ pub(crate) enum SalvageCommand {
 }
 
 impl RegionCommand {
-    /// The name and the options, as the server takes them.
+    /// Returns the command's name and its options as JSON, in the form that the server expects.
     fn into_parts(self) -> (&'static str, Value) {
         match self {
             Self::Status => ("status", json!({})),
@@ -118,7 +118,7 @@ impl RegionCommand {
     }
 }
 
-/// Runs the command. Returns its output, and whether that tells of a failure.
+/// Runs `holdfast region`. Returns its output, and an error if the output reports a failure.
 pub(crate) async fn run(
     flags: &RemoteFlags,
     command: RegionCommand,

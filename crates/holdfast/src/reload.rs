@@ -6,7 +6,8 @@ use metrics::gauge;
 
 use crate::Host;
 
-/// Reloads at each of the `signals`, and never returns. `config` is a clone of the one in use.
+/// Reloads the settings at each of the `signals`, and never returns. `config` is a clone of the
+/// settings in use.
 pub(crate) async fn run<T>(
     host: &dyn Host,
     sources: &Sources,

@@ -99,18 +99,18 @@ impl Process<'_> {
             tracing::warn!("{warning}");
         }
         let budget = MemoryBudget::new(machine::memory_budget(self.config.memory_budget));
-        // It ends with the process.
+        // The task runs until the process exits.
         drop(tokio::spawn(allocator::watch(Arc::clone(&budget))));
         budget
     }
 
-    /// Reads the definitions.
+    /// Loads the catalog from the metadata store.
     pub(crate) async fn open_catalog(&self) -> anyhow::Result<Arc<Catalog>> {
         let now = Timestamp::from_unix_ms(self.clock.unix_ms());
         Ok(Catalog::open(Arc::clone(&self.meta), now).await?)
     }
 
-    /// Unwraps the keyrings of the catalog, for all that use `store`.
+    /// Unwraps the catalog's keyrings, and makes their keys available to every user of `store`.
     pub(crate) async fn open_keys(
         &self,
         catalog: &Arc<Catalog>,
@@ -123,9 +123,11 @@ impl Process<'_> {
         Ok(())
     }
 
-    /// Follows the channels, and reserves the log's buffers for each before it appears. They
-    /// fill up and stay full, so the reservation is permanent. `size` limits the buffers of new
-    /// channels to their share among so many, and returns what one takes.
+    /// Watches the set of channels, and reserves memory for each channel's log buffers before the
+    /// channel becomes visible. The buffers fill up and stay full, so the reservation is permanent.
+    ///
+    /// `size` takes the number of channels, limits the buffers of new channels to their share, and
+    /// returns the bytes per channel.
     pub(crate) async fn reserve_log_memory(
         &self,
         budget: &Arc<MemoryBudget>,
@@ -237,7 +239,8 @@ impl Process<'_> {
             services.stream_node = Some(service.clone());
             streams = Some(service);
         } else if is_replica {
-            // It is not listed as a stream-node, so it is given no channel and only answers reads.
+            // This process is not registered as a stream-node, so it gets no channel and only
+            // answers reads.
             services.stream_node = Some(Arc::new(follower()));
         }
         if config.has(ConfiguredRole::QueryNode) {
@@ -433,7 +436,8 @@ impl Process<'_> {
                             let service = opening.await?;
                             service.start_budget(&term);
                             service.restore.start_scrub(scrub, &term);
-                            // It answers calls while it finishes what its predecessor left undone.
+                            // The coordinator answers calls while it finishes what its predecessor
+                            // left undone.
                             let running =
                                 Arc::clone(&service).run_with(vec![imports], term.clone());
                             drop(term.spawn(running));
@@ -469,7 +473,7 @@ impl Process<'_> {
 }
 
 impl Nodes {
-    /// The nodes of this process, if it has all of them.
+    /// Returns this process's own nodes, or `None` unless it runs every node role.
     fn local(services: &Services) -> Option<Self> {
         Some(Self {
             streams: services.stream_node.clone()?,

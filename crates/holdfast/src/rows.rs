@@ -58,7 +58,7 @@ pub(crate) struct QueryFlags {
 
 impl RowFlags {
     async fn connect(&self, remote: &RemoteFlags) -> anyhow::Result<(Server, &str)> {
-        // A time may have a dot too.
+        // Split off `@TIME` first, because a time may contain a dot too.
         let (database, _) = split_collection(self.collection.split('@').next().unwrap_or_default());
         let name = &self.collection[database.map_or(0, |it| it.len() + 1)..];
         let server = Server::connect(&remote.login.at(&remote.server)).await?;
@@ -76,7 +76,7 @@ impl RowFlags {
         }
     }
 
-    /// Rows as a table, each after its score if it has one.
+    /// Formats rows as a table. A row with a score starts with that score.
     fn table(&self, rows: &[(Option<f32>, Row)]) -> String {
         let mut names: Vec<&str> = Vec::new();
         for name in rows.iter().flat_map(|it| it.1.keys()) {

@@ -148,7 +148,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
         let meta = fence.store();
         let gate = login::open(Arc::clone(&meta), &config, has_clients, clock.clone()).await?;
         endpoints.set_gate(&gate, &audit.log());
-        // Before this process does anything that other processes notice.
+        // Claim the node name before doing anything that other processes notice.
         let replaces = match &rpc {
             Some(rpc) => take_name(&*meta, &config.node, config.session_ttl, rpc)
                 .await
@@ -293,7 +293,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
     }
     let mut decided = true;
     if let Some(node) = &serving.node {
-        // Seeding begins when no member is left, so this one stays until its roles stop.
+        // Seeding begins when no member is left, so stay registered until the roles have stopped.
         let must_seed = ended.as_ref().is_err_and(|error| error.is::<MustSeed>());
         let registration = serving.registration.take_if(|_| !must_seed);
         // An etcd that went back in time must not be written to.

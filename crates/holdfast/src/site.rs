@@ -23,7 +23,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// The site of a process that serves clients at `public`, if at any port.
+    /// Describes this process's site. `public` is the address of its public port, if it has one.
     pub(crate) fn new(
         config: &Config,
         cluster: ClusterId,
@@ -44,7 +44,7 @@ impl Site {
     }
 }
 
-/// The fence of a process over its metadata store.
+/// Creates the fence that guards this process's access to its metadata store.
 pub(crate) fn fence(
     config: &Config,
     meta: MirroredStore,
@@ -103,7 +103,8 @@ impl Process<'_> {
         };
         seeder.run().await?;
         starting.send_replace(None);
-        // Only now, because a standby site has the primary's root.
+        // Prepare `root` only after seeding, because a standby site gets that user from the
+        // primary.
         if !config.region.standby_of.is_empty() && config.has(ConfiguredRole::Proxy) {
             login::prepare_root(&self.gate, &config.auth).await?;
         }

@@ -136,7 +136,7 @@ async fn open(
     audit: AuditLog,
     shutdown: &Shutdown,
 ) -> anyhow::Result<Roles> {
-    // First, because they may refuse the directory, which must then stay as it is.
+    // These checks come first, because a directory that they refuse must stay unchanged.
     metadata::refuse_unknown_level(data).await?;
     let store = config.store.connect(&data.objects(), data.cache()).await;
     let store = Arc::new(store.context("store")?);
@@ -186,13 +186,13 @@ async fn open(
         channels,
     };
     let roles = process.start_roles(backends, None).await?;
-    // Before the first client is answered.
+    // Start mirroring the catalog before the first client is answered.
     metadata::mirror(&mirrored, store, shutdown).await?;
     Ok(roles)
 }
 
-/// Limits the newest records and the write buffer of new channels to their shares of `budget`.
-/// Returns what one channel takes.
+/// Limits each new channel's cache of recent records and its write buffer to their shares of
+/// `budget`. Returns the bytes per channel.
 fn size_log_buffers(wal: &LocalWal, options: &holdfast_wal::local::Options, budget: u64) -> u64 {
     let part = |share: u64| usize::try_from(budget / share).unwrap_or(usize::MAX);
     let options = holdfast_wal::local::Options {

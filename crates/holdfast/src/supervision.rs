@@ -1,5 +1,5 @@
-//! The program that started this process: it is notified when the process is ready, asks it to
-//! stop, and may want it to exit when the program does.
+//! Interaction with the supervisor or parent process: readiness notification, signals, and exiting
+//! together with the parent.
 
 use std::{
     io,
@@ -63,7 +63,7 @@ pub(crate) fn end_of_input() -> anyhow::Result<impl Future<Output = ()>> {
     let (ended, end) = oneshot::channel::<()>();
     // A dedicated thread: the runtime would wait for its threads when it stops.
     let read = move || {
-        // A failure to read is an end as well.
+        // A read error also counts as the end of input.
         drop(io::copy(&mut io::stdin(), &mut io::sink()));
         drop(ended);
     };

@@ -1,5 +1,5 @@
-//! Released data that a later release has raised to its format level: this binary ends with one
-//! sentence, and changes no byte.
+//! Tests that this binary refuses data whose format level a later release has raised: it exits with
+//! a one-sentence error, and changes no byte.
 
 use std::{
     collections::BTreeMap,
@@ -39,7 +39,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Option<(SystemTime, Vec<u8>)>> {
 fn check_refused(root: &Path, words: &str) {
     let before = contents(root);
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    // A server that starts all the same ends with its input.
+    // If the server starts after all, the empty standard input stops it.
     let command = command.args(words.split(' ')).stdin(Stdio::null());
     let done = command
         .env_clear()

@@ -73,7 +73,7 @@ pub(super) async fn run(
     }
 }
 
-/// Whether a server does not know a task that was started.
+/// Whether the error says that the server does not know a task that was started.
 fn is_unknown(lost: &Status) -> bool {
     lost.code() == Code::InvalidArgument
 }
@@ -100,7 +100,8 @@ fn can_repeat(task: &BackupTask) -> bool {
     }
 }
 
-/// Retries while the server or its coordinator is being replaced.
+/// Fetches the state of task `id`, or cancels the task. Retries while the server or its coordinator
+/// is being replaced.
 async fn ask(client: &Client, id: u64, cancel: bool) -> Result<BackupJob, Status> {
     let asking = async {
         loop {
@@ -110,7 +111,8 @@ async fn ask(client: &Client, id: u64, cancel: bool) -> Result<BackupJob, Status
                 client.try_call(method::BACKUPS_GET, JobId { id }).await
             };
             match answer {
-                // With a source, the connection broke, and the next request opens another one.
+                // A status with a source error means a broken connection. The next request
+                // reconnects.
                 Err(silent) if silent.code() == Code::Unavailable || silent.source().is_some() => {
                     tokio::time::sleep(ASK_MAX).await;
                 }
@@ -152,7 +154,7 @@ impl ProgressLine {
         }
     }
 
-    /// Ignores errors: the task matters, not the line.
+    /// Writes `text` to the progress line. Errors are ignored, so that they can't fail the task.
     fn write(&self, text: &str) {
         let mut out = std::io::stderr();
         drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));

@@ -21,7 +21,7 @@ use crate::{
     jobs::utc,
 };
 
-/// How a server refuses a schedule whose name a different one has.
+/// Part of the server's error message when a different schedule already has the name.
 const NAME_IS_TAKEN: &str = "there is another schedule";
 
 #[derive(Debug, Subcommand)]
@@ -90,7 +90,8 @@ pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow
             let replaces = add.replace;
             let schedule = to_wire(*add)?;
             match client.call(method::SCHEDULES_ADD, schedule.clone()).await {
-                // The server says this only of a valid schedule, so a typo removes nothing.
+                // The server reports a taken name only for a valid schedule, so a typo does not
+                // remove the existing one.
                 Err(refused) if replaces && refused.to_string().contains(NAME_IS_TAKEN) => {
                     remove(name).await?;
                     client.call(method::SCHEDULES_ADD, schedule).await

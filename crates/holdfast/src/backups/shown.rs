@@ -30,7 +30,7 @@ pub(crate) fn progress(progress: &BackupProgress) -> String {
     }
     let mut text = format!("{phase}: {} of {}", size(*bytes_done), size(*bytes));
     let seconds = elapsed.as_secs_f64();
-    // What was there already took no time.
+    // Objects that already existed took no time, so the rate is based on the copied bytes.
     let slow = match *bytes_copied {
         0 => *bytes_done,
         copied => copied,
@@ -43,7 +43,7 @@ pub(crate) fn progress(progress: &BackupProgress) -> String {
     text
 }
 
-/// How far an export is.
+/// Formats the progress of an export as one line.
 pub(crate) fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> String {
     let mut text = format!("exporting: {rows_done} of {rows} rows");
     if rows_done > 0 && elapsed.as_secs() > 0 {
@@ -53,7 +53,7 @@ pub(crate) fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> Str
     text
 }
 
-/// The report of a task, for people.
+/// Formats the report of a task as human-readable text.
 pub(crate) fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
     let mut text = match task {
         BackupTask::Create(_) => report
@@ -345,7 +345,7 @@ fn contents(backup: &BackupSummary) -> String {
     text
 }
 
-/// The report of a task, for programs.
+/// Formats the report of a task as JSON.
 pub(crate) fn json(report: &BackupReport, progress: &BackupProgress) -> String {
     let backups = report.backups.iter().map(|backup| {
         let collections = backup.collections.iter().map(|c| {

@@ -15,7 +15,7 @@ use crate::backups::schedules::ScheduleCommand;
 
 /// The heading in `--help` of the flags that all commands share.
 pub(super) const CONNECTION: &str = "Connection";
-/// How every command names a backup.
+/// The placeholder for a backup argument in `--help`.
 const BACKUP: &str = "[LOCATION/]NAME";
 const BACKUP_HELP: &str = "The backup, such as /mnt/backups/nightly, s3://bucket/prefix/nightly, or offsite/nightly for a \
     location in the server's settings. A name alone is a backup in the server's own store";
@@ -162,7 +162,7 @@ pub(crate) struct CreateFlags {
 }
 
 impl CreateFlags {
-    /// The backup of this name.
+    /// Builds the request for a new backup called `name` from these flags.
     pub(crate) fn named(self, name: String) -> anyhow::Result<NewBackup> {
         let backup = resolve(name, self.to)?;
         anyhow::ensure!(
@@ -422,7 +422,8 @@ fn parse_database(text: &str) -> Result<BackupScope, &'static str> {
     Ok(BackupScope::Database(text.to_owned()))
 }
 
-/// An explicit location. An unset variable of a script must not mean the server's own store.
+/// Parses a backup location. Rejects an empty one, so that an unset variable in a script does not
+/// select the server's own store.
 fn parse_place(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("it is empty: leave the option out if you mean the server's own store"),
@@ -430,7 +431,7 @@ fn parse_place(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The location and the name of a backup.
+/// Parses `[LOCATION/]NAME` into the location and name of a backup.
 pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
     let text = text.trim_end_matches('/');
     let (location, name) = match text.rsplit_once('/') {
@@ -450,7 +451,7 @@ pub(crate) fn parse_backup(text: &str) -> Result<BackupName, &'static str> {
     })
 }
 
-/// A moment. A relative time is measured by the clock of this machine.
+/// Parses a point in time. A relative time is measured by this machine's clock.
 pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
     Timestamp::parse(text, SystemClock::new().unix_ms()).map_err(|error| {
         format!("{error}. It takes a time such as 2027-01-05T10:31:07.250Z or '10 minutes ago'")

@@ -2,7 +2,7 @@
 
 use clap::{Command, Subcommand};
 
-/// Commands that no group names come last.
+/// The headings of `--help`, each with its commands. Commands in no group are listed last.
 const GROUPS: [(&str, &str); 4] = [
     ("Run a server", "standalone server config certs"),
     (
@@ -19,7 +19,7 @@ const GROUPS: [(&str, &str); 4] = [
     ),
 ];
 
-/// clap has headings for flags, but not for commands.
+/// Builds the help template that groups the commands. clap has headings only for flags.
 pub(super) fn template() -> String {
     let all = super::Command::augment_subcommands(Command::new("holdfast"));
     let header = all.get_styles().get_header();
@@ -54,7 +54,7 @@ pub(super) fn template() -> String {
     )
 }
 
-/// Command lines without the program's name.
+/// Example command lines for `--help`, without the program's name.
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Adds the examples to the help of a command and its subcommands. `path` has the words that lead to the command, each

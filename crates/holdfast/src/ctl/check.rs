@@ -1,4 +1,5 @@
-//! `holdfast ctl check`: asks a server for its verdict and its tier, and shows what a higher one lacks.
+//! `holdfast ctl check`: shows a server's data safety verdict, its resilience tier, and what it
+//! lacks for a higher tier.
 
 use anyhow::{Context, anyhow, ensure};
 use holdfast_admin::verdict::{Safety, Verdict};
@@ -35,7 +36,8 @@ impl FromStr for Expected {
     }
 }
 
-/// Returns the answer, and an error if it is not the expected one.
+/// Runs `holdfast ctl check`. Returns its output, and an error if the result falls short of
+/// `expected`.
 pub(super) async fn run(
     flags: &ClusterFlags,
     expected: Option<Expected>,
@@ -115,7 +117,8 @@ pub(super) fn verdict_text(verdict: &Verdict) -> String {
     text
 }
 
-/// The tier, and the findings of the next one and of all up to the expected one.
+/// Formats the current tier, and the findings that block the next tier or any tier up to
+/// `expected`.
 fn text(check: &Check, expected: Option<Tier>) -> String {
     let tier = check.tier;
     let mut text = format!("tier {tier}: it survives {}\n", tier.survives());

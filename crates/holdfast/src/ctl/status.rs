@@ -10,7 +10,7 @@ use holdfast_runtime::escape::one_line;
 
 use super::{table::Table, wal::print_damaged};
 
-/// The status for people.
+/// Formats the status as human-readable text.
 pub(super) fn text(status: &Status) -> String {
     let mut text = String::new();
     if let Some(node) = &status.reported_by {
@@ -143,7 +143,7 @@ fn print_channels(channels: &[ChannelStatus], text: &mut String) {
     table.print(text, "no process has a channel");
 }
 
-/// Says how far the archive is behind, and which channels have none.
+/// Appends the archive's lag to `text`, and names the channels without an archive.
 fn print_archive(channels: &[ChannelStatus], text: &mut String) {
     let lags = channels.iter();
     let lags = lags.filter_map(|c| Some((c.archive_lag_ms?, c.channel)));

@@ -80,7 +80,7 @@ pub(super) async fn run(
     Ok((Answer { json, text }, verdict))
 }
 
-/// The values of these keys, which are separated by spaces.
+/// Formats the values of `object` under the space-separated `keys` as table cells.
 fn cells(object: &Value, keys: &str) -> impl Iterator<Item = String> {
     keys.split(' ').map(move |key| cell(&object[key]))
 }

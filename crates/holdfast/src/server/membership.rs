@@ -59,7 +59,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Routers to the nodes of all processes. The catalog begins to follow their warnings.
+    /// Creates the routers to the stream-nodes, query-nodes and workers of all processes.
     pub(crate) fn route(
         &self,
         local: &Services,
@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// The workers that take tasks of imports.
+    /// Returns a function that lists the workers available for import tasks.
     pub(crate) fn import_workers(&self) -> holdfast_proxy::ListWorkers {
         let members = self.members.clone();
         let remote = Arc::clone(&self.remote);
@@ -105,7 +105,7 @@ impl Cluster {
         Arc::new(CoordinatorRouter::new(members, active, reach, retry))
     }
 
-    /// This process in the election of the coordinator.
+    /// Describes this process as a candidate in the coordinator election.
     pub(crate) fn candidate(&self) -> ActiveCoordinator {
         ActiveCoordinator {
             node: Arc::clone(&self.me.node),
@@ -213,7 +213,7 @@ impl Node {
             members: members.clone(),
             remote: Arc::clone(&remote),
         };
-        // Before any role reads the clock.
+        // Start timekeeping before any role reads the clock.
         timekeeping::keep(process.clock.clone(), data.clock(), Some(peers), shutdown).await;
         let problem = &process.endpoints.metadata_problem;
         let store = metadata.open_store(config, data, problem).await?;
@@ -325,7 +325,7 @@ impl Node {
             tokio::time::sleep(POLL_EVERY).await;
         }
         registration.change(|me| me.roles.clone_from(&self.cluster.me.roles));
-        // Asked anew each time, because a drain may change the entry before it is written.
+        // Restart the wait periodically, because a drain may change the entry before it is written.
         while tokio::time::timeout(POLL_EVERY, registration.wait_until_written())
             .await
             .is_err()
@@ -367,8 +367,8 @@ impl Node {
         }
     }
 
-    /// Hands over the coordinator's election, then the channels. This process still answers calls
-    /// meanwhile.
+    /// Leaves the cluster: hands over the coordinator role, then the channels. This process still
+    /// answers calls meanwhile.
     pub(super) async fn leave(&self, registration: Registration) {
         let leaving = async {
             self.cluster.coordinator_shutdown.trigger();

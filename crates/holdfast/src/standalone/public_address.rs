@@ -17,7 +17,7 @@ use super::bind;
 /// Maximum length of the path of a socket on Linux.
 const PATH_BYTES_MAX: usize = 107;
 
-/// An address that this process listens on. The file of a socket is removed with it.
+/// An address that this process listens on. Dropping it removes the file of a Unix socket.
 #[derive(Debug)]
 pub(super) enum PublicAddress {
     Port(SocketAddr),
@@ -48,7 +48,7 @@ impl PublicAddress {
         Ok((Self::Socket(path.to_owned()), Listener::unix(socket)))
     }
 
-    /// The port, unless it is a socket.
+    /// Returns the TCP address, or `None` for a Unix socket.
     pub(super) fn port(&self) -> Option<SocketAddr> {
         match self {
             Self::Port(address) => Some(*address),

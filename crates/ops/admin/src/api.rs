@@ -35,7 +35,7 @@ use tonic::{Request, Status};
 use crate::AdminService;
 use calls::Call;
 
-/// The API of one process. Its parts are set as the process starts.
+/// The administrative API of one process. Its parts are set as the process starts.
 #[derive(Clone, Default)]
 pub struct Api {
     /// Admits callers, and records their calls.
@@ -44,7 +44,7 @@ pub struct Api {
     pub service: Arc<OnceLock<AdminService>>,
 }
 
-/// A request that is not decoded yet, because its sender is not known yet.
+/// A request that stays encoded until its sender is authenticated.
 pub(crate) enum Encoded {
     Protobuf(Bytes),
     Json(Bytes),
@@ -54,14 +54,14 @@ pub(crate) enum Encoded {
 pub(crate) struct Context<'a> {
     pub(crate) entrance: &'a Entrance,
     pub(crate) caller: Caller,
-    /// Absent if the audit log does not record this call.
+    /// The pending audit event, or `None` if this call is not audited.
     pub(crate) event: Option<Pending>,
     /// The result in the audit log if the handler succeeds.
     pub(crate) success: &'static str,
 }
 
 impl Api {
-    /// Admits a call, answers it and records it. Also returns who has made it.
+    /// Admits, handles and audits a call. Returns the encoded response and the caller.
     async fn answer(
         self,
         call: &'static Call,
@@ -93,7 +93,8 @@ impl Api {
         let request = call.decode(request, entrance.gate.clock().unix_ms());
         let encode = |request: &DynamicMessage| Bytes::from(request.encode_to_vec());
         if call.path == CHANGES_READ.path {
-            // It admits and records its caller itself, because it checks again while it waits.
+            // The change stream does its own admission and auditing, because it rechecks the caller
+            // while it waits.
             let stream = ChangeStream::new(started(&self.service)?.region.clone());
             let read = CHANGES_READ.request(encode(&request?))?;
             let batch = stream.read(Request::from_parts(headers, extensions, read));
@@ -200,7 +201,7 @@ impl From<Status> for Refusal {
     }
 }
 
-/// For the functions about nodes and logs, whose errors are messages for operators.
+/// Converts the errors of the node and log commands, which are messages for operators.
 impl From<anyhow::Error> for Refusal {
     fn from(error: anyhow::Error) -> Self {
         if error.chain().any(|cause| cause.is::<MetaError>()) {

@@ -34,7 +34,7 @@ pub(crate) struct CreatedApiKey {
     key: String,
 }
 
-/// The keys of the user, and for an admin those of all users.
+/// Lists the caller's API keys. An admin gets the keys of all users.
 pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<ApiKey>, Refusal> {
     let me = account(cx)?;
     let directory = cx.entrance.gate.access().directory();
@@ -51,7 +51,8 @@ pub(crate) fn list(cx: &Context<'_>) -> Result<Vec<ApiKey>, Refusal> {
     Ok(keys.collect())
 }
 
-/// Creates a key. It takes a password, so that a stolen key or token is useless once it expires.
+/// Creates an API key. The caller must log in with a password, so that a stolen key or token is
+/// useless once it expires.
 pub(crate) async fn create(cx: &mut Context<'_>, new: NewApiKey) -> Result<CreatedApiKey, Refusal> {
     let me = account(cx)?.user.name.clone();
     let user = new.user.as_ref().unwrap_or(&me);

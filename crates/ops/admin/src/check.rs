@@ -53,7 +53,7 @@ impl Tier {
         Self::Synchronous,
     ];
 
-    /// Its name in docs/operations/resilience.md.
+    /// Returns the tier's name, as in docs/operations/resilience.md.
     pub fn name(self) -> &'static str {
         match self {
             Self::Single => "single",
@@ -66,7 +66,7 @@ impl Tier {
         }
     }
 
-    /// What it survives, beyond the tiers before it.
+    /// Describes the failures that this tier survives and lower tiers do not.
     pub fn survives(self) -> &'static str {
         match self {
             Self::Single => "a crash or a loss of power",
@@ -79,7 +79,7 @@ impl Tier {
         }
     }
 
-    /// The tier above it.
+    /// Returns the next higher tier, or `None` for the highest.
     pub fn next(self) -> Option<Self> {
         Self::ALL.into_iter().find(|tier| *tier > self)
     }
@@ -129,10 +129,10 @@ pub struct Finding {
 }
 
 impl Check {
-    /// Asks the process whose HTTP port is at `address`, of the form `host:port`.
+    /// Fetches the resilience check from the process whose HTTP port is at `address` (`host:port`).
     ///
     /// # Errors
-    /// It does not answer, or refuses.
+    /// The process does not answer, or refuses the request.
     pub async fn ask(mut client: HttpClient, address: String) -> anyhow::Result<Self> {
         client.read_timeout = ANSWER_TIMEOUT;
         let asking = client.get(&address, "/check");

@@ -23,7 +23,7 @@ use crate::{
     process_status,
 };
 
-/// Longer than a member waits for a channel to move.
+/// Timeout of a call to a member. It is longer than the member waits for a channel to move.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Connections to the metadata store of a cluster and to its processes.
@@ -59,10 +59,12 @@ impl ClusterClient {
         })
     }
 
-    /// Makes the call at `path` for somebody who has access to etcd, and returns its answer as JSON.
-    /// Calls about the log are answered here, because they must work while no server can start.
-    /// The others go to a member, which records them. If none takes them, as in a cluster of an
-    /// earlier release, `warn` is told, and they are answered here too.
+    /// Makes the administrative call at `path` for an operator with access to etcd, and returns the
+    /// response as JSON.
+    ///
+    /// Calls about the log run in this process, because they must work while no server can start.
+    /// Other calls go to a member, which audits them. If no member accepts the call, as in a
+    /// cluster of an earlier release, `warn` is called and the call runs in this process too.
     ///
     /// # Errors
     /// The call fails.

@@ -29,37 +29,37 @@ pub struct Export {
     pub database: String,
     /// Name or alias of the collection.
     pub collection: String,
-    /// The moment; now if absent.
+    /// The point in time to export. `None` means now.
     pub at: Option<Timestamp>,
-    /// Only the rows that match; all if it is empty.
+    /// Filter expression for the rows to export. Empty means all rows.
     pub filter: String,
-    /// Only the rows of these partitions; all if there are none.
+    /// The partitions to export. Empty means all partitions.
     pub partitions: Vec<String>,
     /// A file, or a folder in which the file gets the name of the collection.
     pub to: PathBuf,
-    /// If absent, the name of the file decides. A folder gets Parquet.
+    /// The file format. If `None`, it follows from the file name, and is Parquet for a folder.
     pub format: Option<Format>,
-    /// Whether a file of that name is replaced.
+    /// Whether to replace an existing file.
     pub overwrite: bool,
 }
 
-/// How far an export is.
+/// The progress of an export.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
-    /// Rows at the moment of the export.
+    /// Total number of rows at the export's timestamp.
     pub rows: u64,
-    /// Those that are written.
+    /// Number of rows written so far.
     pub rows_done: u64,
 }
 
-/// A complete export.
+/// The result of a finished export.
 #[derive(Clone, Debug)]
 pub struct Exported {
-    /// The file.
+    /// Path of the written file.
     pub file: PathBuf,
-    /// Its size.
+    /// Size of the file in bytes.
     pub bytes: u64,
-    /// The moment that it shows.
+    /// The timestamp at which the rows were read.
     pub at: Timestamp,
     /// Rows in the file.
     pub rows: u64,

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use holdfast_tls::{self as tls, status::StatusClient};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, header, redirect::Policy};
 
-/// Time for a connection, and by default for an answer.
+/// The connect timeout, and the default timeout for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends requests with TLS where a process requires it, and with a login if there is one.
@@ -20,7 +20,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// Checks the certificates of processes if the settings name a CA.
+    /// Creates a client. It verifies server certificates if the settings name a CA.
     ///
     /// # Errors
     /// A certificate can't be read.
@@ -51,8 +51,8 @@ impl HttpClient {
         body(request.timeout(self.read_timeout).send().await?).await
     }
 
-    /// Finds out whether the port demands TLS. The login is sent without TLS only to a port that does
-    /// not, and with TLS only if the certificate is checked.
+    /// Builds a request, after probing whether the port requires TLS. Credentials are sent in plain
+    /// text only to a port without TLS, and over TLS only if the certificate is verified.
     pub(crate) async fn request(
         &self,
         method: Method,
@@ -76,7 +76,7 @@ impl HttpClient {
     }
 }
 
-/// Any status except 200 is an error.
+/// Reads the body of a response. Any status except 200 is an error.
 pub(crate) async fn body(answer: Response) -> anyhow::Result<String> {
     let status = answer.status();
     let text = answer.text().await?;
@@ -84,8 +84,8 @@ pub(crate) async fn body(answer: Response) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The answer of `/readyz` at this address: for clients, or `for_restart` of another process. The
-/// certificate is not checked, because it need not name the address.
+/// Returns the response of `/readyz` at `address`. With `for_restart`, also asks whether another
+/// process may restart. The certificate is not verified, because it need not name the address.
 ///
 /// # Errors
 /// The process does not answer, or is not ready.
@@ -109,7 +109,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Answers the next request and its probe, and returns it.
+    /// Answers the TLS probe and the request after it. Returns the bytes of that request.
     pub(crate) fn answer_once(listener: &TcpListener, answer: &str) -> Vec<u8> {
         let (mut stream, _) = listener.accept().unwrap();
         // Reads the whole request: a connection that is closed with unread data is reset.

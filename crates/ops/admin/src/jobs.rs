@@ -26,7 +26,8 @@ impl AdminService {
         job.reveal(self.region.store.keys()).await;
         let mut info = info(&job);
         if let Work::Import(import) = &job.work {
-            // This acknowledges rows that another process has written.
+            // This reply acknowledges rows that another process wrote, so cached read points are
+            // stale.
             self.proxy.forget_points(import.collection);
         }
         if let Work::Backup(task, _) = &job.work {

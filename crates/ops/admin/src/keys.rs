@@ -162,7 +162,7 @@ impl AdminService {
         })
     }
 
-    /// A database of which this site is the primary, and its root keys.
+    /// Returns a database and the names of its root keys. Fails unless this site is its primary.
     async fn database_for_keys(
         &self,
         name: &str,
@@ -177,7 +177,8 @@ impl AdminService {
         Ok((database, root_keys.unwrap_or_default()))
     }
 
-    /// Through the coordinator, which records changes of properties for the recovery window.
+    /// Sets a database's root keys through the coordinator, which records property changes for the
+    /// recovery window.
     async fn set_root_keys(
         &self,
         database: &DatabaseMeta,
@@ -215,7 +216,8 @@ impl AdminService {
     }
 }
 
-/// Versions are random, so people see keys by their order.
+/// Returns the ordinal of key `version` in the keyring. Users see ordinals, because versions are
+/// random.
 fn number_of(keyring: &Keyring, version: u32) -> Option<usize> {
     Some(keyring.keys.iter().position(|key| key.version == version)? + 1)
 }

@@ -95,7 +95,8 @@ struct RemainingWork {
 }
 
 impl RemainingWork {
-    /// Nothing if the node is not a member of the cluster.
+    /// Fetches the work that `node` still has. It is empty if the node is not a member of the
+    /// cluster.
     async fn of(client: &ClusterClient, node: &str) -> anyhow::Result<Self> {
         let mut members = Members::read(&*client.store).await?.to_vec();
         let Some(member) = members.iter().find(|member| &*member.node == node) else {

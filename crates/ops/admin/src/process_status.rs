@@ -16,18 +16,18 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProcessStatus {
     pub(super) report: Report,
-    /// Why it is not ready, if so.
+    /// Why the process is not ready. `None` if it is ready.
     pub(super) not_ready: Option<String>,
-    /// Whether its last request to the object store failed.
+    /// Whether the process's last request to the object store failed.
     pub(super) store_is_failing: bool,
-    /// Whether it refuses etcd, because that has lost changes.
+    /// Whether the process refuses to use etcd, because etcd has lost changes.
     pub(super) etcd_is_outdated: bool,
 }
 
 /// The status of each process by name, or why it could not be read.
 pub(super) type ProcessStatuses = BTreeMap<Arc<str>, Result<ProcessStatus, String>>;
 
-/// Asks all members at the same time.
+/// Fetches the status of all members concurrently.
 pub(super) async fn fetch_all(members: &[Member], client: &HttpClient) -> ProcessStatuses {
     let asking = Vec::from_iter(members.iter().map(|member| fetch(client, member)));
     let statuses = join_all(asking).await;
@@ -92,7 +92,7 @@ fn is_only_local(member: &Member) -> bool {
     is_local(&member.http_address) && !is_local(&member.address)
 }
 
-/// Asks a member for the rows of all collections.
+/// Asks a member for the row counts of all collections.
 pub(crate) async fn fetch_row_counts(
     member: &Member,
     client: &HttpClient,
@@ -121,8 +121,8 @@ mod tests {
     use super::*;
     use crate::{http::tests::answer_once, testing::member};
 
-    /// The result for node `a` if the process at its address answers with this name. No name: it
-    /// does not answer.
+    /// Returns the status of node `a` when the process at its address reports the name `answer`.
+    /// With `None`, that process does not respond.
     async fn status_from(answer: Option<&str>, address: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut node = member("a", "z", &[]);

@@ -24,23 +24,23 @@ const DAMAGE_MAX: usize = 20;
 pub struct Report {
     /// Name of the process.
     pub node: String,
-    /// Channels that it owns, or for which it is a standby.
+    /// Channels that the process owns, or for which it is a standby.
     pub(crate) channels: Vec<ChannelReport>,
-    /// Collections whose flushed rows it serves.
+    /// Collections whose flushed rows the process serves.
     pub(crate) collections: Vec<CollectionReport>,
-    /// All collections of the cluster, if they were asked for.
+    /// The row counts of all collections in the cluster, if they were requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) row_counts: Option<Vec<RowCount>>,
-    /// Collections that it can't serve, or only in part.
+    /// Collections that the process can't serve, or can serve only in part.
     pub(crate) problems: Vec<ProblemReport>,
-    /// Number of damaged objects that its scrub has not repaired.
+    /// Number of damaged objects that the scrub has not repaired.
     pub(crate) damaged_objects: usize,
-    /// What is wrong with the first of them.
+    /// Descriptions of the first few damaged objects.
     pub(crate) damage: Vec<String>,
-    /// The members of the cluster that it knows. `holdfast ctl status` uses them while etcd is
+    /// The cluster members that the process knows. `holdfast ctl status` uses them while etcd is
     /// unavailable.
     pub(crate) members: Vec<MemberReport>,
-    /// The address of its public API if it requires no authentication.
+    /// The address of the public API, if it requires no authentication.
     pub open_to_all: Option<SocketAddr>,
     /// The bytes in the store, if this process has the active coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Numbers of the channels that it owns.
+    /// Returns the numbers of the channels that the process owns.
     pub(crate) fn owned(&self) -> impl Iterator<Item = u32> {
         let owned = self.channels.iter().filter(|c| c.part == Ownership::Owner);
         owned.map(|channel| channel.channel)
@@ -63,7 +63,8 @@ impl Report {
         if let Some(counts) = &mut self.row_counts {
             counts.retain(|c| is_seen(&c.database, &c.name));
         }
-        // It may name any collection. Only who sees all of them sees one without a name.
+        // A damage message may name any collection. Only a caller who sees all collections passes
+        // the check with an empty name.
         self.damage.retain(|_| is_seen("", ""));
         self.problems.retain(|c| is_seen(&c.database, &c.name));
         self
@@ -77,7 +78,7 @@ pub(crate) struct ChannelReport {
     pub(crate) part: Ownership,
     /// Epoch of the owner; 0 for a standby.
     pub(crate) epoch: u64,
-    /// Position of the last log record that it has applied.
+    /// Position of the last log record that the process has applied.
     pub(crate) applied: u64,
     /// How long the oldest unarchived record has been waiting. Only an owner that archives reports
     /// it.
@@ -89,11 +90,11 @@ pub(crate) struct ChannelReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Ownership {
-    /// It owns the channel and takes its writes.
+    /// The process owns the channel and takes its writes.
     Owner,
-    /// It is a standby that can take over at once.
+    /// The process is a standby that can take over at once.
     Hot,
-    /// It is a standby that has not caught up yet.
+    /// The process is a standby that has not caught up yet.
     Cold,
 }
 
@@ -109,20 +110,20 @@ pub(crate) struct CollectionReport {
     pub(crate) segments: usize,
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
-    /// Number of segments that it must still open.
+    /// Number of segments that the query-node must still open.
     pub(crate) opening: usize,
     /// Searches of about the last minute. Older releases do not count them.
     #[serde(default)]
     pub(crate) searches: Option<u64>,
 }
 
-/// The rows of a collection, flushed or not.
+/// The row count of a collection, including unflushed rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RowCount {
     pub(crate) id: i64,
     pub(crate) database: String,
     pub(crate) name: String,
-    /// `None` if they could not be counted.
+    /// Number of rows, or `None` if they could not be counted.
     pub(crate) rows: Option<u64>,
     /// Whether deleted, replaced and expired rows are left out.
     #[serde(default)]
@@ -213,19 +214,19 @@ impl From<MemberReport> for Member {
 pub struct Reporter {
     /// Name of the process.
     pub me: Arc<str>,
-    /// The members of its cluster.
+    /// The members of the process's cluster.
     pub members: Members,
-    /// The definitions.
+    /// The catalog of databases and collections.
     pub catalog: Arc<Catalog>,
     /// The object store.
     pub store: Arc<Store>,
     /// Reaches the active coordinator, which counts rows.
     pub coordinator: Arc<dyn Coordinator>,
-    /// Its stream-node, if it has that role.
+    /// The process's stream-node, if it has that role.
     pub streams: Option<Arc<StreamNodeService>>,
-    /// Its query-node, if it has that role.
+    /// The process's query-node, if it has that role.
     pub queries: Option<Arc<QueryNodeService>>,
-    /// The damage that its scrub knows.
+    /// The damage that the scrub has found.
     pub findings: Findings,
     /// See [`Report::open_to_all`].
     pub open_to_all: Option<SocketAddr>,
@@ -343,7 +344,7 @@ async fn served(
     let catalog = catalog.snapshot();
     for meta in catalog.collections() {
         let Some(load) = &meta.load else { continue };
-        // Asking for its segments would wake it.
+        // Asking for the segments of an idle collection would wake it.
         if queries.is_idle(meta.id) {
             continue;
         }

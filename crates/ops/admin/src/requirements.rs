@@ -21,8 +21,8 @@ use tokio::sync::watch;
 pub struct Requirements {
     /// This process.
     pub me: Member,
-    /// Number of channels at its start. One that is added counts once it has had an owner, because
-    /// all proxies would be unready until then.
+    /// Number of channels when the process started. A channel added later counts only once it has
+    /// had an owner; otherwise all proxies would be unready until then.
     pub channels: u32,
     /// The members of the cluster.
     pub members: Members,
@@ -30,11 +30,12 @@ pub struct Requirements {
     pub owners: Owners,
     /// The active coordinator.
     pub active: CoordinatorWatch,
-    /// `None` until the log-nodes have first been asked.
+    /// The state of the log-nodes' write quorum. `None` until they have first been asked.
     pub quorum: watch::Receiver<Option<WriteQuorum>>,
-    /// Its query-node, if it has that role.
+    /// The process's query-node, if it has that role.
     pub queries: Option<Arc<QueryNodeService>>,
-    /// Set once its registration has all its roles, so that its query-node counts for replicas.
+    /// Set once the process has registered all its roles, so that its query-node counts for
+    /// replicas.
     pub is_announced: Arc<AtomicBool>,
     /// Set once this process is registered: the address of another process with the same name, if
     /// there is one.

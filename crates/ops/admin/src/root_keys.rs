@@ -16,7 +16,8 @@ const COPY_WAIT_MAX: Duration = Duration::from_secs(10);
 const COPY_POLL: Duration = Duration::from_millis(250);
 
 impl AdminService {
-    /// The users of each root key. What can't be asked is added to `unchecked`.
+    /// Lists what still needs each root key. Sources that can't be queried are added to
+    /// `unchecked`.
     pub(crate) async fn root_key_users(
         &self,
         of_the_past: Vec<RootKeyUsage>,
@@ -120,7 +121,7 @@ impl AdminService {
         }
     }
 
-    /// Says so if the second bucket may lack a change that was made this long ago.
+    /// Returns a warning if the second bucket may lack a change that was made `age` ago.
     async fn second_bucket_lacks(&self, age: Duration) -> Result<Option<String>, Failure> {
         if !self.config.second_bucket.is_on() {
             return Ok(None);

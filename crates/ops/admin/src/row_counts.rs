@@ -57,7 +57,7 @@ impl AdminService {
         let partition = request.partition.as_deref();
         let stored = self.region.coordinator.statistics(&name, partition).await?;
         let live = match partition.map(|name| meta.partition(name)) {
-            // It is newer than this snapshot.
+            // The partition is newer than this catalog snapshot.
             Some(None) => None,
             found => {
                 let counting = self
@@ -88,7 +88,8 @@ impl AdminService {
         }));
         let estimating = Vec::from_iter(counts.iter_mut().map(|it| self.estimate(it).boxed()));
         run_until(deadline, estimating).await;
-        // A query would open the idle ones.
+        // Count by query only if all loaded collections can be active, because a query opens idle
+        // ones.
         let loaded = all.iter().filter(|meta| meta.load.is_some()).count();
         let may_query = loaded <= self.config.query_node.active_collections_max;
         let mut counting = Vec::new();

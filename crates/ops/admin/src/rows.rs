@@ -22,16 +22,17 @@ use serde_json::{Map, Value};
 
 use crate::export::pages::last_of;
 
-/// Each ranking that is fused has at least so many hits, so that a small limit does not change the best one.
+/// Minimum number of hits to request for each fused ranking, so that a small limit does not change
+/// the top hit.
 const FUSED_HITS_MIN: u64 = 100;
 
 /// The values of a row, with its dynamic keys beside its fields.
 pub type Row = Map<String, Value>;
 
-/// Which rows to read, and what of them.
+/// Which rows to read, and which of their fields.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// Empty: all rows.
+    /// Filter expression. Empty means all rows.
     pub filter: String,
     /// Fields and dynamic keys, or `*`. Empty: all but the vectors.
     pub fields: Vec<String>,
@@ -42,11 +43,11 @@ pub struct Selection {
 /// A row that a search has found, in the form that pymilvus gives it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Hit {
-    /// Its primary key.
+    /// The row's primary key.
     pub id: Value,
-    /// Its score or distance, by the metric of the index.
+    /// The score or distance, according to the index's metric.
     pub distance: f32,
-    /// Its values.
+    /// The row's output fields.
     pub entity: Row,
 }
 
@@ -87,7 +88,7 @@ pub async fn count(at: Collection<'_>, filter: &str) -> anyhow::Result<u64> {
 /// # Errors
 /// The collection does not exist, or the server refuses the call.
 pub async fn drop_collection(at: Collection<'_>) -> anyhow::Result<()> {
-    // The call itself succeeds for a mistyped name.
+    // Check that the collection exists, because the drop succeeds even for a mistyped name.
     schema(at).await?;
     at.server
         .call(request!(DropCollectionRequest, at))
@@ -232,7 +233,7 @@ fn searched<'s>(
     Ok(fields)
 }
 
-/// What a request asks for, and the fields that its answer has.
+/// The output fields to request, and the schemas of the fields in the response.
 struct Output {
     names: Vec<String>,
     fields: Vec<FieldSchema>,
@@ -272,7 +273,7 @@ impl Output {
         };
         let row = |text: &String| {
             let mut row: Row = serde_json::from_str(text)?;
-            // Files have the string in a JSON field as its JSON text.
+            // The file encoding writes a string in a JSON field as JSON text, so parse it again.
             for field in self
                 .fields
                 .iter()

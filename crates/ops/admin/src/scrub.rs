@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{AdminService, report::Reporter};
 
-/// Time between two looks at the shards that this process refuses.
+/// Interval between checks for shards that this process refuses to serve.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Longest pause before the same collections are scrubbed again.
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
@@ -48,7 +48,7 @@ pub struct Finding {
 }
 
 impl AdminService {
-    /// Scrubs this site, and then those that follow it, which may need what was repaired here.
+    /// Scrubs this site, and then its standby sites, which may need the objects repaired here.
     pub(crate) async fn scrub(&self, request: ScrubStoreRequest) -> Result<Scrubbed, Failure> {
         let ScrubStoreRequest {
             repairs,

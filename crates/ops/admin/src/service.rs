@@ -17,16 +17,16 @@ pub struct AdminService {
     pub proxy: Proxy,
     /// The settings of this process.
     pub config: Arc<Config>,
-    /// Its metadata store.
+    /// The metadata store.
     pub meta: Arc<dyn MetaStore>,
     /// Issues the tokens for requests to other processes.
     pub gate: Arc<Gate>,
-    /// Its own work, and its catalog.
+    /// Reports the work of this process, and holds its catalog.
     pub reporter: Reporter,
-    /// The channels that it knows.
+    /// The channels that this process knows.
     pub channels: Channels,
-    /// Its site, among those of several regions.
+    /// This process's site in a multi-region deployment.
     pub region: Region,
-    /// Renders its metrics.
+    /// Renders the metrics of this process.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
 }

@@ -102,7 +102,7 @@ pub fn example_status() -> Status {
     example().status()
 }
 
-/// The same cluster while etcd does not answer.
+/// The status of the example cluster while etcd does not answer.
 pub fn example_status_without_etcd() -> Status {
     let etcd = Err(EtcdUnavailable {
         problem: Some("etcd: out of reach".to_owned()),
@@ -188,7 +188,7 @@ fn example() -> Cluster {
         channel(0, Ownership::Owner, 4, 90),
         channel(1, Ownership::Cold, 0, 5),
     ]);
-    // It has not learned yet that channel 1 has another owner.
+    // This node has not learned yet that channel 1 has another owner.
     let second = stream(&[
         channel(0, Ownership::Hot, 0, 88),
         channel(1, Ownership::Owner, 2, 6),

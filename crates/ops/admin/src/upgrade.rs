@@ -14,7 +14,8 @@ use crate::AdminService;
 /// How often [`finish`] starts over because processes have joined or changed their entries.
 const ATTEMPTS_MAX: usize = 64;
 
-/// The level of the store, those that its processes know, and what waits for a higher one.
+/// Returns the store's format level, the levels that its processes support, and the features that
+/// wait for a higher level.
 ///
 /// # Errors
 /// The metadata store is unreachable, or an entry of a process is damaged.
@@ -31,7 +32,7 @@ pub async fn status(store: &dyn MetaStore) -> Result<UpgradeStatus, Failure> {
     })
 }
 
-/// Raises the store of `catalog` to the newest level, unless it has that.
+/// Finishes an upgrade by raising the store to the newest format level, unless it is there already.
 ///
 /// # Errors
 /// `InvalidArgument` with the names of the processes that know only a lower level, and those of
@@ -83,10 +84,11 @@ pub async fn migrate(store: &dyn MetaStore, catalog: &Catalog) -> Result<Option<
     Ok(None)
 }
 
-/// All members and log-nodes in order of names, and the conditions that none has joined since.
+/// Returns the format levels of all members and log-nodes, sorted by name, and transaction
+/// conditions that hold only if no process has joined since.
 async fn read_processes(store: &dyn MetaStore) -> Result<(Vec<ProcessLevel>, Txn), Failure> {
     let (members, listed) = member_levels(store).await?;
-    // One listing has each registration with its note.
+    // One listing returns both the registrations of log-nodes and their recorded levels.
     let logs = store.range("wal/").await?;
     let mut processes = Vec::new();
     for item in &logs.items {
@@ -193,7 +195,7 @@ mod tests {
         let mut log_node = nodes(&["a"]).remove(0);
         write(new_log_node(&log_node)).await;
         log_node.generation += 1;
-        // Each joins just after the levels were read.
+        // Each process joins just after the levels were read.
         for joining in [old_member(), old_log_node(&log_node)] {
             let (_, unchanged) = read_processes(&*store).await.unwrap();
             write(joining).await;

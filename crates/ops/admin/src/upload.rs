@@ -1,7 +1,7 @@
 //! An import of the files in the body of an HTTP request. Its calls carry the caller's login, so
 //! privileges, limits and the audit log apply to each of them.
 //!
-//! It is one request and keeps no state, so it works behind a load balancer.
+//! An upload is one request and keeps no state, so it works behind a load balancer.
 
 use std::{
     cell::Cell,
@@ -49,14 +49,14 @@ use crate::{
     export::download::{JSON_LINES, Login},
 };
 
-/// Its name in the audit log.
+/// The name of an upload in the audit log.
 pub(crate) const CALL: &str = "UploadFiles";
 const HEAD_BYTES_MAX: usize = 256 << 10;
 /// How long a client may send nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The part of the temporary file that is in memory. The readers reserve their own.
+/// Memory for buffering the temporary file. The file readers reserve their own memory.
 const BUFFER_BYTES: u64 = 4 << 20;
-/// The disk is measured again after this many bytes, because others fill it too.
+/// Free disk space is measured again after this many bytes, because other writers use it too.
 const MEASURE_BYTES: u64 = 16 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const UPLOADS_MAX: usize = 8;
@@ -67,7 +67,8 @@ const UPLOADS_MAX: usize = 8;
 pub(crate) struct Slots(Arc<Mutex<Vec<Weak<str>>>>);
 
 impl Slots {
-    /// One database gets at most half, so that slow uploads do not stop those of other tenants.
+    /// Takes an upload slot. One database gets at most half of the slots, so that slow uploads do
+    /// not block other tenants.
     async fn take(&self, database: &str) -> Result<Arc<str>, Failure> {
         let mut taken = self.0.lock().await;
         taken.retain(|it| it.strong_count() > 0);
@@ -115,7 +116,8 @@ pub(crate) enum UploadLine {
     Event(Event),
 }
 
-/// Answers once the files have arrived. The import stops if the client goes away.
+/// Handles an upload. The response starts once the files have arrived. The import stops if the
+/// client disconnects.
 pub(crate) async fn answer(
     admin: &AdminService,
     entrance: &Entrance,
@@ -205,7 +207,7 @@ pub(crate) async fn answer(
         .into_response())
 }
 
-/// Those who may not insert the rows may not have the server store and parse them either.
+/// Checks that the caller may insert the rows, before the server stores and parses the files.
 fn authorize(admin: &AdminService, caller: &Caller, names: &Names) -> Result<(), Status> {
     let database = &*names.database;
     let name = &*names.collection;
@@ -236,7 +238,8 @@ async fn next_chunk(body: &mut BodyDataStream) -> Result<Option<Bytes>, Failure>
         .map_err(|error| Failure::invalid(format!("the upload was interrupted: {error}")))
 }
 
-/// The first line, and the bytes that have arrived after it.
+/// Parses the first line of the body as the request. Also returns the bytes already received after
+/// that line.
 async fn read_head(body: &mut BodyDataStream) -> Result<(UploadRequest, Bytes), Failure> {
     let mut line = Vec::new();
     let mut rest = None;
@@ -325,7 +328,7 @@ fn receive(
                     .cache_disk_space()
                     .map_err(|error| no_room(&error))?
                     .free;
-                // Half is left for the log and the segments of these rows.
+                // Leave half of the free space for the log and the segments of these rows.
                 if total - received > free.saturating_sub(store.space().reserve()) / 2 {
                     return Err(no_room(&"its disk is too full"));
                 }

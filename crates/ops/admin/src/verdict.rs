@@ -46,7 +46,7 @@ pub enum Safety {
 }
 
 impl Safety {
-    /// The word for it in JSON and in the metrics.
+    /// Returns the name of this safety level in JSON and in the metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Safe => "safe",
@@ -146,7 +146,7 @@ impl Verdict {
         .boxed()
     }
 
-    /// Asks the process whose HTTP port is at `address`.
+    /// Fetches the verdict from the process whose HTTP port is at `address`.
     pub(crate) async fn ask(mut client: HttpClient, address: &str) -> anyhow::Result<Self> {
         client.read_timeout = ASSESSMENT_MAX;
         Ok(serde_json::from_str(

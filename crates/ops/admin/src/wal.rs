@@ -39,7 +39,7 @@ pub struct Survey {
     pub(crate) reports: BTreeMap<Arc<str>, Result<NodeReport, String>>,
     /// The logs whose metadata can be read.
     pub logs: Logs,
-    /// The other logs.
+    /// The logs whose metadata are damaged.
     pub damaged: Damaged,
 }
 
@@ -72,7 +72,7 @@ pub async fn read_survey(client: &ClusterClient) -> anyhow::Result<Survey> {
     let registry = Registry::new(Arc::clone(&client.store));
     let (nodes, _) = registry.nodes().await?;
     let (logs, damaged) = registry.readable_logs().await?;
-    // All at once, because each frozen node takes seconds.
+    // Ask concurrently, because each frozen node takes seconds to time out.
     let asking = nodes
         .nodes
         .iter()

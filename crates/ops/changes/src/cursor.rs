@@ -1,4 +1,4 @@
-//! How far a reader is. Readers store cursors, so field numbers never change
+//! A reader's position in a change stream. Readers store cursors, so field numbers never change
 //! (docs/formats/cursor.md).
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -19,13 +19,13 @@ pub(crate) struct Cursor {
     /// The definitions up to this timestamp were delivered.
     #[prost(fixed64, tag = "3")]
     pub(crate) defined: u64,
-    /// The [`fingerprint`] of the last one.
+    /// The [`fingerprint`] of the last delivered definition.
     #[prost(fixed32, tag = "4")]
     pub(crate) fingerprint: u32,
     /// Records up to this timestamp are skipped. Zero once all positions are past them.
     #[prost(fixed64, tag = "5")]
     pub(crate) since: u64,
-    /// One for each channel of the collection, in ascending order.
+    /// The log position in each channel of the collection, in ascending order of channels.
     #[prost(message, repeated, tag = "6")]
     pub(crate) positions: Vec<Position>,
 }
@@ -38,26 +38,28 @@ pub(crate) struct Position {
     /// The last record that was read.
     #[prost(uint64, tag = "2")]
     pub(crate) lsn: u64,
-    /// Its timestamp, which tells it from another record at the same position; zero if unknown.
+    /// The timestamp of the record at `lsn`, which distinguishes it from another record at the same
+    /// position. Zero if unknown.
     #[prost(fixed64, tag = "3")]
     pub(crate) ts: u64,
-    /// If it was delivered in part, the number of its changes that were; otherwise zero.
+    /// If the record at `lsn` was only partly delivered, the number of its delivered changes.
+    /// Otherwise zero.
     #[prost(uint64, tag = "4")]
     pub(crate) delivered: u64,
-    /// No record after this one, up to `lsn`, has changed the collection.
+    /// An LSN after which no record, up to `lsn`, has changed the collection.
     #[prost(uint64, tag = "5")]
     pub(crate) changed: u64,
-    /// The term of the channel in which it was read; zero if that and `changed` are unknown.
+    /// The channel's term when the record was read. Zero if the term and `changed` are unknown.
     #[prost(uint64, tag = "6")]
     pub(crate) term: u64,
-    /// The site that began that term; zero in the first one.
+    /// The site that began `term`. Zero in the first term.
     #[prost(uint32, tag = "7")]
     pub(crate) primary: u32,
 }
 
 impl Position {
-    /// The last record that it shares with a log with these `forks`, if a failover has lost later
-    /// ones that it has read.
+    /// If a failover lost records that the reader has already read, returns the last LSN that the
+    /// reader shares with the log that has these `forks`.
     pub(crate) fn lost_after(&self, forks: &[Fork]) -> Option<u64> {
         // Two sites may have taken over with the same term. The forks of one say nothing about the other.
         let is_rival = |fork: &Fork| fork.term == self.term && fork.primary.0 != self.primary;
@@ -107,7 +109,8 @@ pub(crate) fn in_lost_tail(what: &str) -> Failure {
     )
 }
 
-/// Tells definitions apart that give rows another meaning. Zero for a collection that does not exist.
+/// Hashes the parts of a definition that affect the meaning of rows. Returns zero for a collection
+/// that does not exist.
 pub(crate) fn fingerprint(meta: Option<&CollectionMeta>) -> u32 {
     let Some(meta) = meta else {
         return 0;

@@ -1,4 +1,4 @@
-//! The changes that a record or a definition stands for.
+//! Converts log records and collection definitions into change events.
 
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ pub(crate) fn runs(
 }
 
 impl Run {
-    /// The number of its changes.
+    /// Returns the number of changes in the run.
     pub(crate) fn len(&self) -> usize {
         match &self.content {
             Content::Deletes(keys) => keys.len(),
@@ -84,7 +84,7 @@ impl Run {
         }
     }
 
-    /// Opens the segment that has its rows, if they are not in the log.
+    /// Opens the imported segment that holds the run's rows, if they are not in the log.
     pub(crate) async fn open(
         &mut self,
         region: &Region,
@@ -97,7 +97,7 @@ impl Run {
         Ok(())
     }
 
-    /// `count` of its changes, from `first` on.
+    /// Returns `count` changes of the run, starting at index `first`.
     pub(crate) fn changes(
         &self,
         (first, count): (usize, usize),
@@ -144,7 +144,8 @@ impl Run {
     }
 }
 
-/// The fields that a query for `*` returns. One that was added during the write has its default.
+/// Encodes rows as JSON, with the fields that a query for `*` returns. A field that was added
+/// during the write gets its default.
 fn json_rows(rows: &RecordBatch, meta: &CollectionMeta) -> Result<Vec<String>, Failure> {
     let mut fields = Vec::new();
     let mut values = Vec::new();
@@ -208,7 +209,7 @@ pub(crate) fn definition(
     }
 }
 
-/// A field, without what does not apply to it.
+/// Describes a field as JSON, omitting the attributes that do not apply to it.
 fn field(field: &FieldSchema) -> Value {
     let mut shown = json!({
         "name": field.name,

@@ -1,8 +1,8 @@
 //! The change stream of a collection, for other systems.
 //!
-//! It is made of what is stored anyway: the records of the collection's channels, from the log or the
-//! archive, and the history of its definitions. The reader keeps the cursor, so a server stores
-//! nothing for it and holds no log back.
+//! The stream is built from data that is stored anyway: the records of the collection's channels,
+//! from the log or the archive, and the history of its definitions. The reader keeps the cursor, so
+//! the server stores nothing for it and never delays trimming a log.
 //!
 //! | module    | responsibility                                           |
 //! |-----------|----------------------------------------------------------|

@@ -15,9 +15,9 @@ type Entries = BoxStream<'static, Result<WalEntry, Failure>>;
 pub(crate) struct Next {
     pub(crate) lsn: Lsn,
     pub(crate) record: Record,
-    /// Its size in the log.
+    /// The record's size in the log.
     pub(crate) bytes: usize,
-    /// How many of its changes were delivered.
+    /// Number of the record's changes that were already delivered.
     pub(crate) delivered: u64,
 }
 
@@ -25,17 +25,18 @@ pub(crate) struct Next {
 pub(crate) struct Log {
     collection: CollectionId,
     pub(crate) position: Position,
-    /// `None` at the end.
+    /// The next record to deliver, or `None` at the end.
     pub(crate) next: Option<Next>,
-    /// `None` if there was nothing to read.
+    /// The stream of log entries, or `None` if there was nothing to read.
     entries: Option<Entries>,
-    /// No record after this one is wanted.
+    /// The position of the last record to read.
     end: Lsn,
 }
 
 impl Log {
-    /// Opens the records after a `position` of a cursor, up to `end`. If a failover has lost records
-    /// before it, and none of them changed the collection, it continues where the new term began.
+    /// Opens a channel for reading from after `position` up to `end`. If a failover lost records
+    /// before the position, and none of them changed the collection, reading continues where the
+    /// new term began.
     pub(crate) async fn open(
         region: &Region,
         cursor: &Cursor,
@@ -47,7 +48,8 @@ impl Log {
         let forks = (snapshot.topology()).map_or(&[][..], |it| &it.group_of(channel).forks);
         let mut is_suspect = false;
         match position.lost_after(forks) {
-            // While it skips records by their timestamps, it would skip those of the new term too.
+            // Not for a cursor that still skips records by timestamp: it would skip those of the
+            // new term too.
             Some(shared) if position.changed <= shared && cursor.since == 0 => {
                 (position.lsn, position.ts) = (shared, 0);
             }
@@ -71,10 +73,12 @@ impl Log {
         Self::open_at(region, collection, position, end, is_new, is_suspect).await
     }
 
-    /// After a failover or a recovery, other records have the positions of those that were lost. So
-    /// the record at the position is read again, and must be the one that the reader has seen. That
-    /// waits for the next record unless the position `is_new` in this term. One that `is_suspect` is
-    /// refused unless the comparison is possible.
+    /// Opens a channel at `position`, and verifies that the record there is the one that the reader
+    /// saw. After a failover or a recovery, new records reuse the positions of lost ones.
+    ///
+    /// At the end of the log, the check is deferred until another record arrives, unless `is_new`
+    /// says that the position is from another term. With `is_suspect`, the position is refused if
+    /// the check is impossible.
     async fn open_at(
         region: &Region,
         collection: CollectionId,
@@ -100,7 +104,7 @@ impl Log {
             return Ok(log);
         }
         match log.read_again(region).await {
-            // It may be the last record that was deleted.
+            // The record at the position may be the last one that was deleted, so try the next one.
             Err(failure)
                 if failure.code == Code::SnapshotTooOld
                     && position.delivered == 0
@@ -133,7 +137,7 @@ impl Log {
         Ok(log)
     }
 
-    /// The record at the position; `None` at the beginning of the log.
+    /// Rereads the record at the current position. Returns `None` at the beginning of the log.
     async fn read_again(&mut self, region: &Region) -> Result<Option<Next>, Failure> {
         let last = Lsn(self.position.lsn);
         if last == Lsn(0) {
@@ -190,7 +194,7 @@ impl Log {
     }
 }
 
-/// Adds the remedy for records that are gone.
+/// Adds advice to a failure that says that the records are no longer stored.
 fn explain(failure: Failure) -> Failure {
     if failure.code != Code::SnapshotTooOld {
         return failure;

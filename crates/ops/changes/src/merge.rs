@@ -23,13 +23,13 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 /// What a change takes in memory beside its encoded size.
 const CHANGE_BYTES: usize = size_of::<Change>();
 
-/// A collection at a cursor, and what became of it.
+/// A collection's definition at a cursor, and its later changes.
 pub(crate) struct Definitions {
-    /// `None` before its creation and after its drop.
+    /// The definition at the cursor. `None` before the collection's creation and after its drop.
     pub(crate) current: Option<Arc<CollectionMeta>>,
     later: VecDeque<Redefinition>,
     has_more: bool,
-    /// Where its recovery window begins.
+    /// The start of the collection's recovery window.
     begin: Timestamp,
 }
 
@@ -60,8 +60,8 @@ impl Definitions {
         })
     }
 
-    /// Skips the changes that a cursor has got from another site. This one gives them later timestamps
-    /// if they arrived together after a break.
+    /// Skips the definition changes that the reader already received from another site. This site
+    /// gives them later timestamps if they arrived together after an interruption.
     pub(crate) fn skip_delivered(&mut self, cursor: &mut Cursor) {
         let is_known = |meta: Option<&CollectionMeta>| fingerprint(meta) == cursor.fingerprint;
         if is_known(self.current.as_deref()) {
@@ -75,14 +75,14 @@ impl Definitions {
         }
     }
 
-    /// All in which the collection existed.
+    /// Returns every definition that the collection had, from the cursor on.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<CollectionMeta>> {
         self.current
             .iter()
             .chain(self.later.iter().flat_map(|change| &change.meta))
     }
 
-    /// The last one in which the collection existed.
+    /// Returns the collection's latest definition, even if the collection was dropped afterwards.
     pub(crate) fn newest(&self) -> Option<&Arc<CollectionMeta>> {
         let mut later = self.later.iter().rev();
         let found = later.find_map(|change| change.meta.as_ref());
@@ -96,7 +96,7 @@ pub(crate) struct Merge<'r> {
     pub(crate) cursor: Cursor,
     pub(crate) definitions: Definitions,
     pub(crate) changes: Vec<Change>,
-    /// The bytes that the batch still takes.
+    /// Number of bytes that still fit into the batch.
     pub(crate) room: usize,
 }
 
@@ -178,8 +178,9 @@ impl Merge<'_> {
         }
     }
 
-    /// The definition that the rows of a record are read with. If clocks differ, or a standby site has
-    /// got several changes as one, rows can be older than their definition. That comes first then.
+    /// Returns the definition with which to decode a record's rows. Rows can be older than their
+    /// definition if clocks differ, or if a standby site received several changes as one. The
+    /// definition is then delivered early, before the rows.
     fn definition_for(&mut self, change: &history::Change<'_>) -> Option<Arc<CollectionMeta>> {
         let knows = |meta: &Option<Arc<CollectionMeta>>| {
             meta.as_ref().is_some_and(|it| change.is_known_to(it))
@@ -217,7 +218,8 @@ impl Merge<'_> {
             let mut first = usize::try_from(skipped).unwrap_or(usize::MAX);
             while first < run.len() {
                 let delivered = before + first as u64;
-                // Zero would stand for the whole record.
+                // Deliver at least one change: in a cursor, zero means that the whole record was
+                // delivered.
                 if self.room == 0 && delivered > 0 {
                     return Ok(Some(delivered));
                 }
@@ -232,7 +234,8 @@ impl Merge<'_> {
         Ok(None)
     }
 
-    /// At least one change of a run from `first` on, and the room that is left after them.
+    /// Encodes as many changes of `run` as fit, starting at `first`, and at least one. Also returns
+    /// the bytes of room left.
     async fn encode(
         &self,
         run: &Run,
@@ -244,7 +247,7 @@ impl Merge<'_> {
         let meta = Arc::clone(meta);
         let mut room = self.room;
         let encoded = self.region.proxy.pool().run(move || {
-            // The size of rows is known only afterwards, so the steps begin small.
+            // The size of rows is known only after encoding, so start with small steps.
             let mut changes = Vec::new();
             let mut step = 1;
             while first + changes.len() < run.len() && (room > 0 || changes.is_empty()) {

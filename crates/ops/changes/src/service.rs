@@ -50,21 +50,21 @@ impl From<Failure> for Refusal {
     }
 }
 
-/// What a batch begins with.
+/// The starting point of a batch of changes.
 enum Start {
     Cursor(Cursor),
-    /// A new reader, at a moment or else now.
+    /// A new reader, which starts at the given timestamp, or now if there is none.
     New(CollectionId, Option<Timestamp>),
 }
 
 impl ChangeStream {
-    /// The stream over the parts of this process.
+    /// Creates the change stream service for this process's site.
     #[must_use]
     pub fn new(region: Region) -> Self {
         Self { region }
     }
 
-    /// Its gRPC service.
+    /// Creates the gRPC server of the change stream.
     #[must_use]
     pub fn server(region: Region) -> ChangesServer<Self> {
         ChangesServer::new(Self { region }).max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -139,8 +139,8 @@ impl ChangeStream {
             }
             Start::New(id, _) => channels_of(snapshot.require_collection(*id)?),
         };
-        // After every acknowledged write and definition. The time passes for an idle collection too,
-        // so that its cursors stay in the window.
+        // Choose a timestamp after every acknowledged write and definition change. It advances for
+        // an idle collection too, so that its cursors stay in the recovery window.
         let ends: Vec<_> = channels.iter().map(|id| region.acknowledged(*id)).collect();
         let ends = try_join_all(ends).await?;
         let now = region.coordinator.timestamp().await?;
@@ -204,7 +204,7 @@ impl ChangeStream {
             0 => BATCH_BYTES,
             bytes => bytes,
         };
-        // For the changes, and for their encoding.
+        // Reserve memory for the changes and for their encoding.
         let budget = region.proxy.budget();
         let options = region.proxy.options();
         let memory = budget.reserve(
@@ -229,7 +229,8 @@ impl ChangeStream {
             merge.push(events::definition(ts, Some(&meta), &[]));
         }
         let batch = merge.run(logs, until).await?;
-        // A cursor is the client's text, so its positions may be older than its definition.
+        // The client supplies the cursor, so its positions may be older than its definition. Check
+        // access to that earlier time too.
         let first = batch.changes.iter().map(|change| change.timestamp).min();
         if let Some(after) = first.filter(|ts| *ts < asked.after && !reader.allows_any_history()) {
             let asked = DefinitionsRequest {
@@ -247,7 +248,8 @@ impl ChangeStream {
         Ok(batch)
     }
 
-    /// The ends of channels. From now on, their records are later than `ts`.
+    /// Returns the end of each channel's log, and ensures that all later records have timestamps
+    /// after `ts`.
     async fn points(
         &self,
         channels: &[ChannelId],
@@ -276,7 +278,7 @@ fn names_in(request: &ReadChanges) -> (&str, &str) {
     (&request.database, &request.collection)
 }
 
-/// A cursor without positions, at a moment or else `now`.
+/// Creates a cursor without log positions, at `moment` or else at `now`.
 fn new_cursor(
     collection: CollectionId,
     moment: Option<Timestamp>,
@@ -299,8 +301,9 @@ fn new_cursor(
     })
 }
 
-/// Refuses a name that led to the cursor's collection neither at the cursor nor now. So a reader notices
-/// when another collection takes the name, once it has all changes up to there.
+/// Refuses the request unless its name refers to the cursor's collection, either at the cursor or
+/// now. A reader thus notices that another collection has taken the name, once it has all changes
+/// up to that point.
 fn check_name(
     reader: &CollectionReader,
     request: &ReadChanges,

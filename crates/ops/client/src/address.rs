@@ -29,9 +29,10 @@ pub struct Address {
     pub server_name: Option<String>,
     /// Files with a client certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// How the flags for these files begin, for error messages: `--` or `--from-`.
+    /// The prefix of the command-line flags for this address, for error messages: `--` or
+    /// `--from-`.
     pub flags: &'static str,
-    /// Whether it is Holdfast. Others may close a connection that sends pings.
+    /// Whether the server is Holdfast. Other servers may close a connection that sends pings.
     pub is_holdfast: bool,
 }
 
@@ -87,7 +88,7 @@ impl Address {
         Ok(endpoint.connect_timeout(CONNECT_TIMEOUT))
     }
 
-    /// The next thing to try if the server closes the connection.
+    /// Returns advice about TLS flags, for when the server closes the connection.
     pub(crate) fn tls_advice(&self) -> String {
         let flags = self.flags;
         match (&self.ca_file, &self.identity) {
@@ -99,7 +100,7 @@ impl Address {
         }
     }
 
-    /// The header as pymilvus sends it, which every server understands.
+    /// Builds the authorization header as pymilvus sends it, which every server understands.
     pub(crate) fn login(&self) -> anyhow::Result<Option<MetadataValue<Ascii>>> {
         let Some(file) = &self.token_file else {
             return Ok(None);
@@ -109,8 +110,8 @@ impl Address {
         Ok(Some(login))
     }
 
-    /// What the token file has now, because a JWT may be renewed while a command runs. `None` for a
-    /// pipe, which can be read only once, and while the file is being replaced.
+    /// Rereads the token file, because a JWT may be renewed while a command runs. Returns `None`
+    /// for a pipe, which can be read only once, and while the file is being replaced.
     pub(crate) fn renewed_login(&self) -> Option<MetadataValue<Ascii>> {
         self.token_file.as_ref().filter(|file| file.is_file())?;
         self.login().ok()?.filter(|login| !login.is_empty())

@@ -18,13 +18,14 @@ use crate::server::Server;
 
 /// The property of an exported schema that lists the collection's indexes in JSON: name, field and parameters of each.
 pub const EXPORTED_INDEXES: &str = "export.indexes";
-/// The code of `DescribeIndex` for a collection without any.
+/// The error code of `DescribeIndex` for a collection without indexes.
 pub const NO_INDEX: i32 = 700;
 
-/// The schema of an existing collection. After schema changes, it may break rules for new ones.
+/// Converts the schema that a server describes. After schema changes, it may break the rules for
+/// new collections.
 ///
 /// # Errors
-/// It has a type or a function that this release does not know.
+/// The schema has a type or a function that this release does not know.
 pub fn schema(described: &wire::CollectionSchema) -> anyhow::Result<CollectionSchema> {
     let mut fields = Vec::new();
     let mut structs = Vec::new();

@@ -14,9 +14,10 @@ use tonic::{Code, Request, codegen::Bytes, metadata::AsciiMetadataValue};
 
 use crate::{Address, Client};
 
-/// A larger answer is not read. Pages are then requested with fewer rows.
+/// Maximum size of a response. A larger one is not read, and pages are then requested with fewer
+/// rows.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How long a server may be silent, busy or away.
+/// How long calls are retried while a server is silent, busy or unreachable.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(250);
@@ -28,17 +29,18 @@ fn is_model_missing(reason: &str) -> bool {
         || (reason.contains("model server ") && reason.contains("can't be reached"))
 }
 
-/// The encoded answer to a call.
+/// A future that yields the encoded response of a call.
 pub type Answering = Pin<Box<dyn Future<Output = Result<Bytes, tonic::Status>> + Send>>;
 type Transport = dyn Fn(&'static str, Request<Outgoing>) -> Answering + Send + Sync;
 
-/// A request of the public API. Sent twice, each does nothing more, or is refused.
+/// A request of the public API that is safe to retry: a repeat has no further effect, or is
+/// refused.
 pub trait Call: Message + Clone + Send + Sync + 'static {
-    /// Its answer.
+    /// The response type.
     type Answer: Message + Default + Send + Sync + 'static;
-    /// Its path in gRPC.
+    /// The gRPC method path.
     const PATH: &'static str;
-    /// Whether it has succeeded.
+    /// Returns the status in a response, which says whether the call succeeded.
     fn status(answer: &Self::Answer) -> Option<&Status>;
 }
 
@@ -103,7 +105,7 @@ calls! {
     "ShowPartitions": ShowPartitionsRequest -> ShowPartitionsResponse;
 }
 
-/// A server has answered, and said no.
+/// The error for a call that the server received and refused.
 #[derive(Debug)]
 pub struct Refused {
     /// The `code` and the older `error_code` of the answer. Zeros for a gRPC status.
@@ -121,7 +123,7 @@ impl fmt::Display for Refused {
 
 impl Error for Refused {}
 
-/// A server does not answer, so there is no use in trying the next collection.
+/// The error for a server that does not answer. There is then no use in trying the next collection.
 #[derive(Debug)]
 pub struct Unreachable(String);
 
@@ -139,12 +141,13 @@ pub struct Server {
     uri: String,
     transport: Arc<Transport>,
     idempotency_key: String,
-    /// The database of its calls.
+    /// The database that calls are made in.
     pub database: String,
 }
 
 impl Server {
-    /// The server that `transport` sends calls to. Messages call it `name`.
+    /// Creates a connection that sends its calls through `transport`. `name` identifies the server
+    /// in error messages.
     pub fn over(
         name: &str,
         transport: impl Fn(&'static str, Request<Outgoing>) -> Answering + Send + Sync + 'static,
@@ -181,7 +184,8 @@ impl Server {
         }
     }
 
-    /// The same connection, for a write that counts once however often it is sent.
+    /// Returns this connection with an idempotency key, so that a write takes effect once however
+    /// often it is sent.
     #[must_use]
     pub fn with_idempotency_key(&self, idempotency_key: String) -> Self {
         Self {
@@ -199,7 +203,7 @@ impl Server {
         }
     }
 
-    /// The answer.
+    /// Makes a call, with retries, and returns its response.
     ///
     /// # Errors
     /// [`Refused`] or [`Unreachable`].
@@ -207,7 +211,7 @@ impl Server {
         Ok(self.ask(request).await??)
     }
 
-    /// The answer, or `None` from a server that does not have this call.
+    /// Like [`Self::call`], but returns `None` if the server does not implement the call.
     ///
     /// # Errors
     /// As [`Self::call`].
@@ -218,10 +222,11 @@ impl Server {
         }
     }
 
-    /// The answer or the refusal. Retries while the server is busy or away.
+    /// Makes a call, and returns the response or the server's refusal. Retries while the server is
+    /// busy or unreachable.
     ///
     /// # Errors
-    /// It stays away.
+    /// The server stays unreachable.
     pub async fn ask<C: Call>(
         &self,
         request: C,
@@ -259,7 +264,8 @@ impl Server {
                     }
                     _ => return Ok(Ok(answer)),
                 },
-                // With a source, the connection broke, and the next request opens another one.
+                // A status with a source error means a broken connection. The next request
+                // reconnects.
                 Err(lost) if lost.code() == Code::Unavailable || lost.source().is_some() => {
                     if is_late {
                         return Err(unreachable(lost.message()));
@@ -273,7 +279,7 @@ impl Server {
 
     async fn send<C: Call>(&self, message: C) -> Result<C::Answer, tonic::Status> {
         let mut request = Request::new(Outgoing::new(message));
-        // Some servers read the database here, and others in the request.
+        // Some servers read the database from this header, and others from the request.
         for (key, value) in [
             ("dbname", &self.database),
             ("idempotency-key", &self.idempotency_key),
@@ -291,13 +297,13 @@ impl Server {
 /// A collection of a server.
 #[derive(Clone, Copy)]
 pub struct Collection<'a> {
-    /// The connection, for its database.
+    /// The connection to the collection's database.
     pub server: &'a Server,
-    /// Its name.
+    /// The collection's name.
     pub name: &'a str,
 }
 
-/// A request about a [`Collection`], with these other fields.
+/// Builds a request with the database and name of a [`Collection`], plus the given fields.
 #[macro_export]
 macro_rules! request {
     ($kind:ident, $of:expr $(, $field:ident: $value:expr)* $(,)?) => {

@@ -21,19 +21,21 @@ use crate::{
     server::{Collection, Unreachable, request},
 };
 
-/// Property that identifies the collection of the source. It begins with the version of both.
+/// Collection property that identifies the source collection. Its value begins with the format
+/// version of this property and of [`CHECKPOINT`].
 const SOURCE: &str = "copy.source";
 /// Property with a [`Checkpoint`], until the copy is finished.
 const CHECKPOINT: &str = "copy.checkpoint";
-/// Each checkpoint changes the definition, and is kept in its history.
+/// Interval between checkpoints. Each one changes the collection's definition, and stays in its
+/// history.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// All rows of earlier partitions are copied, and those of this one up to a key.
+/// How far a copy has got: all earlier partitions are copied, and the named one up to a key.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Checkpoint {
     partition: String,
     after: Option<Key>,
-    /// Rows so far, for the progress.
+    /// Number of rows copied so far, for showing progress.
     rows: u64,
 }
 
@@ -146,7 +148,7 @@ impl<'a> Steps<'a> {
         }
         let found = self.compare(false).await?;
         let found = self.report.comparison.insert(found);
-        // Milvus does not always choose the same of the rows that share a key.
+        // Among rows that share a key, Milvus does not always return the same one.
         let duplicates = if found.duplicates.rows > 0 && found.changed.rows > 0 {
             ". It also has keys with several rows, and may return another one each time: upsert the right rows there"
         } else {
@@ -215,7 +217,8 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
-    /// Properties are never encrypted, so the checkpoints in such a database name no primary key.
+    /// Whether the target database may be encrypted. Checkpoints must then name no primary key,
+    /// because properties are never encrypted.
     async fn may_be_encrypted(&self) -> bool {
         let server = self.target.server;
         let describe = DescribeDatabaseRequest {

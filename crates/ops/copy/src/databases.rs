@@ -109,7 +109,8 @@ async fn choose(source: &Server, options: &Options) -> anyhow::Result<Vec<(Strin
     if whole.is_empty() && named.is_empty() {
         whole = databases(source).await?;
     } else {
-        // A server without databases would answer for its only one.
+        // Check the list first: a server without database support would answer for its only
+        // database under any name.
         let listed = databases(source).await?;
         let wanted = whole.iter().map(String::as_str);
         for database in wanted.chain(named.iter().map(|name| name.0)) {
@@ -207,7 +208,8 @@ async fn create(
     Ok(())
 }
 
-/// Lets the rows of an encrypted database into a plain one only if that says `cipher.enabled=false`.
+/// Keeps the copy of an encrypted database encrypted. A plain target is accepted only if it sets
+/// `cipher.enabled=false`.
 async fn keep_encrypted(
     target: &Server,
     of_source: &[KeyValuePair],

@@ -19,7 +19,7 @@ use crate::{
     server::{Collection, Refused, request},
 };
 
-/// Property that lets rows bring their keys although the server generates them.
+/// Collection property that lets inserts supply primary keys despite `auto_id`.
 const GIVEN_KEYS: &str = "allow_insert_auto_id";
 const TTL: &str = "collection.ttl.seconds";
 /// Property that makes `!=` true for a missing JSON key.
@@ -45,12 +45,14 @@ pub(crate) struct Definition {
     /// Functions that are added after the rows, so that their stored output is copied, and no model
     /// is called. BM25 and MinHash functions come with their output field, so they stay in the schema.
     late_functions: Vec<FunctionSchema>,
-    /// In the order in which they are copied. One empty name if rows don't choose their partition.
+    /// The partition names, in the order in which they are copied. A single empty name if the
+    /// server assigns rows to partitions.
     pub(crate) partitions: Vec<String>,
     indexes: Vec<IndexDescription>,
 }
 
-/// milvus-lite 2.5 marks the output of a BM25 function, but does not describe the function.
+/// Reconstructs missing BM25 functions. milvus-lite 2.5 marks the output field of such a function,
+/// but does not describe the function.
 fn restore_bm25_functions(
     schema: &mut CollectionSchema,
     collection: &str,
@@ -320,7 +322,7 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
         Ok(())
     }
 
-    /// Before the rows: properties, partitions and indexes.
+    /// Copies the properties, partitions and indexes. Runs before the rows are copied.
     pub(crate) async fn prepare(
         &self,
         target: Collection<'_>,
@@ -421,7 +423,7 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
         Ok(())
     }
 
-    /// Names what a finished copy lacks. Changes nothing.
+    /// Adds a note for each part of the definition that a finished copy lacks. Changes nothing.
     pub(crate) async fn compare(
         &self,
         target: Collection<'_>,
@@ -460,7 +462,8 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
         Ok(())
     }
 
-    /// After the rows: functions and aliases. Keys are generated again.
+    /// Adds the functions and aliases after the rows are copied, and has the server generate
+    /// primary keys again.
     pub(crate) async fn finish(
         &self,
         target: Collection<'_>,

@@ -1,8 +1,8 @@
 //! Copies collections from Milvus, milvus-lite or Holdfast through the public API.
 //!
-//! Columns are passed on as they arrive, and the target decides which types it takes, so this crate
-//! has no list of data types. It stores nothing: how far a copy is, is a property of the new
-//! collection.
+//! Columns are passed on as they arrive, and the target decides which types it accepts, so this
+//! crate has no list of data types. It keeps no local state: the progress of a copy is a property
+//! of the new collection.
 //!
 //! | module        | responsibility                                              |
 //! |---------------|-------------------------------------------------------------|

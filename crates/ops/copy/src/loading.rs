@@ -9,7 +9,7 @@ use crate::{
     server::{Collection, PAUSE, request},
 };
 
-/// What is not loaded of a collection.
+/// The parts of a collection that are not loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Released {
     Nothing,
@@ -18,7 +18,8 @@ pub(crate) enum Released {
 }
 
 impl Released {
-    /// A collection counts as loaded as soon as one partition is, so the partitions are asked too.
+    /// Finds the parts of a collection that are not loaded. Partitions are checked too, because a
+    /// collection counts as loaded as soon as one partition is.
     pub(crate) async fn of(of: Collection<'_>, definition: &Definition) -> anyhow::Result<Self> {
         if state(of, &[]).await? == LoadState::NotLoad {
             return Ok(Self::All);
@@ -38,7 +39,7 @@ impl Released {
         })
     }
 
-    /// Releases the same again.
+    /// Releases these parts again, which restores the original load state.
     pub(crate) async fn restore(self, of: Collection<'_>) -> anyhow::Result<()> {
         match self {
             Self::Nothing => Ok(()),
@@ -80,7 +81,8 @@ async fn wait(of: Collection<'_>, partitions: &[String]) -> anyhow::Result<()> {
     }
 }
 
-/// A server that knows no loading has everything loaded.
+/// Returns the load state of a collection or its `partitions`. A server without load states counts
+/// as loaded.
 async fn state(of: Collection<'_>, partitions: &[String]) -> anyhow::Result<LoadState> {
     let request = request!(GetLoadStateRequest, of, partition_names: partitions.to_vec());
     let answer = of.server.call_if_known(request).await?;

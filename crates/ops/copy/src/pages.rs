@@ -24,7 +24,7 @@ const PAGE_ROWS_MAX: usize = 8192;
 #[derive(Clone, Copy)]
 pub(crate) struct Rows<'a> {
     pub(crate) of: Collection<'a>,
-    /// Empty for all partitions.
+    /// The partition's name. Empty means all partitions.
     pub(crate) partition: &'a str,
     /// The fields that are read. The first is the primary key.
     pub(crate) fields: &'a [String],
@@ -130,7 +130,7 @@ impl Rows<'_> {
 /// Reads pages, and adapts their size to the limits of both servers.
 pub(crate) struct Pages<'a> {
     rows: Rows<'a>,
-    /// Rows of the previous request, and of the next.
+    /// Number of rows in the previous request.
     asked: usize,
     limit: usize,
 }
@@ -169,7 +169,8 @@ impl<'a> Pages<'a> {
                 kv::pair("limit", self.limit.to_string()),
                 kv::pair("iterator", "True"),
                 kv::pair("reduce_stop_for_best", "True"),
-                // Equal times then have equal texts on both sides, and none loses seconds of its offset.
+                // In UTC, equal times have equal texts on both sides, and no offset loses its
+                // seconds.
                 kv::pair("timezone", "UTC"),
             ];
             match rows.of.server.ask(query).await? {
@@ -199,7 +200,8 @@ impl<'a> Pages<'a> {
             let page = self.read(after, None).await?;
             let range = rows.range(after, page.last());
             let keys = page.hashes.len() as u64;
-            // A strong read waits for Milvus's next tick, and the page has just done that.
+            // A bounded read is enough: the strong read of the page has just waited for Milvus's
+            // next tick.
             let counted = rows.count_at(range.clone(), ConsistencyLevel::Bounded);
             if counted.await? == keys {
                 return Ok((page, 0));

@@ -39,7 +39,7 @@ pub(crate) struct CollectionReport {
 pub(crate) struct Notes {
     #[serde(rename = "notes")]
     all: Vec<String>,
-    /// Those that say what should have been copied, and was not.
+    /// Notes about what should have been copied, but was not.
     not_copied: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ impl Notes {
     }
 }
 
-/// The rows of both sides.
+/// The result of comparing the rows of source and target.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Comparison {
     pub(crate) source_count: u64,
@@ -91,7 +91,7 @@ impl Comparison {
     }
 }
 
-/// A number of rows, and the first of their keys.
+/// A count of rows, with the first few of their keys.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Keys {
     pub(crate) rows: u64,
@@ -110,7 +110,8 @@ impl Report {
     /// Checks that every collection is a verified copy.
     ///
     /// # Errors
-    /// How many are not, how many definitions differ, or why the copy has stopped.
+    /// Says how many collections are not verified, how many definitions differ, or why the copy
+    /// stopped.
     pub fn outcome(&self) -> anyhow::Result<()> {
         if let Some(error) = &self.error {
             anyhow::bail!("{error}: run the command again to resume");

@@ -54,10 +54,10 @@ pub(crate) fn keys_of(column: &FieldData) -> anyhow::Result<Vec<Key>> {
     })
 }
 
-/// Some rows.
+/// A page of rows, stored by column.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
-    /// Ready for an insert.
+    /// The columns, in the form that an insert takes.
     pub(crate) columns: Vec<FieldData>,
     /// Length of the columns.
     pub(crate) rows: usize,
@@ -103,7 +103,8 @@ impl Page {
     }
 }
 
-/// Milvus 3 can mark nulls inside the payload. All versions read the marks beside it.
+/// Moves a column's validity flags out of its payload, where Milvus 3 can put them. All versions
+/// read the flags beside the payload.
 fn move_validity(column: &mut FieldData) {
     let inner = match &mut column.field {
         Some(Field::Scalars(scalars)) => std::mem::take(&mut scalars.valid_data),
@@ -213,7 +214,7 @@ fn combine(hashes: &[u64]) -> u64 {
     xxh3_64(bytes.as_flattened())
 }
 
-/// Spaces and the order of keys do not count.
+/// Hashes a JSON text, ignoring whitespace and the order of keys.
 fn json_hash(text: &[u8]) -> u64 {
     match serde_json::from_slice::<serde_json::Value>(text) {
         Ok(mut value) => {

@@ -52,7 +52,7 @@ pub(crate) async fn find(at: Collection<'_>) -> anyhow::Result<Option<Existing>>
     }))
 }
 
-/// The zone of a collection with these properties.
+/// Returns the time zone of a collection with these properties.
 pub(crate) async fn zone(at: Collection<'_>, properties: &[KeyValuePair]) -> anyhow::Result<Zone> {
     if let Some(name) = kv::get(properties, TIMEZONE) {
         return Ok(Zone::named(name)?);
@@ -134,8 +134,9 @@ pub(crate) fn model_params(provider: &str, options: &Options) -> Vec<KeyValuePai
     params
 }
 
-/// No call tells which model server there is, or the dimension of its vectors. But the server tries
-/// the model before it creates a collection, and its refusal says both.
+/// Adjusts the schema after the server refused it with `reason`: sets the model's dimension, or
+/// tries the next provider. No call reports either, but the server tries the model before it
+/// creates a collection, and its refusal reveals both.
 fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &Options) {
     let dim = reason.split_once("the model answers with vectors of ");
     let dim = dim.and_then(|(_, rest)| rest.split(' ').next());
@@ -171,7 +172,7 @@ fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &O
 pub(crate) async fn ensure_partition(at: Collection<'_>, name: &str) -> anyhow::Result<()> {
     let create = request!(CreatePartitionRequest, at, partition_name: name.to_owned());
     match at.server.call(create).await {
-        // It may exist. If not, the first insert says so.
+        // The partition may already exist. If not, the first insert reports that.
         Err(error) if is_denied(&error) => Ok(()),
         other => other.map(drop),
     }

@@ -46,7 +46,7 @@ fn extension(name: &str) -> String {
 }
 
 impl Conversions {
-    /// The files that stand for one file.
+    /// Converts a file if necessary, and returns the files to read in its place.
     pub(crate) fn apply(&self, mut file: LocalFile) -> anyhow::Result<Vec<LocalFile>> {
         let form = Form::of(&file.name).ok();
         let reshapes = self.rows.is_some() || !self.columns.is_empty();
@@ -92,7 +92,8 @@ impl Conversions {
 
 type Output<'f> = BufWriter<&'f File>;
 
-/// The readers choose a format by the name of a file, so that of the copy gets a `suffix`.
+/// Makes a temporary copy of `file` with `write`. Its name gets `suffix`, because the readers
+/// choose the format by name.
 fn copy(
     file: &LocalFile,
     suffix: &str,
@@ -152,7 +153,8 @@ fn arrow_to_parquet(from: File, to: &mut Output<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each vector of these formats is its dimension, and then floats or single bytes.
+/// Converts a file of raw vectors to NumPy. In the input, each vector is its dimension followed by
+/// floats or single bytes.
 fn vectors_to_numpy(
     mut from: File,
     to: &mut Output<'_>,
@@ -199,7 +201,7 @@ fn vectors_to_numpy(
     Ok(())
 }
 
-/// The arrays in a NumPy archive.
+/// Extracts the arrays of a NumPy archive into temporary files.
 fn unpack(file: &LocalFile) -> anyhow::Result<Vec<LocalFile>> {
     let mut archive = zip::ZipArchive::new(File::open(&file.path)?)?;
     let mut arrays = Vec::new();

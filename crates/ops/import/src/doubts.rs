@@ -1,5 +1,5 @@
-//! Files that may mean something else than they seem. If a wrong guess would drop a line or leave rows
-//! without a vector, the import stops and names the flag that decides. Otherwise it adds a note.
+//! Detects ambiguous input. If a wrong guess would drop a line or leave rows without a vector, the
+//! import stops and names the flag that decides. Otherwise it adds a note.
 
 use anyhow::{bail, ensure};
 use holdfast_row_files::{Cell, vector_as_json};
@@ -16,7 +16,7 @@ use crate::{
     types::USUAL_DIM_MIN,
 };
 
-/// What a text may stand for.
+/// A reason to suspect that a text value is not meant literally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Doubt {
     /// `\N`, the null of PostgreSQL's and MySQL's text format.
@@ -67,7 +67,7 @@ pub(crate) fn vector_path(text: &str, is_nested: bool) -> Option<String> {
     }
 }
 
-/// Checks the columns of a new collection that the user has said nothing about.
+/// Checks for ambiguous values in those columns of a new collection that no option names.
 pub(crate) fn check(
     profile: &Profile,
     files: &Files,

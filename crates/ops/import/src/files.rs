@@ -30,19 +30,19 @@ const DATASET_NOTES: [&str; 3] = ["dataset_dict.json", "dataset_info.json", "sta
 pub enum Input {
     /// A file on the machine that runs the import.
     Local(LocalFile),
-    /// One that was uploaded.
+    /// A file that was uploaded to the server.
     Uploaded(Source),
 }
 
 /// A file of this machine. It is open only while it is read, because a folder may have thousands.
 #[derive(Clone, Debug)]
 pub struct LocalFile {
-    /// What messages call it. Its end says the format.
+    /// The file's name in messages. Its extension determines the format.
     pub(crate) name: String,
     pub(crate) path: PathBuf,
-    /// The columns that its folders name.
+    /// The Hive partition columns in the file's path.
     pub(crate) constants: Constants,
-    /// Removes a temporary copy at the end.
+    /// Deletes the temporary copy, if any, when it is dropped.
     pub(crate) _copy: Option<Arc<TempPath>>,
 }
 
@@ -161,18 +161,18 @@ pub(crate) struct Group {
     pub(crate) name: String,
     /// A hash of the content and the partition. No other group of the import has the same.
     pub(crate) fingerprint: u64,
-    /// After the survey, only those that the file does not have itself.
+    /// The Hive partition columns in the path. Profiling removes those that the file has itself.
     pub(crate) constants: Constants,
-    /// Known after the survey.
+    /// Number of rows. Set by profiling.
     pub(crate) rows: u64,
-    /// The names of its columns. Known after the survey.
+    /// The column names. Set by profiling.
     pub(crate) columns: BTreeSet<String>,
 }
 
 /// The files of an import, and how to read them.
 pub(crate) struct Files {
     pub(crate) groups: Vec<Group>,
-    /// Further columns of the same rows.
+    /// NumPy arrays that add columns to the rows of the other files.
     pub(crate) arrays: Option<Arrays>,
     pub(crate) csv: CsvOptions,
     pub(crate) columns: Arc<ColumnMap>,
@@ -303,7 +303,7 @@ impl Files {
     }
 }
 
-/// The readers name the options of bulk imports.
+/// Rewrites a reader's error to name command-line flags instead of bulk import options.
 pub(crate) fn with_flags(failure: Failure) -> Failure {
     let Failure { code, message } = failure;
     let message = message.replace("the option nullkey", "--null");

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 /// Columns, each with the value that all rows of a file have.
 pub(crate) type Constants = Vec<(String, Option<String>)>;
 
-/// The columns of a file at this path within the imported folder.
+/// Parses the Hive partition columns from a file's path within the imported folder.
 pub(crate) fn constants(file: &Path) -> Constants {
     let folders = file.parent().into_iter().flatten();
     let pairs = folders.filter_map(|it| it.to_str()?.split_once('='));
@@ -36,7 +36,8 @@ fn unescaped(text: &str) -> String {
     String::from_utf8(bytes).unwrap_or_else(|_| text.to_owned())
 }
 
-/// The constants under the names of their fields, and the schema with which the file may lack them.
+/// Returns the constants keyed by field name, and a schema for reading the file in which those
+/// fields are nullable.
 pub(crate) fn split(
     constants: &Constants,
     columns: &ColumnMap,
@@ -56,7 +57,7 @@ pub(crate) fn split(
     Ok((row, rest))
 }
 
-/// The columns of so many equal rows.
+/// Builds columns that repeat `row` for `rows` rows.
 pub(crate) fn columns(
     row: &Map<String, Value>,
     rows: usize,

@@ -1,4 +1,4 @@
-//! The schema of a new collection.
+//! Infers the schema of a new collection.
 
 use anyhow::{Context, bail, ensure};
 use holdfast_proto::{
@@ -21,7 +21,7 @@ use crate::{
     types,
 };
 
-/// The dimension of a model's vectors until the model server was asked.
+/// Placeholder for the dimension of a model's vectors, until the model server was asked.
 pub(crate) const UNKNOWN_DIM: u32 = MIN_DIM;
 
 /// A schema that is being inferred.
@@ -34,7 +34,8 @@ struct Draft<'a> {
     placed: Vec<(&'a Column, String)>,
 }
 
-/// The schema for these columns. That of an export is kept, except for what the options change.
+/// Infers a schema from the profiled columns. An `exported` schema is kept, except for what the
+/// options change.
 pub(crate) fn schema(
     profile: &Profile,
     exported: Option<CollectionSchema>,
@@ -62,7 +63,7 @@ pub(crate) fn schema(
 }
 
 fn field(name: String, data_type: &DataType) -> FieldSchema {
-    // Limits cost nothing, so they leave room for later rows.
+    // High limits cost nothing, so leave room for larger values in later rows.
     let mut type_params = Vec::new();
     if *data_type.element_or_self() == DataType::VarChar {
         type_params.push(pair("max_length", MAX_VARCHAR_LENGTH.to_string()));
@@ -95,7 +96,7 @@ impl Draft<'_> {
             .with_context(|| format!("column {column:?} is not a plain field"))
     }
 
-    /// A name that no field has, and no column besides `own`.
+    /// Returns a name like `wanted` that no field has, and no column except `own`.
     fn free_name(&self, wanted: &str, own: &str) -> String {
         names::free(wanted, |name| {
             self.schema
@@ -159,7 +160,7 @@ impl Draft<'_> {
                 continue;
             }
             let known = exported.iter().position(|it| *it == column.name);
-            // A key and a vector may follow.
+            // Leave room for a primary key and a vector field, which may be added later.
             let is_full = known.is_none() && self.schema.fields.len() + functions + 2 >= MAX_FIELDS;
             if column.name == DYNAMIC_FIELD || is_full {
                 self.schema.enable_dynamic_field = true;
@@ -250,7 +251,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A column that is named like a key, if no row is lost by that.
+    /// Chooses a column whose name suggests a primary key, provided that using it as the key loses
+    /// no row.
     fn guess_key(&mut self) -> anyhow::Result<Option<String>> {
         let candidates = self
             .placed
@@ -359,7 +361,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Every collection needs a vector field.
+    /// Ensures that the schema has a vector field, which every collection needs.
     fn ensure_vector(&mut self) -> anyhow::Result<()> {
         let members = self
             .schema

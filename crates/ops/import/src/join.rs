@@ -13,13 +13,14 @@ use crate::{
 /// Arrays whose rows are those of the other files, in the same order.
 pub(crate) struct Arrays {
     group: Group,
-    /// So many of their rows fit into one piece.
+    /// Number of array rows that fit into one piece.
     pub(crate) piece_rows: u64,
 }
 
-/// Joins the arrays with the table, if the files are one of each and share no column. Returns a note if so.
+/// Joins NumPy arrays to a table by row order, if the input is one table and one set of arrays with
+/// no common column. Returns a note if they were joined.
 pub(crate) fn join(files: &mut Files, profile: &mut Profile) -> anyhow::Result<Option<String>> {
-    /// A quarter of what the readers put into a piece.
+    /// Array bytes per piece: a quarter of what the readers put into a piece.
     const PIECE_BYTES: u64 = 256 << 10;
     let is_array = |group: &Group| Form::of(&group.name) == Ok(Form::NumPy);
     let ([first, second], Some(at)) = (&files.groups[..], files.groups.iter().position(is_array))
@@ -50,7 +51,7 @@ pub(crate) fn join(files: &mut Files, profile: &mut Profile) -> anyhow::Result<O
     files.groups[0]
         .columns
         .extend(group.columns.iter().cloned());
-    // Other vectors beside the same table are another import.
+    // The same table with different vectors counts as a different import.
     files.groups[0].fingerprint ^= group.fingerprint;
     profile.rows -= group.rows;
     files.arrays = Some(Arrays {
@@ -84,7 +85,7 @@ impl Arrays {
         }
     }
 
-    /// The columns for so many rows, from `first` on.
+    /// Reads `rows` rows of the arrays as columns, starting at row `first`.
     pub(crate) fn read(
         &self,
         files: &Files,

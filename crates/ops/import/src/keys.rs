@@ -17,13 +17,14 @@ use holdfast_types::FieldSchema;
 
 use crate::files::{Files, Group};
 
-/// Collection property: rows may bring keys although the server generates them.
+/// Collection property that lets inserts supply primary keys despite `auto_id`.
 pub(crate) const GIVEN_KEYS: &str = "allow_insert_auto_id";
 /// Collection property: the first key of each file that the collection was created from, or `none` if
 /// those files had keys. Only a collection that an import has created has it.
 pub(crate) const FIRST_KEYS: &str = "import.first_keys";
 const NUMBERED_FILES_MAX: usize = 64;
-/// The keys of other files begin at their hash, above all keys that a server generates.
+/// The lowest key for files that are not listed in [`FIRST_KEYS`]. Their keys start at an offset
+/// given by their hash, above all keys that a server generates.
 const HASHED_KEYS_START: u64 = 1 << 53;
 
 /// The properties of a new collection whose first rows are numbered from 1.
@@ -45,7 +46,7 @@ fn label(group: &Group) -> String {
     format!("{:x}/{}=", group.fingerprint, group.rows)
 }
 
-/// The keys of a piece, in a collection with these properties.
+/// Generates the primary key column for a piece of rows, in a collection with these properties.
 pub(crate) fn column(
     key: &FieldSchema,
     properties: &[KeyValuePair],

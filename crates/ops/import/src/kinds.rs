@@ -1,4 +1,4 @@
-//! What one value looks like.
+//! Classifies single values for type inference.
 
 use holdfast_proto::json::read::{each_item, each_member, plain};
 use holdfast_row_files::{Cell, literal_as_json};
@@ -42,7 +42,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// What messages call such values. Kinds with the same word mix without a note.
+    /// Returns the word for this kind in messages. Kinds with the same word can share a column
+    /// without a note.
     pub(crate) fn family(self) -> &'static str {
         match self {
             Self::Bool => "booleans",
@@ -69,7 +70,7 @@ impl Kind {
         }
     }
 
-    /// Whether it is a list of plain values.
+    /// Whether this kind is a list of scalar values.
     pub(crate) fn is_list(self) -> bool {
         (Self::EmptyList..=Self::Texts).contains(&self)
     }
@@ -85,7 +86,7 @@ pub(crate) fn of(cell: &Cell<'_>) -> Option<(Kind, Option<usize>)> {
         Cell::Null | Cell::Json("null") => return None,
         Cell::Untyped(text) => untyped(text.trim()),
         Cell::Json(text) => json(text),
-        // Its length is the dimension if the user says that it is a vector.
+        // The length is used as the dimension if the user declares the column a vector.
         Cell::Text(text) => (
             Kind::Text,
             text.starts_with('[').then(|| list(text).1).flatten(),

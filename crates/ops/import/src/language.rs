@@ -5,7 +5,7 @@ use whatlang::Lang;
 
 /// How much of a column's text is looked at.
 pub(crate) const SAMPLE_BYTES: usize = 16 << 10;
-/// A shorter sample says too little.
+/// Minimum size of a sample from which the language is detected.
 const SAMPLE_BYTES_MIN: usize = 200;
 
 /// The language of a sample and its analyzer, if the language is certain and has one. The analyzers for languages with

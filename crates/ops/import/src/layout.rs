@@ -13,7 +13,8 @@ use crate::{
     types,
 };
 
-/// Whether a column is excluded, or has no name and is empty or the row numbers of a data frame.
+/// Whether a column is skipped: the options exclude it, or it is unnamed and either empty or the
+/// row index of a data frame.
 pub(crate) fn is_left_out(column: &Column, options: &Options) -> bool {
     let is_wanted = options.columns().iter().any(|it| *it.1 == column.name);
     let is_noise = match column.name.strip_prefix(UNNAMED) {
@@ -57,7 +58,8 @@ pub(crate) fn check_columns(
         }
     }
     if let Some(column) = used.find(|it| it.name.parse::<f64>().is_ok_and(f64::is_finite)) {
-        // Years may be names, but hardly that of the first column. Spark writes no header by default.
+        // A header may contain years, but hardly in its first column. Spark writes no header by
+        // default.
         ensure!(
             column.name != profile.columns[0].name,
             "file {first_file}, line 1: it begins with the number {}, so it seems to be a row. Add a header above it; if it is the header, give that column to --rename",
@@ -225,7 +227,8 @@ fn is_input(field: &FieldSchema, schema: &CollectionSchema, kind: FunctionKind) 
     schema.functions_of(kind).any(|it| it.input == field.id)
 }
 
-/// An import does not change the schema of an existing collection, so the options must agree with it.
+/// Checks that the options for a column agree with the schema of an existing collection, which an
+/// import never changes.
 fn check_options(
     column: &String,
     field: Option<&FieldSchema>,

@@ -15,9 +15,9 @@ pub fn collection_name(path: &str) -> String {
     valid(stem)
 }
 
-/// The name itself if a field may have it, or else one that resembles it.
+/// Returns `given` if it is a valid field name, and otherwise a similar valid name.
 pub(crate) fn valid(given: &str) -> String {
-    /// Leaves room for suffixes.
+    /// Maximum length of a generated name. Leaves room for suffixes.
     const LENGTH_MAX: usize = MAX_NAME_LENGTH - 20;
     if is_valid(given) && given.len() <= LENGTH_MAX {
         return given.to_owned();
@@ -31,7 +31,7 @@ pub(crate) fn valid(given: &str) -> String {
     } else if !made.starts_with(name::begins) {
         made.insert(0, '_');
     } else if !is_valid(&made) {
-        // It is a keyword of filters.
+        // The name is a keyword of the filter language.
         made.push('_');
     }
     made
@@ -71,7 +71,8 @@ pub(crate) fn suggests_vectors(column: &str) -> bool {
         || words.any(|word| ["v", "vec", "emb", "dense", "sparse"].contains(&word))
 }
 
-/// The description of a field that is named differently from its column. Later imports find it by this.
+/// Returns the description for a field that is named differently from its `column`. Later imports
+/// match the column to the field by it.
 pub(crate) fn origin(column: &str) -> String {
     format!("column: {column}")
 }

@@ -1,4 +1,4 @@
-//! What users choose about an import.
+//! The options of an import.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the values of each column look like. All rows count, so the last one can change a type.
+//! Profiles the values of each column. All rows are read, so even the last one can change a type.
 
 use std::collections::BTreeSet;
 use std::{
@@ -26,18 +26,18 @@ use crate::{
     report::{Observer, Stage},
 };
 
-/// JSON rows may have any number of different keys.
+/// Maximum number of columns. JSON rows could otherwise have any number of different keys.
 const COLUMNS_MAX: usize = 4_096;
-/// So many values of a column are searched for nested vectors.
+/// Number of values per column that are searched for nested vectors.
 const SAMPLED_VALUES: u64 = 16;
 const NAME_BYTES_MAX: usize = 1_024;
 
 /// A value that a message quotes.
 #[derive(Clone, Debug)]
 pub(crate) struct Example {
-    /// Its file, and its line or row.
+    /// The value's file, and its line or row.
     pub(crate) place: String,
-    /// Its beginning.
+    /// The beginning of the value.
     pub(crate) text: String,
 }
 
@@ -50,7 +50,7 @@ impl fmt::Display for Example {
     }
 }
 
-/// The values of one column, in all files.
+/// Statistics about the values of one column, across all files.
 #[derive(Default)]
 pub(crate) struct Column {
     pub(crate) name: String,
@@ -58,26 +58,28 @@ pub(crate) struct Column {
     pub(crate) kinds: BTreeMap<Kind, (u64, Example)>,
     pub(crate) bytes: u64,
     pub(crate) bytes_max: usize,
-    /// The start of its texts, which tells their language.
+    /// A sample of the column's first texts, for language detection.
     pub(crate) sample: String,
     /// The length of the first list.
     pub(crate) length: Option<usize>,
-    /// The first list with another length.
+    /// The first list whose length differs from `length`, with that list's length.
     pub(crate) other_length: Option<(usize, Example)>,
     pub(crate) length_max: usize,
     /// The first value that is null or blank.
     pub(crate) blank: Option<Example>,
-    /// Whether it has values of a CSV file.
+    /// Whether some values come from a CSV file, which has no types.
     pub(crate) is_untyped: bool,
-    /// Present if it may be the primary key.
+    /// Tracks duplicate values, if the column is a candidate for the primary key.
     pub(crate) keys: Option<Distinct>,
-    /// Whether its texts are read as vectors in any spelling, because the user says that they are.
+    /// Whether the user declared the column a vector, so that its texts are parsed as vectors in
+    /// any notation.
     is_declared_vector: bool,
-    /// Whether some of its vectors were texts.
+    /// Whether some of the column's vectors were written as text.
     pub(crate) has_vectors_as_text: bool,
     /// The first value that gives rise to each doubt.
     pub(crate) doubts: BTreeMap<Doubt, Example>,
-    /// Where its first values have something like a vector: a path, or nothing if the whole text is one.
+    /// The path of an apparent vector within the column's first values. Empty if the whole text is
+    /// a vector.
     pub(crate) vector_path: Option<String>,
 }
 
@@ -149,7 +151,7 @@ pub(crate) struct Distinct {
     budget: Arc<MemoryBudget>,
     last: Option<i64>,
     is_ascending: bool,
-    /// How many values have occurred before, and the first of them.
+    /// Number of duplicate values, and the first duplicate.
     pub(crate) repeated: Option<(u64, Example)>,
 }
 
@@ -170,7 +172,7 @@ impl Distinct {
     }
 
     fn add(&mut self, text: &str, number: Option<i64>, example: &dyn Fn() -> Example) {
-        /// While the table doubles, the old one is in memory too.
+        /// Memory per key, including the old hash table while the table doubles.
         const BYTES_PER_KEY: u64 = 32;
         const BYTES_MAX: u64 = 256 << 20;
         self.is_ascending &= number > std::mem::replace(&mut self.last, number);

@@ -88,7 +88,7 @@ pub enum Event {
     Plan(Plan),
 }
 
-/// Receives the events. It stops the import by returning a failure.
+/// A callback for the events of an import. It can stop the import by returning a failure.
 pub(crate) type Observer<'o> = &'o dyn Fn(Event) -> Result<(), Failure>;
 
 impl Stage {

@@ -32,8 +32,8 @@ use crate::{
 };
 use crate::{doubts, join, types, write::TEMPORARY};
 
-/// Imports files. It blocks, so call it on a thread of a runtime that may. `observer` stops it by
-/// returning a failure.
+/// Imports files into a collection. Blocks, so call it on a runtime's blocking thread. `observer`
+/// can stop the import by returning a failure.
 ///
 /// # Errors
 /// A file can't be read, a row does not fit, or the server refuses a call.
@@ -127,8 +127,9 @@ pub fn run(
     Ok(report)
 }
 
-/// Adds the flag that helps to the refusal of a column that no field can hold: bytes within a struct, or plain texts
-/// beside lists. The readers don't know the flags, because bulk imports share them.
+/// If the error is about a column that no field can hold (bytes within a struct, or plain texts
+/// mixed with lists), adds the flag that helps. The readers don't know the flags, because bulk
+/// imports share them.
 fn with_remedy(error: anyhow::Error) -> anyhow::Error {
     let message = format!("{error:#}");
     if message.contains("non-UTF-8 data") || message.contains("json is invalid") {
@@ -348,7 +349,7 @@ fn plan(
     })
 }
 
-/// Converts all rows as the server will.
+/// Validates all rows by converting them as the server will.
 fn check_rows(
     files: &Files,
     schema: &CollectionSchema,

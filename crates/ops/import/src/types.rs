@@ -1,4 +1,4 @@
-//! The type that holds all values of a column without changing any.
+//! Chooses the data type that holds all values of a column without changing any.
 
 use anyhow::{Context, bail};
 use holdfast_types::{
@@ -8,7 +8,8 @@ use holdfast_types::{
 
 use crate::{kinds::Kind, names::suggests_vectors, profile::Column};
 
-/// Shorter lists are often coordinates or scores, which a vector would round to 32 bits.
+/// Minimum length at which a list is taken for a vector. Shorter lists are often coordinates or
+/// scores, which a vector would round to 32 bits.
 pub(crate) const USUAL_DIM_MIN: usize = 8;
 const NUMBER_LISTS: [Kind; 3] = [Kind::EmptyList, Kind::Integers, Kind::Doubles];
 
@@ -24,7 +25,7 @@ pub(crate) fn name(data_type: &DataType) -> String {
     }
 }
 
-/// The opposite of [`name`].
+/// Parses a type name. The inverse of [`name`].
 pub(crate) fn parse(text: &str) -> anyhow::Result<DataType> {
     let single = || DataType::all().into_iter().filter(|it| !it.is_array());
     let mut all = single().chain(single().map(DataType::array));
@@ -55,7 +56,7 @@ fn may_have_vectors(column: &Column) -> bool {
         && (MIN_DIM as usize..=MAX_DIM as usize).contains(&column.length_max)
 }
 
-/// `VarChar`, unless a value is too long for it.
+/// Returns the type for a text column: `VarChar`, unless a value is too long for it.
 pub(crate) fn text(column: &Column) -> DataType {
     if column.bytes_max > MAX_VARCHAR_LENGTH as usize {
         DataType::Text

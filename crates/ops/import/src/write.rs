@@ -33,11 +33,12 @@ use crate::{
 
 /// Collection property: which import is unfinished, and how many of its rows are stored.
 const CHECKPOINT: &str = "import.checkpoint";
-/// Checkpoints of one import. Each changes the catalog.
+/// Maximum number of checkpoints per import. Each one changes the catalog.
 const CHECKPOINTS_MAX: u64 = 20;
 /// Collection property: an import has set [`GIVEN_KEYS`], and removes it at its end.
 pub(crate) const TEMPORARY: &str = "import.allows_keys";
-/// A model on a CPU embeds this many texts well within the timeout of a call.
+/// Maximum rows per insert when a model embeds them. A model on a CPU handles this many well within
+/// a call's timeout.
 const EMBEDDED_ROWS_MAX: u64 = 256;
 
 /// Whether a model server has refused the texts of a call, and not the call itself.
@@ -52,9 +53,10 @@ fn is_refused_by_model(error: &anyhow::Error) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Keys {
     File,
-    /// See [`keys`].
+    /// The keys are derived from the file's content and the row number. See [`keys`].
     Derived,
-    /// The server generates them, because this user may not allow others.
+    /// The server generates the keys, because this user may not set the property that allows
+    /// explicit ones.
     Server,
 }
 
@@ -144,8 +146,9 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A model server does not say which text of a batch it refuses. This inserts the rows of the failed piece, which
-    /// begins at row `start` of all files, one by one, and fails with the line of the first that is refused.
+    /// Finds the text that a model server refused, which the server does not say. Inserts the rows
+    /// of the failed piece one by one, from row `start` of all files, and fails with the line of
+    /// the first refused row.
     fn find_refused_row(&self, start: u64, keys: Keys) -> anyhow::Result<()> {
         let Existing {
             schema, properties, ..
@@ -164,7 +167,8 @@ other => other,
 })
     }
 
-    /// Tells this import from those of other files, options or collections.
+    /// Returns an id that distinguishes this import from those with other files, options or
+    /// collections.
     fn identity(&self) -> String {
         let files = Vec::from_iter(self.files.groups.iter().map(|it| it.fingerprint));
         let all = format!("{} {files:?} {:?}", self.target.id, self.options);

@@ -19,7 +19,7 @@ use crate::{Options, options::if_set};
 pub(crate) const FILE: &str = "file";
 pub(crate) const VAULT: &str = "vault";
 pub(crate) const AWS_KMS: &str = "aws-kms";
-/// A provider that takes longer has an outage.
+/// Timeout of a request to a key provider. Exceeding it counts as an outage.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a root key can't be used.
@@ -28,7 +28,7 @@ pub(crate) enum RootKeyError {
     /// The key is missing, wrong, disabled or forbidden.
     #[error("{0}")]
     Denied(String),
-    /// Nothing is known about the key.
+    /// The key service is unavailable, so the state of the key is unknown.
     #[error("{0}")]
     Outage(String),
 }
@@ -64,7 +64,7 @@ trait Provider: Send + Sync {
 pub(crate) struct RootKeys(BTreeMap<String, Box<dyn Provider>>);
 
 impl RootKeys {
-    /// Contacts none of them.
+    /// Creates the providers in the settings, without contacting them.
     pub(crate) fn new(options: &Options) -> Result<Self, String> {
         let mut all: BTreeMap<String, Box<dyn Provider>> = BTreeMap::new();
         if if_set(&options.key_file)

@@ -29,7 +29,7 @@ use crate::{
 
 /// How long the metadata store may take to say whether it has a keyring that the catalog lacks.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than an attempt to unwrap takes.
+/// How long to wait for an attempt to unwrap a keyring. Longer than an attempt can take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(25);
 const UNTRIED: &str = "this process has not unwrapped its keyring";
 
@@ -75,14 +75,15 @@ impl KeyService {
         Ok(service)
     }
 
-    /// The values of a keyring that backups and a former term have left.
+    /// Returns the versions of keyring `id` that come from backups or from a former term.
     fn copies(&self, snapshot: &CatalogSnapshot, id: KeyringId) -> Vec<Arc<Keyring>> {
         let of_backups = self.of_backups.lock();
         let all = snapshot.keyrings().diverged().chain(of_backups.iter());
         all.filter(|keyring| keyring.id == id).cloned().collect()
     }
 
-    /// The tracked keyrings that have a key: that of the catalog and, unless its database exists, all copies.
+    /// Returns the keyrings that contain key `id`, and tracks them. If the catalog's keyring has
+    /// the key and its database exists, copies are ignored.
     fn entries_with(&self, id: KeyId) -> Vec<Arc<Entry>> {
         let Some(snapshot) = self.tracker.snapshot() else {
             return Vec::new();
@@ -125,7 +126,8 @@ impl KeyService {
         ))
     }
 
-    /// Asks the root keys, so that a keyring whose revocation is not noticed yet is not changed.
+    /// Unwraps a keyring with its root keys, bypassing the cache, so that a keyring with an
+    /// unnoticed revocation can't be changed.
     async fn open(&self, keyring: &Keyring) -> Result<Unwrapped, Failure> {
         let opened = self.tracker.root_keys.open(keyring, None).await;
         opened.map_err(|error| match error {
@@ -187,7 +189,8 @@ impl KeySource for KeyService {
                 // If that fails, the keyring is announced when it arrives.
                 drop(timeout(CATALOG_TIMEOUT, catalog.wait_for_keyrings()).await);
             }
-            // Under the lock, so that a keyring that arrives now clears the note.
+            // Look again under the lock, so that a keyring that arrives now removes the key from
+            // `missing`.
             let mut missing = tracker.missing.lock();
             entries = self.entries_with(id);
             if entries.is_empty() {
@@ -247,7 +250,8 @@ impl KeySource for KeyService {
         let keyring = Arc::new(Keyring::from_bytes(&keyring.0).map_err(damaged)?);
         let id = keyring.id;
         self.of_backups.lock().insert(Arc::clone(&keyring));
-        // A restore that is repeated with the right key must not fail for the last attempt.
+        // Forget an earlier failure, so that a restore that is repeated with the right key
+        // succeeds.
         if let Some(entry) = self.tracker.entries.read().get(&(id, Some(keyring))) {
             entry.state.send_modify(|state| {
                 if state.is_locked() {
@@ -288,7 +292,8 @@ impl KeyManager for KeyService {
 
     async fn rewrap(&self, old: &Keyring, root_keys: &[String]) -> Result<Keyring, Failure> {
         let data_keys = self.open(old).await?.data_keys;
-        // A new one, so that an old root key with an old backup opens no later data key.
+        // Give the keyring a new key, so that an old root key with an old backup opens no later
+        // data key.
         let (own_key, wrappings) = self
             .tracker
             .root_keys

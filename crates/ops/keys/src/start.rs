@@ -59,7 +59,7 @@ pub async fn encrypt_new_server(catalog: &Catalog) -> Result<(), Failure> {
             continue;
         }
         let altering = catalog.alter_database(DEFAULT_DATABASE, |old| {
-            // Another process may have been first.
+            // Another process may have set the property first.
             let enabled =
                 (!has_chosen(old)).then(|| (CIPHER_ENABLED.to_owned(), "true".to_owned()));
             Ok(old.iter().cloned().chain(enabled).collect())

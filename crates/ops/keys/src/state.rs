@@ -1,4 +1,5 @@
-//! When a keyring is locked. Answers of root keys and the monotonic time are inputs.
+//! The state machine that decides when a keyring is locked. Its inputs are the results of
+//! unwrapping and the monotonic time.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The life of a keyring, with root keys in files.
+//! Tests the life cycle of a keyring, with root keys in files.
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
-//! A task for each keyring, which unwraps it again and again. So a key service that hangs delays no
-//! other database.
+//! Runs one task per keyring that unwraps it periodically, so that a key service that hangs delays
+//! no other database.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,8 @@ use crate::{Options, root_keys::RootKeys, state::KeyringState};
 /// it is needed after that.
 const UNOWNED_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// A keyring of the catalog or, with its value, a copy that has further keys. The first sorts first.
+/// Identifies a tracked keyring: the catalog's (`None`), or a copy with further keys (`Some`). The
+/// catalog's sorts before its copies.
 type EntryId = (KeyringId, Option<Arc<Keyring>>);
 
 #[derive(Default)]
@@ -41,14 +42,14 @@ pub(crate) struct Tracker {
     pub(crate) options: Options,
     pub(crate) root_keys: RootKeys,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Weak, because the catalog and its store both lead here.
+    /// A weak reference, because the catalog and its store both refer to this tracker.
     pub(crate) catalog: Weak<Catalog>,
     pub(crate) shutdown: Shutdown,
     pub(crate) entries: RwLock<BTreeMap<EntryId, Arc<Entry>>>,
     /// Keys that were asked for, and that no known keyring has.
     pub(crate) missing: Mutex<BTreeSet<KeyId>>,
     pub(crate) locked: watch::Sender<BTreeSet<KeyringId>>,
-    /// Lets every call pass without a lock while `locked` is empty.
+    /// Whether `locked` has entries. Lets calls skip its lock in the usual case.
     pub(crate) has_locked: AtomicBool,
 }
 
@@ -193,7 +194,7 @@ impl Tracker {
             .databases()
             .filter_map(|it| snapshot.keyrings().of(it.id));
         let owned: BTreeSet<KeyringId> = owned.map(|keyring| keyring.id).collect();
-        // Held to the end, so that an older set never replaces a newer one.
+        // The lock is held to the end, so that an older set never replaces a newer one.
         let missing = self.missing.lock();
         let mut locked: BTreeSet<KeyringId> = missing.iter().map(|key| key.keyring).collect();
         let mut decided = BTreeSet::new();
@@ -220,7 +221,8 @@ impl Tracker {
     }
 }
 
-/// `before` says whether the keyring was locked, and whether it had an error.
+/// Logs a change of a keyring's state. `before` says whether it was locked, and whether it had an
+/// error.
 fn log_change(database: &str, before: (bool, bool), state: &KeyringState) {
     match &state.error {
         _ if before == (state.is_locked(), state.error.is_some()) => {}

@@ -14,17 +14,17 @@ use crate::root_keys::{RootKeyError, RootKeys};
 
 const ASSOCIATED: &[u8] = b"data key";
 
-/// A keyring in the clear.
+/// A keyring whose keys are decrypted.
 #[derive(Clone, Debug)]
 pub(crate) struct Unwrapped {
-    /// The root key that has unwrapped it.
+    /// The name of the root key that unwrapped the keyring.
     pub(crate) root_key: String,
     pub(crate) own_key: SecretKey,
     pub(crate) data_keys: BTreeMap<u32, SecretKey>,
 }
 
 impl Unwrapped {
-    /// `None` if `own_key` is not the key of this keyring.
+    /// Decrypts a keyring's data keys. Returns `None` if `own_key` is not the key of this keyring.
     pub(crate) fn new(keyring: &Keyring, root_key: &str, own_key: SecretKey) -> Option<Self> {
         let data_keys = keyring.keys.iter().map(|key| {
             let with = for_version(keyring.id, key.version, &own_key);
@@ -78,9 +78,11 @@ impl RootKeys {
         Ok((key, wrappings))
     }
 
-    /// Unwraps a keyring with the root key that has `worked` before, or else with any other. If all
-    /// fail, that one decides whether it is a denial: a key service in another region that is never
-    /// reachable must not hide a revocation, nor an offline key turn an outage into one.
+    /// Unwraps a keyring with the root key that `worked` before, or else with any other.
+    ///
+    /// If all fail, the error of `worked` decides between denial and outage. A key service in
+    /// another region that is never reachable must not hide a revocation, and an offline key must
+    /// not turn an outage into a revocation.
     pub(crate) async fn open(
         &self,
         keyring: &Keyring,

@@ -21,7 +21,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(host: &str, port: u16) -> anyhow::Result<Self> {
-        // It fails only if there is one already.
+        // This fails only if a provider is already installed.
         drop(rustls::crypto::ring::default_provider().install_default());
         let client = Client::builder()
             .tls_certs_only(Certificate::from_pem_bundle(read("ca.crt")?.as_bytes())?)

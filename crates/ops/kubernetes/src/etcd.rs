@@ -8,8 +8,8 @@ use holdfast_meta_etcd::{EtcdStore, Options};
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// Waits until etcd answers and, `with_cluster`, has the id of a cluster. A process that started over
-/// an empty etcd would found a new cluster, and its disk would belong to that one.
+/// Waits until etcd answers and, if `with_cluster` is set, holds a cluster id. A process that
+/// started on an empty etcd would create a new cluster, and its disk would belong to that cluster.
 ///
 /// # Errors
 /// The settings or the credentials are wrong.

@@ -18,11 +18,11 @@ use crate::api::{APPS, Api, CORE};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
-/// Since when each pod, by its uid, could have been evicted at every look.
+/// For each pod uid, the time since which the pod has been evictable at every check.
 type Evictable = BTreeMap<String, Instant>;
 
-/// Returns when all pods with the labels of `selector` are up to date and ready. It waits for as long
-/// as that takes, and tells `say` what for.
+/// Replaces outdated pods until all that match `selector` are up to date and ready. Has no timeout,
+/// and reports what it is waiting for through `say`.
 ///
 /// # Errors
 /// This is not a pod with a service account.
@@ -88,7 +88,7 @@ async fn round(
 
 /// Asks the other processes whether one may restart. A pod's readiness only says that it takes clients.
 async fn check_others(set: &Set, pod: &Pod) -> anyhow::Result<()> {
-    // They may be waiting for this very pod.
+    // Skip the check for an unready pod: the others may be waiting for it.
     if !pod.is_ready {
         return Ok(());
     }

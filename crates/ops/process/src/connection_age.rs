@@ -18,8 +18,8 @@ use holdfast_tls::Listener;
 use tokio::time::Instant;
 use tonic::transport::{Error, Server};
 
-/// Serves `routes` until shutdown. The first request on a connection of `age_max` tells its client to
-/// use a new one for the next. Calls in progress, and streams, go on.
+/// Serves `routes` until shutdown. Once a connection is older than `age_max`, its next request
+/// tells the client to reconnect. Calls and streams in progress continue.
 pub(crate) async fn serve(
     mut listener: Listener,
     mut server: Server,

@@ -56,12 +56,12 @@ type ListProblems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 /// The phase that a process is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Readiness {
-    /// It opens its data and connections.
+    /// The process is opening its data and connections.
     #[default]
     Starting,
-    /// It answers requests.
+    /// The process answers requests.
     Ready,
-    /// It is shutting down.
+    /// The process is shutting down.
     Stopping,
 }
 
@@ -231,7 +231,7 @@ impl Endpoints {
             )
             .route("/healthz", get(|| async { "ok\n" }))
             .route("/readyz", get(ready))
-// Where scripts that were written for Milvus wait.
+// Scripts that were written for Milvus poll this path.
 .route("/api/v1/health", get(ready))
             .route("/metrics", get(metrics))
             .route("/status", get(status))
@@ -254,7 +254,7 @@ impl Endpoints {
         let server = Server::builder()
             .accept_http1(true)
             .http2_max_header_list_size(HEADER_BYTES_MAX)
-            // Without it, the connection of a dead HTTP/2 client would stay open forever.
+            // Without keepalives, the connection of a dead HTTP/2 client would stay open forever.
             .http2_keepalive_interval(Some(Duration::from_secs(30)))
             .add_routes(app.into());
         listener
@@ -267,14 +267,14 @@ impl Endpoints {
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
 struct ReadyQuery {
-    /// Also asks whether a rolling restart may go on. An earlier release ignores that, while it would
-    /// refuse another path.
+    /// Whether to also check that a rolling restart may continue. This is a parameter because an
+    /// earlier release ignores it, but would refuse a new path.
     restart: bool,
 }
 
-/// A server is ready if it serves everything that it can serve. Damage does not count: a load
-/// balancer that removed the server for one damaged collection would remove all other collections
-/// too. Neither do problems that every server has, or all of them would be removed.
+/// Handles `/readyz`. A server is ready if it serves everything that it can serve. Damage does not
+/// count: a load balancer that removed the server for one damaged collection would remove all other
+/// collections too. Neither do problems that every server has, or all servers would be removed.
 ///
 /// A caller who may not see the status learns only whether the process is ready.
 async fn ready(

@@ -30,8 +30,8 @@ use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 /// A restart waits this long for proof that the bucket belongs to the cluster, because writers may
 /// need the node's copies. After that the check continues in the background.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same for a node that the cluster does not know yet. With a wrong bucket it would join, get
-/// copies and exit.
+/// Like [`CONFIRM_TIMEOUT`], for a node that the cluster does not know yet. It is longer, because
+/// with a wrong bucket the node would join, get copies and exit.
 const CONFIRM_TIMEOUT_OF_NEW_NODE: Duration = Duration::from_secs(10);
 /// Interval between checks of a bucket whose cluster is not known yet.
 const BUCKET_RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ const BUCKET_RETRY_EVERY: Duration = Duration::from_secs(1);
 pub struct Opened {
     service: Service,
     node: LogNode,
-    /// Keeps its registration up to date.
+    /// The task that keeps the log-node's registration up to date.
     registering: JoinHandle<()>,
     /// Starts maintenance (uploads, new copies, clean-up) once the object store is known to be the
     /// right one.
@@ -180,9 +180,9 @@ fn check_reachable(advertised: &str) -> anyhow::Result<()> {
 pub struct Place<'p> {
     /// The version of the program, which the node reports.
     pub version: &'static str,
-    /// `host:port` under which others reach it.
+    /// The `host:port` at which other processes reach the log-node.
     pub advertised: &'p str,
-    /// The port on which it will serve.
+    /// The listener on which the log-node will serve.
     pub listener: &'p TcpListener,
     /// Opens connections to other processes.
     pub connector: &'p Connector,
@@ -361,7 +361,8 @@ mod tests {
         }
     }
 
-    /// Otherwise its port would stay open and it would stay registered.
+    /// If the process kept running, the log-node's port would stay open and it would stay
+    /// registered.
     #[tokio::test]
     async fn a_log_node_that_panicked_ends_its_process() {
         let told = Arc::new(ScriptedDevice::default());

@@ -32,7 +32,8 @@ pub(crate) fn describe() {
     }
 }
 
-/// The text of metrics that the recorder does not have, from the lines of each.
+/// Renders metrics that the recorder does not have, with their descriptions. `samples` maps each
+/// name to its sample lines.
 pub(crate) fn described(samples: &BTreeMap<String, String>) -> String {
     let metrics = PAGE
         .lines()
@@ -179,8 +180,8 @@ fn number(text: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// CPU time of the process, in user mode and in the kernel. The program's name comes first
-/// and may contain any character.
+/// Parses the process's user and kernel CPU time, in clock ticks, from `/proc/self/stat`. The
+/// program's name comes first there, and may contain any character.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut times = after_name.split_whitespace().skip(11);
@@ -219,7 +220,8 @@ mod tests {
         let shown = shown();
         // These are created in other crates.
         let elsewhere = [
-            // With its first sample. Its alert needs many, so it may miss that one.
+            // Created with its first sample. Its alert needs many samples, so missing the first is
+            // harmless.
             "holdfast_collection_recall_samples_total",
             "holdfast_history_trims_total",
             "holdfast_runtime_memory_refusals_total",

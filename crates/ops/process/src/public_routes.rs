@@ -99,7 +99,8 @@ fn public_routes(admin: &AdminService, api: &Api) -> anyhow::Result<(HealthRepor
     let rest = Rest::new(service, resources)
         .router()
         .layer(reading.clone());
-    // pymilvus appends this to its URI, whose path may be the word that makes it ask.
+    // pymilvus appends `/global-cluster/topology` to its URI, which may itself end in
+    // `/global-cluster`.
     let global = Router::new()
         .route("/global-cluster/topology", get(global_topology))
         .route(

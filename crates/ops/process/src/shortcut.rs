@@ -25,7 +25,7 @@ impl Service<http::Request<Body>> for Shortcut {
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
-    /// Both are always ready.
+    /// Always ready, because the proxy and the router are.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }

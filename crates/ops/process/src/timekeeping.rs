@@ -20,7 +20,7 @@ use metrics::gauge;
 
 use self::file::{Boot, ClockFile};
 
-/// Time between two comparisons.
+/// Interval between comparisons of the clocks.
 const PERIOD: Duration = Duration::from_secs(2);
 /// While all clocks agree, other processes are asked only in one of this many periods.
 const PERIODS_IN_AGREEMENT: u32 = 3;
@@ -28,22 +28,22 @@ const PERIODS_IN_AGREEMENT: u32 = 3;
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of processes that are asked.
 const ASKED_MAX: usize = 9;
-/// The file is written at least this often, and whenever a clock jumps.
+/// The clock file is written at least this often, and whenever a clock jumps.
 const SAVE_EVERY: Duration = Duration::from_secs(600);
 
 /// The other processes of a cluster.
 pub struct Peers {
     /// The name of this process.
     pub me: Arc<str>,
-    /// All processes.
+    /// All members of the cluster.
     pub members: Members,
-    /// The connections to them.
+    /// The connections to the other members.
     pub remote: Arc<RemoteNodes>,
 }
 
 impl Peers {
-    /// The readings of other processes, and how many were asked. In a large cluster all ask the
-    /// same few.
+    /// Returns the clock readings of other processes, and how many were asked. In a large cluster,
+    /// all processes ask the same few.
     async fn ask(&self, clock: &SteadyClock) -> (Vec<PeerReading>, usize) {
         let members = self.members.now();
         let mut calls = Vec::new();
@@ -78,7 +78,7 @@ pub fn open(path: &Path) -> Arc<SteadyClock> {
     })
 }
 
-/// Sets the clock, and keeps it until shutdown.
+/// Sets the clock, and keeps comparing it and saving it to `path` until shutdown.
 pub async fn keep(
     clock: Arc<SteadyClock>,
     path: PathBuf,

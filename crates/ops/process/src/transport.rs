@@ -9,11 +9,11 @@ use holdfast_tls::{Acceptor, Certificates, Connector};
 
 /// The ports of this process and its connections to others.
 pub struct Transport {
-    /// For the public port.
+    /// Accepts connections on the public port.
     pub public: Acceptor,
-    /// For the HTTP port.
+    /// Accepts connections on the HTTP port.
     pub http: Acceptor,
-    /// For the ports that other processes call.
+    /// Accepts connections on the ports that other processes call.
     pub peers: Acceptor,
     /// Opens connections to other processes.
     pub connector: Connector,

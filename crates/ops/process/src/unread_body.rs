@@ -20,19 +20,21 @@ use axum::{
 use futures::{Stream, StreamExt};
 use tokio::sync::oneshot;
 
-/// How much is read, and for how long.
+/// Limits on how much of a request body is drained, and for how long.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     bytes: usize,
     time: Duration,
 }
 
-/// Before the response is sent. The connection then stays open.
+/// Limits for draining before the response is sent. If the body ends within them, the connection
+/// stays open.
 const BEFORE_ANSWER: Limits = Limits {
     bytes: 256 << 10,
     time: Duration::from_secs(5),
 };
-/// After a response that closes the connection, so that the client gets to read it.
+/// Limits for draining after a response that closes the connection, so that the client gets to read
+/// the response.
 const AFTER_ANSWER: Limits = Limits {
     bytes: 1 << 30,
     time: Duration::from_secs(10),
@@ -58,7 +60,7 @@ pub(crate) async fn read_after_refusal(request: Request, next: Next) -> Response
     let Ok(mut unread) = left.try_recv() else {
         return answer;
     };
-    // Such a client sends its body only once the server begins to read it.
+    // A client that expects `100 Continue` sends its body only once the server begins to read it.
     let comes = unread.is_begun || !waits_for_consent;
     if comes && unread.read(BEFORE_ANSWER).await {
         return answer;
@@ -100,7 +102,7 @@ impl Unread {
 
 /// The body of a request. The unread part is handed back when it is dropped.
 struct Lent {
-    /// `None` after the end.
+    /// The rest of the body, or `None` once it has ended.
     unread: Option<Unread>,
     left: Option<oneshot::Sender<Unread>>,
 }
@@ -124,7 +126,7 @@ impl Stream for Lent {
 impl Drop for Lent {
     fn drop(&mut self) {
         if let (Some(unread), Some(left)) = (self.unread.take(), self.left.take()) {
-            // Nobody waits for it if the connection has ended.
+            // The receiver is gone if the connection has ended.
             drop(left.send(unread));
         }
     }

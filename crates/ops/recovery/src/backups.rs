@@ -10,7 +10,7 @@ use holdfast_types::backup::{BackupName, BackupReport, BackupTask};
 /// Checks that a task can run without a server.
 ///
 /// # Errors
-/// Why it needs one.
+/// Says why the task needs a server.
 pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
     match task {
         BackupTask::List { location, .. } | BackupTask::Verify(BackupName { location, .. }) => {
@@ -32,14 +32,14 @@ pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
 /// Runs a task in this process.
 ///
 /// # Errors
-/// The task needs a server, or the place can't be read.
+/// The task needs a server, or the backup location can't be read.
 pub async fn run(
     store: &StoreConfig,
     task: &BackupTask,
     progress: &Progress,
 ) -> anyhow::Result<BackupReport> {
     can_run(task).map_err(anyhow::Error::msg)?;
-    // There is no data directory that the place could overlap with.
+    // There is no data directory that the location could overlap with.
     let locations = Locations::new(store, Path::new(""));
 
     Ok(match task {

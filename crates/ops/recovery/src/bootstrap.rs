@@ -1,4 +1,4 @@
-//! Bootstraps a server from a backup, or from what is left of it.
+//! Bootstraps a server from a backup, or from its surviving object store and logs.
 //!
 //! | module      | responsibility                                                       |
 //! |-------------|----------------------------------------------------------------------|
@@ -44,11 +44,11 @@ pub use target::has_server_data;
 pub use ties::{Intent, Ties};
 pub(crate) use waiting::wait_for_metadata;
 
-/// Folder of the copies of definitions in an object store.
+/// The folder of the catalog's mirror in an object store.
 const DEFINITIONS: &str = "catalog";
 
-/// The settings of the object store at `from`; `None` if there are no copies of definitions. Other
-/// settings are those of `config`.
+/// Returns the settings for the object store at `from`, or `None` if it has no catalog mirror.
+/// Other settings are taken from `config`.
 ///
 /// # Errors
 /// `from` is invalid, or the bucket can't be listed.

@@ -8,8 +8,9 @@ use holdfast_meta::{
 };
 use holdfast_storage::mirror::bootstrap::Recovered;
 
-/// Adds channels if the setting is above the recorded number. For a standalone server or a
-/// coordinator: a wrong setting of any other process must not do what can't be undone.
+/// Adds channels if the setting is above the recorded number. Only a standalone server or a
+/// coordinator calls this: it can't be undone, so a wrong setting of another process must not cause
+/// it.
 ///
 /// # Errors
 /// An upgrade is not finished, or the metadata store fails.
@@ -117,7 +118,7 @@ mod tests {
         agreed.map_err(|error| error.to_string())
     }
 
-    /// Records that the first channels had an owner.
+    /// Records that the first `channels` channels have had an owner.
     async fn own(store: &MemoryStore, channels: u32) {
         for channel in (0..channels).map(ChannelId) {
             let txn = Txn::new().put(keys::channel_epoch(channel), Bytes::new());

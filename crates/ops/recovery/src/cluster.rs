@@ -42,9 +42,9 @@ pub struct EtcdWentBack(String);
 /// The metadata of a cluster.
 #[derive(Clone)]
 pub struct Metadata {
-    /// The store itself.
+    /// Direct access to etcd.
     pub etcd: Arc<EtcdStore>,
-    /// The same store, which also writes definitions to the object store.
+    /// etcd behind a wrapper that mirrors definitions to the object store.
     pub mirrored: MirroredStore,
     /// The id of the cluster.
     pub cluster: ClusterId,
@@ -52,7 +52,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Waits until no bootstrap is running.
+    /// Opens the cluster's metadata, after waiting for any running bootstrap to finish.
     ///
     /// # Errors
     /// etcd or the journal can't be read, or the format level is unknown.
@@ -64,7 +64,8 @@ impl Metadata {
     ) -> anyhow::Result<Self> {
         FormatLevel::of(&*etcd).await.context("etcd")?;
         wait_for_metadata(&*etcd, config, data, problem).await?;
-        // A bootstrap brings the level of the object store.
+        // Check the format level after the wait, because a bootstrap takes it from the object
+        // store.
         FormatLevel::of(&*etcd).await.context("etcd")?;
         let mirrored = MirroredStore::in_cluster(Arc::clone(&etcd) as Arc<dyn MetaStore>);
         let cluster = cluster_id(&mirrored).await.context("etcd")?;
@@ -196,8 +197,8 @@ pub async fn connect(
     }
 }
 
-/// Returns when a later release has raised the format level. This process was not a member then, as
-/// while it starts or is cut off.
+/// Returns an error once a later release has raised the format level. That can happen only while
+/// this process is not a member, such as when it is starting or cut off.
 pub async fn until_unknown_level(etcd: &EtcdStore) -> anyhow::Error {
     let until_change = async || {
         let listed = etcd.range(FORMAT_LEVEL).await?;

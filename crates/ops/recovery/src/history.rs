@@ -27,16 +27,17 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// Whether etcd is as new as the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is.
+    /// etcd has every change that the object store knows of.
     Current,
-    /// It lacks the change that is described.
+    /// etcd lacks the described change.
     Outdated(String),
-    /// It lacks that change, unless a process deleted the key and failed to mirror the deletion. The
-    /// history that would tell has been compacted.
+    /// etcd lacks the described change, unless a process deleted the key and failed to mirror the
+    /// deletion. The history that would tell has been compacted.
     Doubtful(String),
 }
 
-/// Compares the definitions, and with `pointers` also the pointers to manifests.
+/// Compares etcd's definitions with the object store. With `pointers`, also compares the manifest
+/// pointers.
 pub(crate) async fn compare(
     etcd: &EtcdStore,
     store: &Arc<Store>,
@@ -95,7 +96,8 @@ pub(super) async fn wait_until_current(
             Ok(Verdict::Outdated(what)) => {
                 report_rollback(etcd, &outdated_message("the object store", &what)).await;
             }
-            // etcd is not marked: if it is the right one, a running process will mirror the deletion.
+            // Don't mark etcd as outdated: if it is current, a running process will mirror the
+            // deletion.
             Ok(Verdict::Doubtful(what)) if !has_doubted => {
                 let text = outdated_message("the object store", &what);
                 tracing::error!(

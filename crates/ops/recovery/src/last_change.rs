@@ -119,7 +119,8 @@ pub(super) struct LastChange {
     pub(super) unix_ms: u64,
 }
 
-/// The owner of a record, with the timeline of the metadata: records of earlier timelines are ignored.
+/// Builds the owner id of a [`LastChange`]. It includes the timeline, so records of earlier
+/// timelines are ignored.
 pub(super) fn owner(of: impl std::fmt::Display, timeline: u64) -> String {
     match timeline {
         0 => of.to_string(),
@@ -134,7 +135,7 @@ impl LastChange {
         Self { mark, unix_ms }
     }
 
-    /// Encodes it. Only the same `owner` can decode it.
+    /// Encodes this record so that only the same `owner` can decode it.
     pub(super) fn seal(&self, owner: &str) -> Bytes {
         let Self { mark, unix_ms } = self;
         let mut payload = BytesMut::with_capacity(20 + mark.key.len());
@@ -191,8 +192,9 @@ pub(super) async fn report_rollback(etcd: &EtcdStore, text: &str) {
     std::future::pending::<()>().await;
 }
 
-/// The file of a log-node. It has its final length from the start, so a full disk does not prevent
-/// updates. It has two copies that are written alternately, so a crash leaves at least one intact.
+/// The file in which a log-node stores etcd's last known change. It is preallocated, so a full disk
+/// does not prevent updates. Its two copies are written alternately, so a crash leaves at least one
+/// intact.
 #[derive(Debug)]
 pub(super) struct LastChangeFile {
     file: Arc<dyn DiskFile>,

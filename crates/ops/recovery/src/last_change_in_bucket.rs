@@ -12,7 +12,8 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload, path::Path as Locati
 
 use super::last_change::{LastChange, owner};
 
-/// Folder of the object. There is one, or briefly two. The revision is the end of its name.
+/// Folder of the object with etcd's last change. It holds one object, or briefly two, whose name
+/// ends with the revision.
 const FOLDER: &str = "etcd";
 /// Time between writes, if there was a change.
 const PUT_EVERY: Duration = Duration::from_secs(60);
@@ -57,7 +58,7 @@ pub(crate) async fn forget(bucket: &dyn ObjectStore) -> object_store::Result<()>
     Ok(())
 }
 
-/// Names of all such objects, ordered by revision.
+/// Lists the objects that record a change of etcd, ordered by revision.
 async fn names(bucket: &dyn ObjectStore) -> object_store::Result<Vec<Location>> {
     let listed = bucket.list(Some(&Location::from(FOLDER)));
     let mut names: Vec<Location> = listed

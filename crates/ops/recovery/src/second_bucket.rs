@@ -19,7 +19,7 @@ use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 use holdfast_wal::Wal;
 use object_store::ObjectStore;
 
-/// What the process with the active coordinator does for the second bucket.
+/// Copies data to the second bucket, in the process with the active coordinator.
 #[derive(Clone)]
 pub struct Copier(Option<SecondBucket>);
 

@@ -28,7 +28,7 @@ use crate::{bootstrap::Summary, channel_count::mirrored_count};
 /// Refuses a data directory of a later release, without changing it.
 ///
 /// # Errors
-/// [`MetaError::UnknownLevel`]. What else is wrong with the metadata is for [`open`] to say.
+/// Only [`MetaError::UnknownLevel`]. [`open`] reports all other problems of the metadata.
 pub async fn refuse_unknown_level(data: &DataDir) -> Result<(), MetaError> {
     match RedbStore::peek_format_level(&data.meta()).await {
         Err(unknown @ MetaError::UnknownLevel(_)) => Err(unknown),
@@ -79,7 +79,8 @@ pub async fn open(
                 mirrored.revision, mirrored.timeline
             ))
         }
-        // One process writes both, in order. So these metadata were last used with other objects.
+        // One process writes both the metadata and the mirror, in order. So these metadata were
+        // last used with another object store.
         History::Unknown(put) if put.has_other_changes => {
             Some("the metadata have another history than the objects".to_owned())
         }
@@ -123,7 +124,7 @@ fn note_cluster(data: &DataDir, cluster: ClusterId) {
         if !std::fs::read_to_string(&path).is_ok_and(|known| known.trim() == id) {
             std::fs::write(&path, &id)?;
         }
-        // Also if it was there: the process that wrote it may not have got this far.
+        // Sync even if the file existed: the process that wrote it may have crashed before syncing.
         File::open(&path)?.sync_all()?;
         path.parent()
             .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
@@ -205,8 +206,8 @@ async fn bootstrap_in_place(
     Ok(())
 }
 
-/// Writes the metadata into a new file, which then replaces the old one. If the server
-/// `is_new`, it stands alone, and a collection that lacks objects goes back to its newest complete state.
+/// Writes the metadata into a new file, which then replaces the old one. With `is_new`, the server
+/// has no other sites, and a collection that lacks objects goes back to its newest complete state.
 pub(crate) async fn write(
     config: &Config,
     data: &DataDir,
@@ -271,8 +272,8 @@ async fn write_channels(
     Ok(logs)
 }
 
-/// Finds out what is left of a log whose records up to `covered` are in manifests. One without any
-/// records is rebuilt from the archive.
+/// Finds out what is left of a log whose records up to `covered` are in manifests. A log without
+/// any records is rebuilt from the archive.
 async fn open_log(
     config: &Config,
     wal: &LocalWal,

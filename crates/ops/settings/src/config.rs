@@ -28,7 +28,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The keys and tables that only the other kind has.
+    /// Returns the setting keys and tables that apply only to the other kind of process.
     pub(crate) fn foreign_keys(self) -> &'static [&'static str] {
         match self {
             Self::Node => &["grpc_socket", "wal"],
@@ -436,7 +436,7 @@ impl Config {
         table("log_objects", self.log_objects.validate())
     }
 
-    /// For a node with any role other than log-node.
+    /// Validates the settings that a node needs for any role other than log-node.
     fn validate_member(&self) -> anyhow::Result<()> {
         let ttl = self.session_ttl;
         ensure!(
@@ -457,7 +457,7 @@ impl Config {
     }
 }
 
-/// TOML has no null.
+/// Removes the keys whose value is null, which TOML can't represent.
 fn remove_unset(keys: &mut serde_json::Map<String, serde_json::Value>) {
     keys.retain(|_, value| !value.is_null());
     let tables = keys.values_mut().filter_map(|value| value.as_object_mut());

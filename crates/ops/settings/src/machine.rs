@@ -6,7 +6,7 @@ use std::{fs, num::NonZero, path::Path, thread};
 
 use holdfast_stores::Size;
 
-/// Assumed if the system does not report its memory.
+/// The memory in bytes that is assumed if the system does not report any.
 const MEMORY_DEFAULT: u64 = 4 << 30;
 /// Smallest budget that has space for writes of a few megabytes and for background work at the same
 /// time.

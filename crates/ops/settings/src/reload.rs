@@ -4,18 +4,19 @@ use serde_json::Value;
 
 use crate::Config;
 
-/// The keys whose values differed. Values are left out, because some are secrets.
+/// The result of a reload: the keys whose values differed. Values are left out, because some are
+/// secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reloaded {
-    /// Those that have their new value.
+    /// Keys whose new value is in effect.
     pub changed: Vec<String>,
-    /// Those that keep their old value until a restart.
+    /// Keys that keep their old value until a restart.
     pub need_restart: Vec<String>,
 }
 
 impl Config {
-    /// Takes over the settings of `new` that can change, for all clones of this configuration. Only
-    /// `log.filter` is left for the caller to put into effect.
+    /// Applies the reloadable settings of `new` to all clones of this configuration. The caller
+    /// must apply `log.filter` itself.
     ///
     /// # Errors
     /// A path is not UTF-8.

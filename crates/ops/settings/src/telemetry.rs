@@ -47,7 +47,7 @@ impl Default for Log {
     fn default() -> Self {
         Self {
             format: LogFormat::default(),
-            // That crate reports every build in several lines.
+            // `hnsw_rs` logs several lines for every build.
             filter: "info,hnsw_rs=warn".to_owned(),
         }
     }

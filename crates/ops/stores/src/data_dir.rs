@@ -23,7 +23,7 @@ pub const UNFINISHED_BOOTSTRAP: &str = "UNFINISHED-BOOTSTRAP";
 #[derive(Debug)]
 pub struct DataDir {
     root: PathBuf,
-    /// The operating system releases the lock when the process exits for any reason.
+    /// The lock file. The operating system releases the lock when the process exits for any reason.
     _lock: File,
     /// The umask with which the process was started.
     umask: Mode,
@@ -48,7 +48,7 @@ impl DataDir {
     /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
-    /// It can't be created, another process holds it, or its bootstrap is unfinished.
+    /// The directory can't be created, another process holds it, or its bootstrap is unfinished.
     pub fn lock(root: &Path) -> anyhow::Result<Self> {
         anyhow::ensure!(
             !root.join(UNFINISHED_BOOTSTRAP).exists(),
@@ -132,13 +132,13 @@ impl DataDir {
         self.root.join("meta.redb")
     }
 
-    /// The id of the cluster whose objects a standalone server has elsewhere, in case the
-    /// metadata are lost.
+    /// Path of the file with the cluster id of a standalone server whose objects are elsewhere. It
+    /// is needed if the metadata are lost.
     pub fn cluster(&self) -> PathBuf {
         self.root.join("cluster")
     }
 
-    /// The time of the process, for its next start.
+    /// Path of the file in which the process saves its clock for the next start.
     pub fn clock(&self) -> PathBuf {
         self.root.join("clock")
     }
@@ -153,12 +153,13 @@ impl DataDir {
         self.root.join("journal")
     }
 
-    /// Local copies of objects of a bucket, and all plain files of encrypted databases.
+    /// Path of the cache: local copies of a bucket's objects, and all decrypted files of encrypted
+    /// databases.
     pub fn cache(&self) -> PathBuf {
         self.root.join("cache")
     }
 
-    /// Objects, unless they are kept elsewhere.
+    /// Path of the default local object store.
     pub fn objects(&self) -> PathBuf {
         self.root.join("objects")
     }

@@ -17,8 +17,8 @@ use object_store::{ObjectStore, local::LocalFileSystem, path::Path as ObjectPath
 
 use crate::store::{StoreConfig, credentials, place_credentials};
 
-/// Folders on this machine, buckets with the store's settings for their provider, and the places
-/// that have settings of their own.
+/// Resolves backup and import locations: local folders, bucket URLs that use the store's settings
+/// for their provider, and named locations with their own settings.
 pub struct Locations {
     /// Folders with the data of this server.
     own: Vec<PathBuf>,
@@ -77,7 +77,7 @@ impl Locations {
         Ok(Arc::new(files))
     }
 
-    /// The real path of a folder that is separate from the server's own data.
+    /// Returns the canonical path of a folder. Fails if it overlaps with the server's own data.
     fn apart(&self, path: &Path) -> Result<PathBuf, Failure> {
         let shown = path.display();
         let path = path.canonicalize().map_err(|e| unusable(path, &e))?;
@@ -108,7 +108,7 @@ impl Locations {
         let options = match self.place(location)? {
             Place::Folder(path) => {
                 self.apart(path)?;
-                // Not its real path: clients name files by the path in the settings.
+                // Don't canonicalize the path: clients name files by the path in the settings.
                 return Ok(ImportPlace::Folder(path.to_owned()));
             }
             Place::Bucket(options) => *options,
@@ -135,12 +135,12 @@ impl Locations {
         })
     }
 
-    /// A bucket that a URL names.
+    /// Opens the bucket that a URL names.
     fn bucket(&self, location: &str, options: &Options) -> Result<Arc<dyn ObjectStore>, Failure> {
         self.open(location, options, || credentials(options))
     }
 
-    /// A bucket with settings of its own.
+    /// Opens the bucket of a named location in the settings.
     fn named(&self, name: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
         let options = self.options_of(name)?;
         self.open(name, options, || place_credentials(name, options))
@@ -192,8 +192,8 @@ fn unusable(path: &Path, problem: &dyn std::fmt::Display) -> Failure {
     ))
 }
 
-/// Whether a prefix contains, or is in, the one of the server's own objects. Without a prefix, these
-/// have several folders, of which none begins with `import`.
+/// Whether `prefix` overlaps with `own`, the prefix of the server's own objects. If `own` is empty,
+/// those objects are in several top-level folders, none of which begins with `import`.
 fn may_have_own_objects(prefix: &str, own: &str) -> bool {
     let is_in = |inner: &str, outer: &str| {
         let rest = inner.strip_prefix(outer);
@@ -216,7 +216,7 @@ enum Place<'l> {
     Folder(&'l Path),
     /// The bucket that a URL names.
     Bucket(Box<Options>),
-    /// The name of a place in the settings.
+    /// The name of a backup location in the settings.
     Named(&'l str),
 }
 

@@ -39,7 +39,7 @@ const FOLDERS: [&str; 11] = [
     "cluster",
     "store-",
 ];
-/// What to do about a lifecycle rule that applies to them.
+/// Advice for a lifecycle rule that applies to one of the [`FOLDERS`].
 const KEEP_OBJECTS: &str = "remove the rule, or limit it to other prefixes: an object is needed for as long as its rows exist, and \
      Holdfast deletes the others itself";
 
@@ -70,9 +70,9 @@ pub struct StoreConfig {
 /// The cluster that a store must belong to.
 #[derive(Clone, Copy)]
 pub struct Claimant<'w> {
-    /// Its metadata store.
+    /// The cluster's metadata store.
     pub meta: &'w dyn MetaStore,
-    /// Its id.
+    /// The cluster's id.
     pub cluster: ClusterId,
     /// Whether several processes use the store. A standalone server without a recorded store may
     /// use any unclaimed one.
@@ -173,8 +173,8 @@ impl StoreConfig {
         self.kind.provider().map(|provider| self.options(provider))
     }
 
-    /// The settings of the bucket and prefix in a URL such as `s3://bucket/prefix`. The others are
-    /// those in the table of its provider. `None` if it is no such URL.
+    /// Returns the bucket settings for a URL such as `s3://bucket/prefix`, or `None` if it is not a
+    /// bucket URL. Whatever the URL does not say comes from its provider's table.
     #[must_use]
     pub fn options_at(&self, url: &str) -> Option<Options> {
         let (provider, place) = Provider::of_url(url)?;
@@ -186,7 +186,7 @@ impl StoreConfig {
         })
     }
 
-    /// These settings, with that bucket as the store.
+    /// Returns these settings with the bucket in `options` as the store.
     #[must_use]
     pub fn with_bucket(&self, options: Options) -> Self {
         let mut store = self.clone();
@@ -253,7 +253,7 @@ impl StoreConfig {
     /// Refuses a store that does not belong to the cluster of `claimant`.
     ///
     /// # Errors
-    /// It belongs to another cluster, or it or the metadata can't be read.
+    /// The store belongs to another cluster, or the store or the metadata can't be read.
     pub async fn confirm(&self, store: &Store, claimant: Claimant<'_>) -> anyhow::Result<()> {
         // A folder in the data directory always belongs to the metadata next to it.
         if self.is_separate() {
@@ -431,7 +431,7 @@ pub(crate) fn place_credentials(name: &str, options: &Options) -> anyhow::Result
     Ok(own)
 }
 
-/// Credentials are not settings, because `config show` prints all settings.
+/// Reads an environment variable. Credentials are not settings, which `config show` prints.
 #[expect(
     clippy::disallowed_methods,
     reason = "credentials come from the variables that the provider's tools read, not from settings"
@@ -450,7 +450,7 @@ impl StoreConfig {
     /// and the report.
     ///
     /// # Errors
-    /// It is a folder, or its settings or credentials are invalid.
+    /// The store or location is a folder, or its settings or credentials are invalid.
     pub async fn check(&self, place: Option<&str>) -> anyhow::Result<(String, Report)> {
         let (options, credentials) = match (place, self.bucket_options()) {
             (Some(place), _) => {

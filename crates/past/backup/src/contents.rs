@@ -1,7 +1,7 @@
 //! Which objects a location holds, and which of them were found to be damaged.
 //!
-//! An object is found by its expected hash. So without a note, a damaged one would pass for a good
-//! one, and no later backup would replace it.
+//! Objects are looked up by their expected hash. Without a damage note, a damaged object would pass
+//! for a good one, and no later backup would replace it.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ use crate::{
     location::REQUESTS,
 };
 
-/// The objects of a place.
+/// A listing of the objects at a backup location.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     objects: HashMap<Digest, Stored>,
@@ -30,7 +30,7 @@ pub(crate) struct Contents {
 #[derive(Clone, Copy, Debug)]
 struct Stored {
     size: u64,
-    /// When it was written, by the location's clock.
+    /// When the object was written, by the location's clock.
     written_ms: i64,
 }
 
@@ -56,19 +56,19 @@ impl Contents {
         self.older.get(&digest).into_iter().flatten().cloned()
     }
 
-    /// Whether there is a note about an object, even an outdated one.
+    /// Whether an object has a damage note, even an outdated one.
     pub(crate) fn has_note(&self, digest: Digest) -> bool {
         self.notes.contains_key(&digest)
     }
 
-    /// The notes that don't apply to any existing object.
+    /// Returns the damage notes that don't apply to any existing object.
     pub(crate) fn outdated_notes(&self) -> impl Iterator<Item = Digest> {
         let notes = self.notes.keys().copied();
         notes.filter(|digest| !self.is_damaged(*digest))
     }
 
-    /// An object that was written after the note has replaced the damaged one. Some locations have
-    /// one-second timestamps, so on a tie it counts as damaged and is copied again.
+    /// Whether an object has a damage note and was not rewritten after it. Some locations have
+    /// one-second timestamps, so on a tie the object counts as damaged and is copied again.
     fn is_damaged(&self, digest: Digest) -> bool {
         match (self.objects.get(&digest), self.notes.get(&digest)) {
             (Some(object), Some(noted_ms)) => object.written_ms <= *noted_ms,
@@ -132,7 +132,7 @@ impl Location {
         self.exists(&damage_note(digest)).await
     }
 
-    /// Has the next backup copy an object again.
+    /// Marks an object as damaged, so that the next backup copies it again.
     pub(crate) async fn note_damage(&self, digest: Digest) -> Result<(), Failure> {
         let text = Bytes::from_static(b"damaged");
         self.put(&damage_note(digest), text).await

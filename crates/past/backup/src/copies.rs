@@ -46,7 +46,7 @@ impl Location {
                 Some(problems) if problems.is_empty() => {}
                 Some(problems) => damaged.push((found.name, problems.join("; "))),
                 None => match self.write_copy(&found).await {
-                    // It was deleted meanwhile, or its readers report the damage.
+                    // The backup was deleted meanwhile, or its readers report the damage.
                     Err(failure)
                         if matches!(failure.code, Code::InvalidArgument | Code::Corrupt) => {}
                     written => written?,
@@ -56,7 +56,8 @@ impl Location {
         Ok(damaged)
     }
 
-    /// What differs; `None` if there is no intact copy.
+    /// Compares a backup's document and manifests with their second copies. Returns the
+    /// differences, or `None` if there is no intact copy.
     pub(crate) async fn compare_with_copy(
         &self,
         folder: &str,
@@ -83,7 +84,7 @@ impl Location {
     }
 
     async fn write_copy(&self, found: &FoundBackup) -> Result<(), Failure> {
-        // The stored bytes, because another release may encode the document differently.
+        // Use the stored bytes, because another release may encode the document differently.
         let Some(stored) = self.get(&document(&found.folder)).await? else {
             return Ok(());
         };

@@ -23,7 +23,7 @@ use crate::{
     renewal::{ObjectWriter, is_retained},
 };
 
-/// Objects that are copied at the same time.
+/// Number of objects that are copied concurrently.
 pub(crate) const COPIES: usize = 4;
 
 /// What a backup has to contain.
@@ -41,7 +41,7 @@ pub struct BackedUpState {
     pub collections: Vec<ExportedCollection>,
     /// Whether the server asks for logins.
     pub logins: Logins,
-    /// `None` for a backup without users.
+    /// The users to back up, or `None` for a backup without users.
     pub users: Option<BackedUpUsers>,
     /// The first id that was not allocated.
     pub next_id: i64,
@@ -50,7 +50,7 @@ pub struct BackedUpState {
 /// A collection as it was at a timestamp. Its objects must be kept until the backup is complete.
 #[derive(Clone, Debug)]
 pub struct ExportedCollection {
-    /// Its definition.
+    /// The collection's definition.
     pub meta: Arc<CollectionMeta>,
     /// A manifest for each shard, without delete logs; `None` if the shard has no rows.
     pub manifests: Vec<Option<Manifest>>,
@@ -70,11 +70,11 @@ impl ExportedCollection {
 pub struct Begun {
     pub(crate) name: String,
     pub(crate) folder: String,
-    /// Distinguishes it from other attempts to make a backup of this name.
+    /// An id that distinguishes this attempt from others to make a backup of the same name.
     attempt: String,
-    /// Whether it reuses none of the objects already at the location.
+    /// Whether to copy all objects, without reusing those already at the location.
     is_full: bool,
-    /// The damaged collections that it will lack.
+    /// The damaged collections that the backup will lack.
     pub left_out: Vec<LeftOut>,
 }
 
@@ -227,8 +227,8 @@ impl Location {
             }
             done => done?,
         }
-        // A deletion removes `begun` before it checks which objects are needed. So if that is still
-        // there, it sees the document.
+        // A deletion removes the `begun` marker before it checks which objects are needed. So if
+        // the marker is still there, any deletion will see the document.
         let still_begun = self.check_begun(backup).await;
         if matches!(&still_begun, Err(failure) if failure.code == Code::Conflict) {
             self.remove(&path).await?;

@@ -40,28 +40,28 @@ const WAIT_POLL: Duration = Duration::from_millis(500);
 pub struct Deleted {
     /// Objects that no backup needed any more.
     pub objects: u64,
-    /// Their size in bytes.
+    /// Total size of the deleted objects in bytes.
     pub bytes: u64,
     /// Why some possibly unneeded objects remain.
     pub left: Option<String>,
 }
 
-/// The objects that backups need. Those of a backup that is deleted meanwhile stay in it, which
-/// keeps them until the next deletion.
+/// The set of objects that backups need. Objects of a backup that is deleted meanwhile stay in the
+/// set, and so survive until the next deletion.
 #[derive(Debug, Default)]
 pub(crate) struct Needed {
     pub(crate) objects: HashSet<Digest>,
-    /// The manifests whose objects are in it.
+    /// The manifests whose objects were already added to the set.
     pub(crate) manifests: HashSet<Digest>,
 }
 
-/// How a round ended.
+/// How a round of deleting unused objects ended.
 enum Round {
     /// Nothing unused is left.
     Done,
-    /// Its time was over.
+    /// The round reached its time limit.
     Over,
-    /// This backup is being made.
+    /// The round yielded to the named backup, which is in progress.
     GaveWay(String),
 }
 

@@ -56,7 +56,7 @@ fn status_is_json_for_programs() {
     assert_eq!(json["problems"], json!([problem]));
     assert_eq!(json["without_object_store"], json!(["q"]));
     assert_eq!(json["etcd_problem"], Value::Null);
-    // As it travels from a proxy.
+    // Round-trip through JSON, as when the status comes from a proxy.
     let read: Status = serde_json::from_value(json.clone()).unwrap();
     assert_eq!((json!(read), text(&read)), (json, text(&example_status())));
 }

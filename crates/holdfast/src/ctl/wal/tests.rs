@@ -90,7 +90,7 @@ fn losses_are_listed_before_a_disk_is_given_up() {
     });
     check(&survey, "n1", "n1 was given up before");
     check(&survey, "n2", "acknowledged after record 9 may be lost\n");
-    // It answers, but has lost data, so its copy does not count.
+    // The node answers, but has lost data, so its copy does not count.
     reports(&mut survey, 2, ReportedState::DataLoss, 12);
     check(&survey, "n2", "acknowledged after record 9 may be lost\n");
 }

@@ -1,4 +1,4 @@
-//! The declarations in `proto/admin`, and what they make of a request.
+//! The calls declared in `proto/admin`, and how their declarations apply to a request.
 
 use std::sync::LazyLock;
 
@@ -15,19 +15,19 @@ use serde_json::{Value as Json, json};
 
 use super::{Encoded, json};
 
-/// A declared call, or one kind of its requests.
+/// An administrative call declared in `proto/admin`, or one kind of request of such a call.
 pub(crate) struct Call {
     pub(crate) declared: Declaration,
-    /// Its path in gRPC.
+    /// The gRPC method path.
     pub(crate) path: String,
     pub(crate) method: MethodDescriptor,
     /// The field that requests of this kind have.
     pub(super) kind: Option<FieldDescriptor>,
-    /// The paths in its body that the audit log records.
+    /// Paths of the request fields that the audit log records.
     recorded: Vec<String>,
 }
 
-/// All calls, each followed by its kinds.
+/// All declared calls, each followed by an entry for each of its request kinds.
 pub(crate) static CALLS: LazyLock<Vec<Call>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(DECLARATIONS).expect("the build has checked them");
     let mut calls = Vec::new();
@@ -81,20 +81,21 @@ impl Call {
         }
     }
 
-    /// The field of `Task` that is the body of its route. Such a route waits for the task's report.
+    /// Returns the field of `Task` that the call's JSON route takes as its body, if any. Such a
+    /// route waits for the task's report.
     pub(super) fn task(&self) -> Option<&FieldDescriptor> {
         self.kind
             .as_ref()
             .filter(|_| !self.declared.route.is_empty())
     }
 
-    /// The message that its route takes.
+    /// Returns the request type of the call's JSON route.
     pub(super) fn body(&self) -> MessageDescriptor {
         let task = self.task().and_then(|it| it.kind().as_message().cloned());
         task.unwrap_or_else(|| self.method.input())
     }
 
-    /// The message that its route answers.
+    /// Returns the response type of the call's JSON route.
     pub(super) fn reply(&self) -> MessageDescriptor {
         let pool = self.method.parent_pool();
         let report = self
@@ -127,7 +128,8 @@ impl Call {
         found.unwrap_or(self)
     }
 
-    /// What the audit log records of a request. Its database and collection are those that change.
+    /// Extracts what the audit log records about a request. The recorded database and collection
+    /// are those that the call changes.
     pub(super) fn names(&'static self, request: &DynamicMessage) -> Names {
         let all = serde_json::to_value(json::Shown(request)).unwrap_or_default();
         let body = self.task().map_or(&all, |field| &all[field.name()]);

@@ -15,8 +15,8 @@ use crate::{AdminService, ClusterClient, api_keys, channels, nodes, status::Stat
 
 type Answer = Result<Bytes, Refusal>;
 
-/// Returns the answer of the row for the call at `$path`, if there is one. Each row is a future of its
-/// own, so that their stack frames do not add up.
+/// Dispatches the call at `$path` to the matching handler in a table, if any, and returns its
+/// response. Each handler is a separate future, so that their stack frames do not add up.
 macro_rules! answer {
     ($path:ident, $bytes:ident; $($method:ident($request:pat) => $answer:expr,)*) => {$(
         if $path == method::$method.path {
@@ -90,7 +90,8 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
     answer.ok_or_else(|| Failure::new(Code::Unavailable, "this process stops: ask another one"))?
 }
 
-/// The calls that need only etcd and the other processes, so that `holdfast ctl` can answer them too.
+/// Handles the calls that need only etcd and the other processes. `holdfast ctl` can therefore run
+/// them itself.
 pub(crate) async fn on_cluster(client: &ClusterClient, path: &str, request: Bytes) -> Answer {
     answer! { path, request;
         CLUSTER_GROW_CHANNELS(it) => channels::grow(client, it.count).await.map(|()| it)?,

@@ -14,7 +14,7 @@ use serde_json::{Value as Json, value::RawValue};
 
 use super::calls::option;
 
-/// Ends the key that shows a timestamp as a date.
+/// Suffix of the JSON key that shows a timestamp as a UTC date.
 pub(super) const UTC: &str = "_utc";
 
 pub(super) fn key(field: &FieldDescriptor) -> String {
@@ -32,13 +32,13 @@ pub(super) fn is_timestamp(field: &FieldDescriptor) -> bool {
     field.kind() == Kind::Fixed64 || field.name() == "timestamp"
 }
 
-/// The only field of a message that stands for a JSON document.
+/// If `message` only wraps a JSON document, returns its single field.
 pub(super) fn document(message: &MessageDescriptor) -> Option<FieldDescriptor> {
     let field = message.get_field_by_name("json");
     field.filter(|_| message.fields().len() == 1)
 }
 
-/// Reads a message. An error begins with the path of its key.
+/// Parses JSON into a message of type `of`. An error begins with the path of the offending key.
 pub(super) fn read(
     of: &MessageDescriptor,
     json: Json,
@@ -56,7 +56,8 @@ pub(super) fn read(
     if let Some(unknown) = object.keys().find(|it| !keys.contains(it)) {
         return Err(format!("{unknown}: unknown key; there are {keys:?}"));
     }
-    // A collection is in the default database, and its copy beside it, unless the request says otherwise.
+    // Unless the request says otherwise, a collection is in the default database, and its copy goes
+    // to the same database as the collection.
     let database = object.get("database").filter(|it| !it.is_null()).cloned();
     let database = database.unwrap_or(DEFAULT_DATABASE.into());
     let names_collection = object.get("collection").is_some_and(Json::is_string);
@@ -83,7 +84,7 @@ pub(super) fn read(
     Ok(message)
 }
 
-/// Numbers and booleans may be strings, as they are in a URL.
+/// Parses the JSON value of one field. Numbers and booleans may be strings, as they are in a URL.
 fn read_value(field: &FieldDescriptor, json: Json, now_ms: u64) -> Result<Value, String> {
     let text = json
         .as_str()
@@ -109,7 +110,7 @@ fn read_value(field: &FieldDescriptor, json: Json, now_ms: u64) -> Result<Value,
     value.ok_or_else(|| format!("it must be {expected}"))
 }
 
-/// A message that is written as JSON. Fields that can be absent are left out then.
+/// Serializes a message as JSON. Optional fields that are not set are left out.
 pub(crate) struct Shown<'m>(pub(crate) &'m DynamicMessage);
 
 impl Serialize for Shown<'_> {

@@ -35,7 +35,8 @@ use super::{
 use crate::{export::download, upload};
 
 pub(super) const PREFIX: &str = "/v2/admin/";
-/// A request is read before its sender is known.
+/// Maximum size of a request. It is small because the body is read before the sender is
+/// authenticated.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(openapi::document);
@@ -135,7 +136,8 @@ fn import_route() -> MethodRouter<Api> {
     })
 }
 
-/// A browser lets any page send a POST, but not with credentials that the page has chosen.
+/// Refuses requests from web pages that have no `Authorization` header. A browser lets any page
+/// send a POST, but not with credentials that the page has chosen.
 fn check_origin(parts: &Parts) -> Result<(), Refusal> {
     let has = |name| parts.headers.contains_key(name);
     if has(header::ORIGIN) && !has(header::AUTHORIZATION) {
@@ -151,7 +153,8 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// Here the URL may have the request, and a failure is plain text.
+/// Builds a call's route for the HTTP port, where the request may be given in the URL and errors
+/// are plain text.
 fn http_route(method: &str, call: &'static Call) -> MethodRouter<Api> {
     type Fields = BTreeMap<String, String>;
     let run = move |State(api): State<Api>, parts: Parts, body: String| async move {
@@ -174,7 +177,7 @@ fn failure(status: StatusCode, code: &str, message: &str) -> Response {
     (status, Json(json!({"code": code, "message": message}))).into_response()
 }
 
-/// Without the ending that only Milvus's clients need.
+/// Returns the error message without the suffix that only Milvus's clients need.
 fn message(refusal: &Refusal) -> &str {
     let message = refusal.status.message();
     message.trim_end_matches(": invalid parameter")
@@ -206,7 +209,7 @@ fn grpc_route(call: Option<&'static Call>) -> MethodRouter<Api> {
     })
 }
 
-/// Answers a call over gRPC. Without one it is `Regions.Run`, whose request names the call.
+/// Serves one call over gRPC. `None` stands for `Regions.Run`, whose request names the call.
 struct Unary(Api, Option<&'static Call>);
 
 impl UnaryService<Bytes> for Unary {

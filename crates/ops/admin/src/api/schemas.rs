@@ -8,7 +8,7 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use crate::verdict::Verdict;
 use crate::{api_keys, check::Check, nodes, scrub::Scrubbed, status::Status, wal};
 
-/// The schema in the row for the call at `$path`, if there is one.
+/// Looks up the JSON schema of the call at `$path` in a table.
 macro_rules! find {
     ($path:ident; $($method:ident => $schema:expr,)*) => {
         $(if $path == method::$method.path { Some($schema) } else)* { None }
@@ -56,7 +56,7 @@ pub(super) fn answer(path: &str, types: &mut SchemaGenerator) -> Option<Schema> 
     }
 }
 
-/// An answer that repeats the name in the request.
+/// Returns the schema of a response that only echoes the request's name under `key`.
 fn name_under(key: &str) -> Schema {
     json_schema!({"type": "object", "properties": {key: {"type": "string"}}, "required": [key]})
 }

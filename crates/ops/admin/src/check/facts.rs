@@ -36,21 +36,21 @@ pub(super) struct Facts {
     pub(super) schedules: Vec<FullSchedule>,
     /// Database and name of each collection that is loaded with one replica.
     pub(super) with_one_replica: Vec<(String, String)>,
-    /// The other loaded collections.
+    /// The collections that are loaded with several replicas.
     pub(super) replicated: Vec<Replicated>,
-    /// This site, and the others.
+    /// The status of this site and of the other sites.
     pub(super) site: SiteStatus,
 }
 
 /// A collection with several replicas, and where they can be placed.
 pub(super) struct Replicated {
-    /// As `DATABASE.NAME`.
+    /// The collection's name, as `DATABASE.NAME`.
     pub(super) name: String,
-    /// For each of its resource groups, the zones of the query-nodes that serve it there.
+    /// For each resource group of the collection, the zones of the query-nodes that serve it.
     pub(super) zones: Vec<BTreeSet<Arc<str>>>,
 }
 
-/// A schedule of backups of everything, and what it has done.
+/// A schedule that backs up the whole server, with the results of its runs.
 pub(super) struct FullSchedule {
     pub(super) name: String,
     pub(super) location: String,

@@ -14,11 +14,11 @@ use super::{
 use crate::status::{NodeStatus, Status};
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// A daily schedule may miss one run.
+/// Maximum age of the last good backup. It lets a daily schedule miss one run.
 pub(crate) const BACKUP_DAYS_MAX: u64 = 2;
-/// A monthly trial may be some days late.
+/// Maximum age of the last test restore. It lets a monthly test be a few days late.
 pub(crate) const TRIAL_DAYS_MAX: u64 = 35;
-/// An archive, a second bucket or a standby site that is further behind does not count.
+/// Maximum lag at which an archive, a second bucket or a standby site still counts for a tier.
 pub(crate) const LAG_SECONDS_MAX: u64 = 60;
 /// Number of names that a finding lists.
 const NAMES_MAX: usize = 5;
@@ -97,7 +97,7 @@ fn gaps(tier: Tier, facts: &Facts) -> Vec<Gap> {
     }
 }
 
-/// Whoever can log in as an admin can delete the backups too.
+/// Finds weaknesses in authentication. They matter because an admin can delete the backups too.
 fn logins(facts: &Facts) -> Vec<Gap> {
     let mut gaps = Vec::new();
     if !facts.status.open_to_all.is_empty() {
@@ -190,8 +190,8 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
     gaps
 }
 
-/// The command that adds a daily schedule beside those with these names. Replacing one with other rules
-/// would delete its old backups.
+/// Returns the command that adds a daily schedule under a name that is not `taken`. Replacing a
+/// schedule that has other retention rules would delete its old backups.
 pub(crate) fn add_schedule<'n>(taken: impl Iterator<Item = &'n str>, location: &str) -> String {
     let taken: BTreeSet<&str> = taken.collect();
     let mut name = "daily".to_owned();
@@ -248,7 +248,7 @@ fn backups(facts: &Facts) -> Vec<Gap> {
             None if step.job.is_some() => gap(problem, "wait for the one that runs: holdfast jobs"),
             None => gap(problem, add(&newest.location)),
         });
-        // There is nothing to try without a backup.
+        // A test restore needs a backup.
         if newest.backup.good_ms == 0 {
             break;
         }
@@ -268,7 +268,8 @@ pub(crate) fn is_in_own_bucket(config: &Config, location: &str) -> bool {
     })
 }
 
-/// Schedules are copied to all sites, and run at the primary.
+/// Whether this site runs backup schedules. They are copied to all sites, but run only at the
+/// primary.
 pub(crate) fn runs_schedules(site: &SiteStatus) -> bool {
     let mut groups = site.groups.iter();
     !groups.any(|it| it.group == DEFAULT_GROUP && it.role != Role::Primary)
@@ -392,8 +393,8 @@ fn serving_nodes(facts: &Facts) -> Vec<Gap> {
     gaps
 }
 
-/// Whether all replicas of a segment can be in one zone. One group spreads them over its zones.
-/// Several groups have one each, on any of their nodes.
+/// Whether all replicas of a segment can end up in one zone. A single resource group spreads them
+/// over its zones. With several groups, each holds one replica on any of its nodes.
 fn may_share_a_zone(collection: &Replicated) -> bool {
     match &collection.zones[..] {
         [] => false,

@@ -1,4 +1,4 @@
-//! A deployment of the highest tier, and one defect at a time.
+//! Tests the tier rules by adding one defect at a time to a deployment of the highest tier.
 
 use std::{sync::Arc, time::Duration};
 

@@ -34,7 +34,8 @@ use crate::{AdminService, api::Refusal};
 
 pub(crate) const PARQUET: &str = "application/vnd.apache.parquet";
 pub(crate) const JSON_LINES: &str = "application/jsonl";
-/// A page is in memory as columns, and as text of about three times their size.
+/// Memory per page, as a multiple of its size: the columns, plus text of about three times their
+/// size.
 const PAGE_COPIES: u64 = 4;
 
 /// The rows to download.
@@ -52,8 +53,8 @@ pub(crate) struct ExportRequest {
     format: Option<String>,
 }
 
-/// Answers once the first page is read. A later failure breaks the connection off, so that the file
-/// can't be taken for complete.
+/// Handles a download request. The response starts once the first page is read. A later failure
+/// aborts the connection, so that the file can't be mistaken for complete.
 pub(crate) async fn answer(
     admin: &AdminService,
     parts: Parts,
@@ -124,7 +125,7 @@ fn refusal(error: anyhow::Error) -> Refusal {
 
 struct Download {
     pages: Pages<PublicServer, Login>,
-    /// Absent once the file is complete.
+    /// Encodes the file. `None` once the file is complete.
     writer: Option<Writer>,
     written: mpsc::Receiver<Vec<u8>>,
     rows_done: u64,
@@ -158,7 +159,7 @@ impl Download {
     }
 }
 
-/// Hands over what a [`Writer`] writes.
+/// Forwards the output of a [`Writer`] to a channel.
 struct Pipe(mpsc::Sender<Vec<u8>>);
 
 impl Write for Pipe {

@@ -38,13 +38,13 @@ use super::Export;
 
 /// Target page size. The row count is derived from the previous page.
 pub(super) const PAGE_BYTES: u64 = 8 << 20;
-/// A larger page is not read, but requested again with fewer rows.
+/// Maximum size of a page. A larger one is not read, but requested again with fewer rows.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 /// How long a server may be silent, or unable to answer for a page.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Numbers of errors in the public API.
+/// Error codes of the public API.
 const COLLECTION_NOT_LOADED: i32 = 101;
 const PARTITION_NOT_LOADED: i32 = 201;
 
@@ -54,27 +54,28 @@ pub(super) struct Page {
     pub(super) rows: usize,
 }
 
-/// The rows of an export.
+/// Reads the rows of an export page by page.
 pub(super) struct Pages<S, I> {
     /// The fields that are read.
     pub(super) fields: Vec<FieldSchema>,
-    /// Those that functions fill.
+    /// Names of the fields that are not exported, because functions fill them.
     pub(super) left_out: Vec<String>,
     pub(super) at: Timestamp,
-    /// Number of rows at that time.
+    /// Number of rows at the export's timestamp.
     pub(super) rows: u64,
-    /// Whether rows may expire before they are read. Those of a past moment never do.
+    /// Whether rows may expire before they are read. Never true for an export of a past moment.
     pub(super) may_expire: bool,
     client: MilvusServiceClient<InterceptedService<S, I>>,
     schema: wire::CollectionSchema,
-    /// What all pages ask for.
+    /// The query that the request for each page is based on.
     request: QueryRequest,
     key: String,
     /// The last key that was read.
     after: Option<Val>,
-    /// Rows of the next page.
+    /// Number of rows to request for the next page.
     limit: u64,
-    /// A page with a later timestamp is of another state of the collection.
+    /// The latest timestamp that a page may have. A later one shows another state of the
+    /// collection.
     read_until: u64,
 }
 
@@ -107,7 +108,8 @@ where
         if request.expr.is_empty() {
             request.query_params.push(kv::pair("timezone", "UTC"));
         }
-        // First, so that the fields and partitions below include all that existed at the timestamp.
+        // Count first, so that the fields and partitions read below include all that existed at the
+        // timestamp.
         let mut count = request.clone();
         count.output_fields = vec!["count(*)".to_owned()];
         let counted = answer(client.query(count)).await?;
@@ -128,7 +130,7 @@ where
         let id = kv::pair("collection_id", described.collection_id.to_string());
         request.query_params.push(id);
         let mut schema = described.schema.unwrap_or_default();
-        // Only these say what the values mean.
+        // Keep only the properties that affect the meaning of values.
         schema.properties.clone_from(&described.properties);
         schema
             .properties
@@ -222,7 +224,7 @@ where
         })
     }
 
-    /// Begins a file for the pages.
+    /// Creates a writer that encodes the pages into `file`.
     pub(super) fn writer(
         &self,
         file: impl Write + Send + 'static,
@@ -271,8 +273,8 @@ where
         Ok(Some(Page { columns, rows }))
     }
 
-    /// The next page, or why it is refused. Retries while the server is busy or being replaced, and
-    /// fails if that persists.
+    /// Requests the next page. The inner error is the server's refusal. Retries while the server is
+    /// busy or being replaced, and fails if that persists.
     async fn ask(&mut self) -> anyhow::Result<anyhow::Result<QueryResults>> {
         let mut request = self.request.clone();
         let limit = kv::pair("limit", self.limit.to_string());
@@ -294,7 +296,8 @@ where
                     Some(status) if status.retriable => status.reason.clone(),
                     status => return Ok(check(status.as_ref()).map(|()| page)),
                 },
-                // With a source, the connection broke, and the next request opens another one.
+                // A status with a source error means a broken connection. The next request
+                // reconnects.
                 Err(lost) if lost.code() == tonic::Code::Unavailable || lost.source().is_some() => {
                     lost.message().to_owned()
                 }
@@ -308,8 +311,8 @@ where
     }
 }
 
-/// Refuses a filter whose count is not the number of rows in the pages, which shows that an export is
-/// complete.
+/// Refuses filters for which a count may differ from the number of rows returned. An export
+/// compares the two to verify that it is complete.
 fn check_countable(filter: &str, schema: &CollectionSchema) -> anyhow::Result<()> {
     // The server has accepted the filter. One that names a field that is not exported fails only here.
     let Ok(filter) = holdfast_expr::parse(filter, schema, &HashMap::new()) else {
@@ -337,7 +340,7 @@ fn silent() -> anyhow::Error {
     anyhow!("the server has not answered for {PATIENCE:?}")
 }
 
-/// The refusal in an answer, and what to do about it.
+/// Turns a failed response status into an error that says what to do.
 fn check(status: Option<&Status>) -> anyhow::Result<()> {
     let Some(Status { code, reason, .. }) = status.filter(|status| status.code != 0) else {
         return Ok(());
@@ -346,7 +349,7 @@ fn check(status: Option<&Status>) -> anyhow::Result<()> {
     match *code {
         COLLECTION_NOT_LOADED => bail!("{reason}: an export reads by queries, so load it first"),
         PARTITION_NOT_LOADED => bail!("{reason}: load it, or name the others with --partition"),
-        // It has no number of its own.
+        // This error has no code of its own.
         _ if reason.contains("snapshot too old") => {
             bail!("the moment of the export has expired, so choose a later one: {reason}")
         }

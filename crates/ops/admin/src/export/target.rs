@@ -47,7 +47,7 @@ impl Target {
         Ok((target, file))
     }
 
-    /// Makes the file durable under its name. Returns its size.
+    /// Syncs the file and gives it its final name. Returns its size in bytes.
     pub(super) fn publish(&self) -> io::Result<u64> {
         self.file.sync_all()?;
         // Unlike renaming, linking fails if the name was taken meanwhile.
@@ -77,7 +77,7 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        // It is gone already if it was renamed.
+        // The hidden file is already gone if it was renamed.
         drop(fs::remove_file(&self.partial));
     }
 }

@@ -43,7 +43,7 @@ impl Status {
     /// `http_address`. Only that process needs the `authorization` header.
     ///
     /// # Errors
-    /// Neither of them answers.
+    /// Neither etcd nor the process answers.
     pub async fn read(mut config: Config, authorization: Option<String>) -> anyhow::Result<Self> {
         let client = HttpClient::new(&config.tls)?.authorized_by(authorization);
         config.etcd.operation_timeout = config.etcd.operation_timeout.min(ETCD_TIMEOUT);
@@ -129,7 +129,8 @@ impl Status {
             .status());
         }
         let client = ClusterClient::new(Arc::clone(&process.meta), config)?;
-        // The store of a running process would try for much longer.
+        // Use a timeout, because the metadata store of a running process would retry for much
+        // longer.
         let probe = timeout(ETCD_TIMEOUT, CoordinatorWatch::read(&*client.store)).await;
         let etcd_error = match probe {
             Err(_) => anyhow!("etcd: no answer within {ETCD_TIMEOUT:?}"),
@@ -196,7 +197,7 @@ pub(crate) struct EtcdState {
 
 /// Why etcd's state is missing.
 pub(crate) struct EtcdUnavailable {
-    /// `None` for a standalone server, which has no etcd.
+    /// The error from etcd. `None` for a standalone server, which has no etcd.
     pub(crate) problem: Option<String>,
     /// The process that listed the members instead.
     pub(crate) reported_by: String,
@@ -448,7 +449,7 @@ impl Cluster {
     }
 }
 
-/// Only a standalone server has no address for other processes.
+/// Whether a member is a standalone server, the only kind without an address for other processes.
 fn is_standalone(member: &Member) -> bool {
     member.address.is_empty()
 }

@@ -23,7 +23,7 @@ pub(super) struct Facts<'c> {
     pub(super) config: &'c Config,
     pub(super) copies: CopiesReport,
     pub(super) schedules: Vec<(Schedule, ScheduleStatus)>,
-    /// This site, and the others.
+    /// The status of this site and of the other sites.
     pub(super) site: SiteStatus,
     pub(super) unapplied_salvages: Vec<String>,
     /// Why sites could not be asked for their salvages.
@@ -127,7 +127,7 @@ impl Assessment<'_> {
             );
         }
         let days = copies.unscrubbed_ms / DAY_MS;
-        // A pass may take a whole interval, and may have to be repeated once.
+        // A scrub pass may take a whole interval, and may have to be repeated once.
         let interval_days = config.scrub.interval.as_secs().div_ceil(DAY_MS / 1_000);
         let days_max = if interval_days == 0 {
             TRIAL_DAYS_MAX
@@ -351,7 +351,8 @@ impl Assessment<'_> {
     }
 }
 
-/// The second bucket learns of a write only some time after it was acknowledged.
+/// Safety margin for the second bucket's lag: it learns of a write only some time after the
+/// acknowledgement.
 const SECOND_BUCKET_MARGIN_MS: u64 = 1_000;
 
 /// Why a backup can't be relied on, and the remedy.
@@ -401,7 +402,8 @@ pub(crate) fn shrinkage(status: &ScheduleStatus) -> Option<String> {
     ))
 }
 
-/// The seconds of a group's writes that another site lacks. `None` if it could not go on with the group.
+/// Returns how many seconds of a replication group's writes the site `other` lacks, or `None` if
+/// that site could not take over the group.
 fn loss_at(other: &SiteStatus, ours: &GroupStatus) -> Option<f64> {
     let theirs = other
         .groups
@@ -424,7 +426,7 @@ fn create_backup(location: &str) -> String {
     format!("holdfast backup create NAME --to {}", quoted(location))
 }
 
-/// A name as one word of a shell command.
+/// Quotes `text` as one word of a shell command.
 fn quoted(text: &str) -> String {
     if text
         .chars()

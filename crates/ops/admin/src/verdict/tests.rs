@@ -1,4 +1,4 @@
-//! A server with a tested backup, and one defect at a time.
+//! Tests the verdict by adding one defect at a time to a server with a tested backup.
 
 use holdfast_node_api::coordinator::{CopiesReport, InspectedBackup};
 use holdfast_region::{Role, SiteStatus};

@@ -63,7 +63,7 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Dr
             (NodeState::ReadOnly | NodeState::DataLoss, true) => {
                 bail!("{name} can't be given new segments: its disk failed or lost data")
             }
-            // It already has this state, or there is no drain to cancel.
+            // The node already has this state, or there is no drain to cancel.
             (state, _) => state,
         };
         if state == node.state {

@@ -19,7 +19,7 @@ pub struct ForgottenLogNode {
 /// Deletes the registration of a log-node.
 ///
 /// # Errors
-/// It still answers, a segment needs its copy, or etcd does not answer.
+/// The node still answers, a log segment needs its copy, or etcd does not answer.
 pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<ForgottenLogNode> {
     let store = &client.store;
     let key = node_key(name);

@@ -15,11 +15,11 @@ use super::{ClusterClient, Survey, read_complete_survey};
 /// The disk of a log-node that is unavailable.
 #[derive(Clone, Debug)]
 pub struct LostDisk {
-    /// Name of its node.
+    /// Name of the log-node that had the disk.
     pub node: Arc<str>,
-    /// Its id.
+    /// The disk's id.
     pub storage: StorageId,
-    /// What may be lost with it, by log.
+    /// What each log may lose with the disk.
     pub losses: Vec<(ChannelId, Loss)>,
 }
 
@@ -30,7 +30,8 @@ pub enum Loss {
     Tail {
         /// Writes that were acknowledged after this record may be lost.
         last: Lsn,
-        /// Other unavailable log-nodes that the log waits for, and that may have them.
+        /// Other unavailable log-nodes that the log waits for, and that may have the missing
+        /// writes.
         waiting_for: Vec<String>,
     },
     /// No available copy has all of these records.
@@ -69,10 +70,10 @@ enum LostRecords {
     },
 }
 
-/// Gives a disk up. This cannot be undone.
+/// Declares a log-node's disk permanently lost. This cannot be undone.
 ///
 /// # Errors
-/// It is not confirmed, the disk is not lost, or etcd does not answer.
+/// `confirmed` is false, the disk is not lost, or etcd does not answer.
 pub async fn give_up(
     client: &ClusterClient,
     disk: &str,
@@ -111,7 +112,7 @@ pub async fn give_up(
 }
 
 impl LostDisk {
-    /// What may be lost, for people.
+    /// Describes what may be lost with the disk, as human-readable text.
     pub fn describe(&self) -> String {
         let mut text = format!("disk {} of {}:\n", self.storage, self.node);
         for (log, loss) in &self.losses {

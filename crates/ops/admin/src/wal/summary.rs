@@ -77,7 +77,7 @@ struct SegmentCopy {
 }
 
 impl Survey {
-    /// The log-nodes and the logs.
+    /// Summarizes the state of the log-nodes and the logs.
     pub fn summary(&self) -> WalSummary {
         let nodes = self.nodes.nodes.iter().map(|node| {
             let (state, free) = self.state(node);

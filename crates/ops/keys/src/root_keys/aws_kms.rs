@@ -16,8 +16,8 @@ use super::{
 };
 use crate::KmsOptions;
 
-/// The errors that are about the key or the right to it. Throttling, an expired session and a wrong
-/// clock have the status 400 too.
+/// The KMS errors that mean that the key is unusable or forbidden. The status alone can't tell:
+/// throttling, an expired session and a wrong clock also return 400.
 const DENIALS: [&str; 9] = [
     "AccessDeniedException",
     "DisabledException",
@@ -33,7 +33,7 @@ const DENIALS: [&str; 9] = [
 pub(super) struct Kms {
     options: KmsOptions,
     client: JsonClient,
-    /// Forgotten after a refusal, so that the next request has new ones.
+    /// Cached credentials. Cleared after a refusal, so that the next request gets new ones.
     credentials: Mutex<Option<AwsCredentialProvider>>,
 }
 
@@ -72,7 +72,7 @@ impl Kms {
         url: &str,
         body: &str,
     ) -> Result<HeaderMap, String> {
-        // The error could echo what a source of credentials has answered.
+        // The error is not passed on, because it could echo the response of a credential source.
         let credential = self.credentials()?.get_credential().await;
         let credential = credential.map_err(|_| "there are no AWS credentials")?;
         let mut request = http::Request::post(url)
@@ -137,7 +137,8 @@ fn endpoint<'a>(options: &'a KmsOptions, name: &'a str) -> Result<(&'a str, Stri
     if region == options.region && !options.endpoint.is_empty() {
         return Ok((region, options.endpoint.clone()));
     }
-    // It becomes a part of a host name, and `kms.s3.amazonaws.com` would be somebody's bucket.
+    // Validate the region, which becomes part of a host name: `kms.s3.amazonaws.com` would be
+    // somebody's bucket.
     let is_word = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_lowercase());
     let parts = region.rsplit_once('-');
     if !parts.is_some_and(|(words, number)| {

@@ -65,7 +65,8 @@ impl Provider for KeyFiles {
             let key = decrypt_key(&read(path, keyring).await?, ASSOCIATED, ciphertext);
             key.ok_or_else(|| Denied("the file has the wrong key".to_owned()))
         };
-        // `key_file` may be a recovery key of any name, and the folder may keep its predecessor.
+        // Try a second file too: `key_file` may be a recovery key of any name, and the folder may
+        // keep its predecessor.
         let other = match name {
             "default" => self.in_folder(name),
             _ => self.key_file.clone(),
@@ -81,7 +82,8 @@ impl Provider for KeyFiles {
     }
 }
 
-/// Errors leave the path out, because every client of a locked database sees them.
+/// Reads a root key file for a keyring. Errors omit the path, because every client of a locked
+/// database sees them.
 async fn read(path: PathBuf, keyring: KeyringId) -> Result<DataKey, RootKeyError> {
     let reading = tokio::task::spawn_blocking(move || {
         let mut bytes = Zeroizing::new(Vec::with_capacity(4 * KEY_BYTES));

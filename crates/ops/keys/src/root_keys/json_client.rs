@@ -12,7 +12,8 @@ use zeroize::Zeroizing;
 use super::RootKeyError;
 
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// All keyrings are unwrapped at once when a process starts.
+/// Limit on concurrent requests to a key service. All keyrings are unwrapped at once when a process
+/// starts.
 const CONCURRENT_REQUESTS: usize = 16;
 
 pub(super) struct JsonClient {
@@ -46,7 +47,8 @@ impl JsonClient {
         self.client.post(url)
     }
 
-    /// The status, and the body; null if that is not JSON.
+    /// Sends a request, and returns the status and the JSON body. The body is `Null` if it is not
+    /// JSON.
     pub(super) async fn send(
         &self,
         request: RequestBuilder,

@@ -39,7 +39,8 @@ impl Vault {
     }
 }
 
-/// Only Vault itself denies: the error page of a load balancer has no list of errors.
+/// Classifies an error response as a denial or an outage. Only a response with Vault's list of
+/// errors can be a denial; a load balancer's error page has none.
 fn refusal(status: StatusCode, answer: &Value) -> RootKeyError {
     let why = match (status.as_u16(), answer["errors"][0].as_str()) {
         (400, Some(said)) if said.contains("key not found") => NO_SUCH_KEY,
@@ -66,7 +67,8 @@ impl Provider for Vault {
         keyring: KeyringId,
         key: &SecretKey,
     ) -> Result<Vec<u8>, RootKeyError> {
-        // Given the right, Vault creates a key that is mistyped or was deleted when it encrypts.
+        // Check that the key exists first. If permitted, Vault's `encrypt` would create a mistyped
+        // or deleted key.
         match self.decrypt(name, keyring, b"vault:v1:AAAA").await {
             Err(Denied(why)) if why == NO_SUCH_KEY => return Err(Denied(why)),
             Err(outage @ Outage(_)) => return Err(outage),

@@ -28,7 +28,7 @@ pub(super) struct Session {
 #[derive(Clone)]
 struct Token {
     header: HeaderValue,
-    /// Zero if the token never expires.
+    /// The token's lease duration. Zero if it never expires.
     lease: Duration,
 }
 
@@ -86,7 +86,8 @@ impl Session {
         Ok(outcome?.header)
     }
 
-    /// `None` if the token has expired, is not renewable, or nears its maximum lifetime.
+    /// Renews a token. Returns `None` if it has expired, is not renewable, or nears its maximum
+    /// lifetime.
     async fn renew(&self, token: &Token) -> Result<Option<Token>, RootKeyError> {
         let (status, answer) = self
             .send(
@@ -129,7 +130,8 @@ impl Session {
         }
     }
 
-    /// The file is read each time, because Kubernetes and Vault Agent replace it.
+    /// Reads the auth method's secret from its file. It is not cached, because Kubernetes and Vault
+    /// Agent replace the file.
     async fn read_credential(&self) -> Result<Zeroizing<String>, RootKeyError> {
         let (setting, file) = self.options.credential_file();
         tokio::fs::read_to_string(file)

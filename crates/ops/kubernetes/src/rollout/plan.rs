@@ -11,7 +11,8 @@ pub(super) struct Set {
     pub(super) pods: Vec<Pod>,
     pub(super) min_ready: Duration,
     replicas: u64,
-    /// Whether its controller has seen the latest change. Until then no pod looks outdated.
+    /// Whether the StatefulSet's controller has seen the latest change. Until then no pod looks
+    /// outdated.
     is_observed: bool,
 }
 
@@ -20,7 +21,7 @@ pub(super) struct Pod {
     pub(super) name: String,
     pub(super) uid: String,
     pub(super) version: String,
-    /// `None` for etcd.
+    /// The address of the pod's HTTP port. `None` for etcd.
     pub(super) http_address: Option<SocketAddr>,
     pub(super) is_ready: bool,
     is_running: bool,
@@ -57,7 +58,7 @@ impl Set {
         }
     }
 
-    /// `None` if all its pods are up to date and ready.
+    /// Returns the next step of the rollout, or `None` if all pods are up to date and ready.
     pub(super) fn next_step(&self) -> Option<Step<'_>> {
         if !self.is_observed || (self.pods.len() as u64) < self.replicas {
             return Some(Step::Wait("Kubernetes has not created all pods".to_owned()));

@@ -41,7 +41,7 @@ pub(super) async fn admit(
     }
 }
 
-/// What the public port asks of its clients.
+/// The access restrictions of the public port.
 #[derive(Clone, Copy)]
 pub(super) struct PublicPort {
     needs_login: bool,
@@ -74,8 +74,9 @@ impl PublicPort {
         }
     }
 
-    /// What a caller of the HTTP port has not shown. At localhost, a login stands in for a certificate,
-    /// as it does for the console.
+    /// Returns why a caller of the HTTP port does not meet the public port's restrictions, or
+    /// `None` if it does. At localhost, a login stands in for a certificate, as it does for the
+    /// console.
     fn why_closed(self, is_local: bool) -> Option<&'static str> {
         let (is_open, why) = match self.restriction? {
             Restriction::Certificate => (

@@ -31,7 +31,8 @@ const FILES: &[(&str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/console
 /// The console sends this header. A page of another origin can't, because no route allows CORS.
 const CONSOLE_HEADER: &str = "x-holdfast-console";
 
-/// Scripts and styles come only from these files, no text becomes HTML, and no page may frame them.
+/// The content security policy: scripts and styles come only from the console's files, no text
+/// becomes HTML, and no page may frame the console.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -113,7 +114,9 @@ fn public_api(
     }
 }
 
-/// The HTTP port is often open to monitoring, and never asks for a client certificate.
+/// Returns why the console is closed to this caller, or `None` if it is open. The HTTP port is
+/// often exposed to monitoring and never asks for a client certificate, so it must not bypass the
+/// public port.
 fn why_closed(config: &Config, is_local: bool) -> Option<&'static str> {
     let needs_certificate = !config.tls.client_ca_file.as_os_str().is_empty();
     if !config.auth.enabled && (needs_certificate || config.socket().is_some()) {
@@ -134,7 +137,8 @@ fn why_closed(config: &Config, is_local: bool) -> Option<&'static str> {
     )
 }
 
-/// Whether a request names this machine. A page whose own name was pointed at it does not.
+/// Whether a request's host name is that of the local machine. False for a foreign name that was
+/// pointed at this machine (DNS rebinding).
 pub(super) fn is_for_localhost(request: &Request) -> bool {
     is_localhost(request.uri(), request.headers())
 }
@@ -157,7 +161,7 @@ pub(super) async fn browsers(
     let is_console = request.headers().contains_key(CONSOLE_HEADER);
     let acts = !request.method().is_safe() && request.headers().contains_key(header::ORIGIN);
     let is_trusted = endpoints.guard.is_needed || is_for_localhost(&request);
-    // This holds even behind a proxy that allows CORS.
+    // This check works even behind a proxy that allows CORS.
     let site = request.headers().get("sec-fetch-site");
     let is_foreign = site.is_some_and(|site| site != "same-origin");
     if acts && (is_foreign || !is_console || !is_trusted) {

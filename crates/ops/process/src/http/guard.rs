@@ -24,7 +24,7 @@ pub(super) enum Visitor {
     Stranger,
     /// `holdfast ctl` run by someone who can read the metadata store.
     Operator,
-    /// A user, or anybody without authentication.
+    /// A logged-in user, or any caller if authentication is off.
     User(Principal),
 }
 

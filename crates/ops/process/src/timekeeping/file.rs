@@ -14,17 +14,18 @@ use serde::{Deserialize, Serialize};
 /// What the checksum of the file covers besides its content.
 const NAME: &str = "clock";
 
-/// A reading of the one clock that can't be set and that all processes on a machine share.
+/// A reading of the machine's uptime, the only clock that can't be set and that all its processes
+/// share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Boot {
-    /// Changes whenever the machine starts.
+    /// The boot id, which changes whenever the machine starts.
     id: String,
-    /// The time since then, including suspensions.
+    /// Milliseconds since the boot, including suspensions.
     pub(super) uptime_ms: u64,
 }
 
 impl Boot {
-    /// `None` on a system without Linux's `/proc`.
+    /// Reads the boot id and uptime. Returns `None` on a system without Linux's `/proc`.
     pub(super) fn now() -> Option<Self> {
         let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let uptime = fs::read_to_string("/proc/uptime").ok()?;
@@ -36,7 +37,7 @@ impl Boot {
     }
 }
 
-/// A reading, and when it was taken.
+/// The content of the clock file: a clock reading, and when it was taken.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClockFile {
     pub(super) boot: Option<Boot>,
@@ -44,7 +45,7 @@ pub(super) struct ClockFile {
 }
 
 impl ClockFile {
-    /// `None` if it is missing or damaged.
+    /// Reads the clock file. Returns `None` if it is missing or damaged.
     pub(super) fn read(path: &Path) -> Option<Self> {
         let read = || -> anyhow::Result<Self> {
             let payload = envelope::open(NAME, &fs::read(path)?.into())?;

@@ -13,7 +13,8 @@ use holdfast_wal_protocol::{
     meta::{LogView, SegmentDescriptor, SegmentState, segment_number},
 };
 
-/// No disk is the source of the upload. The number of its segment is new, so one attempt will do.
+/// The upload attempt of a rebuilt log segment. It comes from no disk, and the segment number is
+/// new, so one fixed attempt is enough.
 const ATTEMPT: Attempt = Attempt {
     storage: StorageId([0; 16]),
     generation: 0,
@@ -65,8 +66,8 @@ pub(super) async fn make_log(
     Ok(remains.view(next))
 }
 
-/// Removes the segments of [`make_log`] that no other follows, as an interrupted bootstrap leaves
-/// them. Their empty records would pass for proof that no write was lost there.
+/// Removes trailing segments that [`make_log`] wrote during an interrupted bootstrap. Their empty
+/// records would be mistaken for proof that no write was lost there.
 pub(super) fn forget_earlier_attempts(uploaded: &mut BTreeMap<LogSegment, UploadedSegment>) {
     let folder = format!("/{ATTEMPT}/");
     while let Some(last) = uploaded.last_entry()

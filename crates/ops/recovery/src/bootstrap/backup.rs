@@ -54,7 +54,7 @@ pub async fn from_backup(
     Box::pin(leave_out_locked(config, &location, &mut backup)).await?;
     let all: Vec<_> = backup.collections.iter().collect();
     match location.check_objects(&backup, &all).await {
-        // The others may be intact.
+        // The other collections may be intact.
         Err(failure) if failure.code == Code::Corrupt && all.len() > 1 => {}
         checked => drop(checked?),
     }
@@ -124,8 +124,8 @@ pub async fn from_backup(
     })
 }
 
-/// Removes the databases whose keys are not available. Nothing is written before, so that the command
-/// can be repeated with the right key.
+/// Removes the databases whose keys are unavailable from `backup`. Runs before anything is written,
+/// so that the command can be repeated with the right key.
 async fn leave_out_locked(
     config: &Config,
     location: &Location,
@@ -177,7 +177,7 @@ async fn leave_out_locked(
     Ok(())
 }
 
-/// The store of the configuration, which no server may have used.
+/// Opens the configured object store. Fails if a server has already used it.
 async fn open_unused_store(config: &Config, data: &DataDir) -> anyhow::Result<Arc<Store>> {
     let store = Arc::new(config.store.connect(&data.objects(), data.cache()).await?);
     if config.store.is_separate() {

@@ -53,7 +53,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A running log-node restarts and answers within this time, even if it first has to finish its
 /// requests. Until then it is not presumed dead.
 const RESTART_MAX: Duration = Duration::from_secs(45);
-/// How long the last write is tried.
+/// How long the bootstrap's final write to etcd is retried.
 const FINISH_MAX: Duration = Duration::from_secs(30);
 
 /// The result of [`in_etcd`].
@@ -61,11 +61,12 @@ const FINISH_MAX: Duration = Duration::from_secs(30);
 pub struct InEtcd {
     /// What the collections contain.
     pub summary: Summary,
-    /// What the source reached outside its store.
+    /// The other sites and backup locations that the source cluster used.
     pub ties: Ties,
     /// Number of log-nodes whose disks have the logs.
     pub log_nodes: usize,
-    /// If those may lack acknowledged writes: the number of known disks that were given up.
+    /// The number of known disks that were given up, if the remaining disks may lack acknowledged
+    /// writes.
     pub given_up: Option<usize>,
 }
 
@@ -113,7 +114,7 @@ pub async fn in_etcd(
     let locked = holdfast_keys::locked_databases(&config.encryption, &recovered.catalog()).await?;
     let note = mirror.read_disks(recovered.mirrored.timeline).await?;
     let known = KnownDisks::new(&recovered.log_nodes, note.as_deref())?;
-    // Before any process goes on: each looks for the folder when it starts.
+    // Create the folder before any process continues, because each looks for it at startup.
     if let Some(folder) = config.log_folder_in_store().filter(|_| assume_dead) {
         let creating = || format!("cannot create {}", folder.display());
         std::fs::create_dir_all(&folder).with_context(creating)?;
@@ -209,7 +210,8 @@ async fn begin(etcd: &EtcdStore, recovered: &Recovered) -> anyhow::Result<()> {
             .with_context(|| format!("{key} is not in the catalog"))
     };
     let (id_key, id) = identity(CLUSTER_ID)?;
-    // Together, because a log-node that starts now takes its cluster from here.
+    // Write the marker and the cluster id together, because a log-node that starts now reads its
+    // cluster from here.
     let waiting = Txn::new().put(BOOTSTRAP, marker.into()).put(id_key, id);
     etcd.txn(waiting).await.map(drop).context("etcd")?;
     let kept = [BOOTSTRAP, CLUSTER_ID, OUTDATED];
@@ -301,12 +303,13 @@ fn advice(inventory: &DiskInventory, answered: usize, assume_dead: bool) -> Stri
     )
 }
 
-/// Lets all processes continue.
+/// Removes the bootstrap marker, which lets all processes continue.
 async fn finish(etcd: &dyn MetaStore) -> anyhow::Result<()> {
     let reports = etcd.range(BOOTSTRAP).await.context("etcd")?.items;
     let reports = reports.into_iter().map(|item| item.key);
     delete(etcd, reports.filter(|key| key != BOOTSTRAP)).await?;
-    // Without the marker another run is refused, so only this one can report what is missing.
+    // Retry: once the marker is gone another run is refused, so only this run can report what is
+    // missing.
     let began = Instant::now();
     loop {
         let deleted = delete(etcd, std::iter::once(BOOTSTRAP.to_owned())).await;

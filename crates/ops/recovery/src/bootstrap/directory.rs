@@ -1,5 +1,5 @@
-//! Bootstraps the data directory of a standalone server from an object store. The logs are lost, so it
-//! has what was flushed or archived.
+//! Bootstraps the data directory of a standalone server from an object store. The logs are lost, so
+//! the new server has only what was flushed or archived.
 
 use std::{path::Path, sync::Arc};
 
@@ -94,7 +94,7 @@ async fn fill(
     Ok((Summary { locked, ..summary }, ties))
 }
 
-/// The objects of a store that exists.
+/// Opens a client of an existing object store.
 pub(super) fn objects_of(store: &StoreConfig) -> anyhow::Result<Arc<dyn ObjectStore>> {
     Ok(match store.kind {
         StoreKind::S3 | StoreKind::Gcs | StoreKind::Azure => store.bucket()?,
@@ -119,7 +119,7 @@ async fn copy(from: &StoreConfig, folder: &Path) -> anyhow::Result<()> {
             writing.finish().await
         };
         match copying.await {
-            // A server that still runs has deleted it.
+            // A server that still runs may have deleted the object.
             Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
             Err(error) => return Err(error).with_context(|| format!("copying {name}")),
         }

@@ -29,15 +29,15 @@ use super::{DiskReport, logs::Uploaded};
 const LOGS: &str = "wal/";
 /// Prefix of the last registrations of disks that were replaced or forgotten.
 const RETIRED: &str = "wal/retired/";
-/// Prefix of the disks with a segment that is not in the object store yet. These keys are only in the
-/// note: each has the disk's id, then the name of its node.
+/// Key prefix for disks that hold a log segment which is not uploaded yet. These keys exist only in
+/// the object store's list of disks. Each has the disk's id, then the name of its node.
 const NEEDED: &str = "needed/";
-/// Pause before a failed write of the note is retried.
+/// Pause before a failed write of the list of disks is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of changes that are handled at once.
 const CHANGES_MAX: usize = 1_024;
 
-/// Keeps the note in the object store up to date, until `term` ends.
+/// Keeps the object store's list of log-node disks (the "note") up to date, until `term` ends.
 pub(crate) async fn keep_noted(etcd: Arc<EtcdStore>, mirror: Mirror, term: Shutdown) {
     loop {
         let ended = tokio::select! {
@@ -88,7 +88,7 @@ async fn note_changes(etcd: &EtcdStore, mirror: &Mirror) -> anyhow::Result<()> {
     }
 }
 
-/// The keys of the note, from those of the logs.
+/// Derives the entries of the object store's list of disks from the logs' metadata keys.
 fn note(logs: &Range) -> Vec<(String, Bytes)> {
     let mut keys = BTreeMap::new();
     for item in &logs.items {
@@ -111,7 +111,8 @@ fn note(logs: &Range) -> Vec<(String, Bytes)> {
 /// What the object store says about the disks.
 #[derive(Debug, Default)]
 pub(super) struct KnownDisks {
-    /// Whether there is a note. Earlier releases only have registrations, which may be minutes old.
+    /// Whether the object store has a list of disks. Earlier releases only mirrored registrations,
+    /// which may be minutes old.
     is_noted: bool,
     registered: BTreeMap<StorageId, NodeRegistration>,
     needed: BTreeMap<StorageId, Arc<str>>,
@@ -126,7 +127,7 @@ pub(super) struct KnownDisks {
 pub(super) struct DiskInventory {
     /// The disks that the cluster depends on and that do not answer.
     pub(super) missing: BTreeMap<StorageId, Arc<str>>,
-    /// The names of the log-nodes that may still answer with one of them.
+    /// The names of the log-nodes that may still report one of the missing disks.
     pub(super) awaited: BTreeSet<Arc<str>>,
     /// Retired disks for which the next owner of a log would wait.
     pub(super) obsolete: BTreeSet<StorageId>,
@@ -135,7 +136,8 @@ pub(super) struct DiskInventory {
 }
 
 impl KnownDisks {
-    /// From the registrations in the last complete copy of the definitions, and from the note.
+    /// Collects the known disks from the registrations in the last complete catalog mirror, and
+    /// from the stored list of disks (`note`).
     pub(super) fn new(
         copied: &[(String, Bytes)],
         note: Option<&[(String, Bytes)]>,
@@ -261,8 +263,9 @@ mod tests {
 
     const LOG: ChannelId = ChannelId(0);
 
-    /// Disks are digits. `noted` has those that are registered, retired, and holders of the open
-    /// segment. Of the disks that answer, those in `holders` have that segment.
+    /// Takes an inventory of disks, each written as a digit. `noted` has the registered disks, the
+    /// retired ones, and the holders of the open segment. Of the `answering` disks, those in
+    /// `holders` have that segment.
     fn check(noted: Option<[&str; 3]>, holders: &str, answering: &str) -> (bool, usize) {
         let all = nodes(&["a", "b", "c", "a", "b", "c"]);
         let pick = |digits: &str| -> Vec<NodeRegistration> {
@@ -339,7 +342,7 @@ mod tests {
     fn retired_disks_count_only_while_a_segment_needs_them() {
         assert_eq!(check(Some(["234", "01", "234"]), "234", "234"), (true, 0));
         assert_eq!(check(Some(["234", "01", "123"]), "123", "234"), (true, 0));
-        // All were replaced at once.
+        // All disks were replaced at once.
         assert_eq!(check(Some(["345", "012", "012"]), "012", "345"), (false, 0));
     }
 }

@@ -1,4 +1,4 @@
-//! The metadata of a cluster's logs and channels, from what is left of the logs.
+//! Rebuilds the metadata of a cluster's logs and channels from what is left of the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,8 @@ use holdfast_wal_protocol::{
 
 use super::{DiskReport, archived, uploads};
 
-/// Epochs that are skipped: a disk that did not answer may know higher ones.
+/// Number of epochs that a bootstrap skips, because a disk that did not answer may know higher
+/// ones.
 const EPOCHS_SKIPPED: u64 = 1_024;
 
 /// Uploaded segments of all logs.
@@ -37,7 +38,7 @@ pub(super) struct Logs<'l> {
     pub(super) now: Timestamp,
 }
 
-/// The keys, and what is left of each log.
+/// The rebuilt metadata keys of the logs, and what is left of each log.
 #[derive(Default)]
 pub(super) struct LogKeys {
     pub(super) keys: Vec<(String, Bytes)>,
@@ -164,7 +165,7 @@ impl Logs<'_> {
         Ok(())
     }
 
-    /// Disks for a segment that nobody has written.
+    /// Chooses the disks for a new, empty log segment.
     fn copies(&self, log: ChannelId) -> Option<Copies> {
         let nodes: Vec<_> = self.disks.iter().map(|disk| disk.node.clone()).collect();
         if let Ok(copies) = place(log, &nodes, &[], self.rule) {

@@ -12,7 +12,7 @@ use holdfast_wal_protocol::{
     meta::{NodeRegistration, SegmentDescriptor, SegmentState},
 };
 
-/// The disk of one log-node.
+/// What one log-node reports about its disk during a bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DiskReport {
     pub(crate) node: NodeRegistration,
@@ -26,8 +26,8 @@ fn folder(storage: &str) -> String {
 }
 
 impl DiskReport {
-    /// The keys, in the order in which they have to be written: a report is complete once it has the
-    /// last one.
+    /// Encodes the report as etcd keys. Write them in order: the last key marks the report as
+    /// complete.
     pub(crate) fn keys(&self) -> Vec<(String, Bytes)> {
         let folder = folder(&self.node.storage.to_string());
         let mut keys = Vec::new();

@@ -38,7 +38,8 @@ impl Summary {
         }
     }
 
-    /// Whether more is missing than the last writes, for a server with this recovery window.
+    /// Checks that nothing but the latest writes is missing, for a server with this recovery
+    /// window.
     ///
     /// # Errors
     /// The store lacks files, definitions, records or history, or a database is locked.

@@ -12,7 +12,8 @@ use std::{
 use anyhow::{Context, ensure};
 use holdfast_stores::{DataDir, UNFINISHED_BOOTSTRAP};
 
-/// What file systems and file servers put on a new volume, and the lock of a process that wrote nothing.
+/// Directory entries that do not count as data: what file systems put on a new volume, and the lock
+/// file of a process that wrote nothing.
 const NOT_DATA: [&str; 4] = ["lost+found", ".snapshot", ".zfs", "LOCK"];
 
 /// A data directory that is being filled. Unless it is published, it is left as it was found.
@@ -57,12 +58,13 @@ fn check_empty(root: &Path) -> anyhow::Result<()> {
 }
 
 impl NewDirectory {
-    /// Takes a directory that is missing or empty.
+    /// Starts a bootstrap in `root`, which must be missing or empty.
     pub(super) fn begin(root: &Path) -> anyhow::Result<Self> {
         let existed = root.exists();
         check_empty(root)?;
         let data = DataDir::lock(root)?;
-        // Again under the lock, because a failure removes all that is there.
+        // Check again under the lock, because a failed bootstrap removes everything in the
+        // directory.
         check_empty(root)?;
         let new = Self {
             data,

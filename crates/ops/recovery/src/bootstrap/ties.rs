@@ -19,12 +19,12 @@ pub struct Intent {
     pub is_isolated: bool,
 }
 
-/// What the source reached outside its own store.
+/// The source server's connections beyond its own store: other sites and backup schedules.
 #[derive(Clone, Debug, Default)]
 pub struct Ties {
-    /// The names of its other sites.
+    /// The names of the source's other sites.
     pub sites: Vec<String>,
-    /// Whether the new server is still one of these sites.
+    /// Whether the new server stays a site of the source's multi-region deployment.
     pub keeps_sites: bool,
     /// The name and the location of each schedule.
     pub schedules: Vec<(String, String)>,
@@ -49,7 +49,7 @@ impl Ties {
     }
 }
 
-/// Refuses to make the store or the second bucket of the source that of an isolated server.
+/// Refuses to let an isolated server use the source's own store or second bucket instead of a copy.
 pub(super) async fn check_is_copy(from: &StoreConfig, config: &Config) -> anyhow::Result<()> {
     let store = Store::without_cache(objects_of(from)?);
     let written_at = second_bucket::location(&store).await?;

@@ -20,7 +20,7 @@ use holdfast_wal_protocol::{
 use super::DiskReport;
 use crate::MetadataProblem;
 
-/// Polling interval while waiting for it to finish.
+/// Polling interval while waiting for the bootstrap to finish.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Waits until the metadata are complete.

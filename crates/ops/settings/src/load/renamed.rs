@@ -84,7 +84,7 @@ pub(super) fn current_names<V>(
     Ok(current)
 }
 
-/// [`current_names`] for tables.
+/// Like [`current_names`], for nested tables.
 pub(super) fn with_current_names(given: Dict) -> Result<Dict, String> {
     let mut current = Dict::new();
     for (name, value) in current_names(flatten(given))? {

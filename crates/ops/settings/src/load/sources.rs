@@ -14,7 +14,8 @@ use super::renamed;
 
 /// Prefix of environment variables.
 pub(super) const ENVIRONMENT: &str = "HOLDFAST_";
-/// The variables with this prefix that are no settings: they tell commands which server to ask, and how to log in.
+/// The `HOLDFAST_` variables that are not settings: they tell commands which server to ask, and how
+/// to log in.
 const NO_SETTINGS: [&str; 3] = ["server", "token_file", "ca_file"];
 
 /// TOML files. Figment's own provider needs an older version of the parser.

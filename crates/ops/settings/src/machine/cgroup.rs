@@ -113,7 +113,7 @@ fn has_memory(list: &str) -> bool {
     list.split(',').any(|word| word == "memory")
 }
 
-/// The list of mounts writes these characters as octal numbers.
+/// Decodes the octal escapes in a path from `/proc/self/mountinfo`.
 fn unescaped(path: &str) -> String {
     let plain = path.replace(r"\040", " ").replace(r"\011", "\t");
     plain.replace(r"\012", "\n").replace(r"\134", r"\")

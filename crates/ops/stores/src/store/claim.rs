@@ -15,13 +15,13 @@ use holdfast_storage::StorageError;
 use holdfast_wal_protocol::messages::ClusterId;
 use object_store::{Error, ObjectStore, ObjectStoreExt, path::Path as Location};
 
-/// Key of the record.
+/// The metadata key that records which object store the cluster uses.
 const STORE: &str = "cluster/store";
 /// Object with the cluster's id, written by `Store::claim`.
 const IDENTITY: &str = "cluster";
-/// Upper limit for the size of that object; a real one is smaller.
+/// Maximum size of the [`IDENTITY`] object. A valid one is smaller.
 const IDENTITY_BYTES_MAX: u64 = 128;
-/// Content of the object, for people who find it.
+/// Content of the store's marker object: an explanation for people who find it.
 const NOTE: &str =
     "By this object the processes of a Holdfast cluster know its object store. Keep it.\n";
 
@@ -37,14 +37,14 @@ pub(crate) struct StoreLocation<'p> {
 /// Whether a store belongs to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimState {
-    /// It belongs to this cluster.
+    /// The store belongs to this cluster.
     Ours,
     /// The cluster has no store yet, and no cluster has claimed this one.
     Unclaimed,
 }
 
-/// The record: the random part of the object's name, and the name that the first process had for
-/// the store.
+/// The metadata's record of the store: the random part of the marker object's name, and the first
+/// process's name for the store.
 struct Record {
     mark: String,
     name: String,
