@@ -132,6 +132,7 @@ pub(crate) struct Pages<'a> {
     rows: Rows<'a>,
     /// Number of rows in the previous request.
     asked: usize,
+    /// Number of rows in the next request.
     limit: usize,
 }
 

@@ -121,7 +121,8 @@ impl Location {
         Ok(())
     }
 
-    /// Lets a deletion of this name be repeated. A full volume does without that, or nothing could free it.
+    /// Writes the marker that lets the deletion of this backup be resumed. A full volume is not an
+    /// error, because deleting is what frees it.
     async fn note_deleted(&self, folder: &str) -> Result<(), Failure> {
         match self.put(&deleted(folder), Bytes::new()).await {
             Err(full) if full.code == Code::QuotaExceeded => Ok(()),
@@ -215,7 +216,7 @@ _ => failure })?;
         Ok(Round::Done)
     }
 
-    /// Adds the objects of a backup that are in this place.
+    /// Adds the objects that a backup has at this location to `needed`.
     pub(crate) async fn mark_needed(
         &self,
         backup: &Backup,
@@ -245,7 +246,7 @@ _ => failure })?;
     /// `Unavailable` if that takes too long; or the location is unreachable.
     pub(crate) async fn wait_for_deletions(&self, folder: &str) -> Result<(), Failure> {
         let waiting = Instant::now();
-        // All times are by the clock of the place.
+        // All times are by the location's clock.
         let announced = self.written_ms(&begun(folder)).await?.unwrap_or(0);
         loop {
             let deletions = self.list(&Path::from(DELETIONS)).await?;
@@ -263,7 +264,8 @@ _ => failure })?;
                     break;
                 }
                 let left = deletions.into_iter().map(|file| file.location).collect();
-                // If they stay, the next backup waits again.
+                // Ignore a failure: if the stale announcements stay, the next backup only waits
+                // again.
                 drop(self.remove_all(left).await);
                 return Ok(());
             }

@@ -19,46 +19,48 @@ use prost::Message;
 
 const MAGIC: [u8; 4] = *b"HFBK";
 const FORMAT_VERSION: u32 = 1;
-/// That of a backup which lacks collections. Older releases would take it for a whole one.
+/// The format version of a backup that lacks collections. Older releases would otherwise take it
+/// for a complete one.
 const PARTIAL_VERSION: u32 = 2;
-/// That of a backup with keyrings, partial or not.
+/// The format version of a backup with keyrings, whether partial or not.
 const ENCRYPTED_VERSION: u32 = 3;
 
 /// A backup: everything that existed at one timestamp.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backup {
-    /// Its name.
+    /// The backup's name.
     pub name: String,
-    /// Everything written up to this timestamp is in it, and nothing else.
+    /// The backup contains everything written up to this timestamp, and nothing later.
     pub ts: Timestamp,
-    /// The version of Holdfast that made it.
+    /// The version of Holdfast that made the backup.
     pub release: String,
-    /// The cluster and the timeline of the server that made it. `None` if the backup does not say.
+    /// The cluster id and timeline of the server that made the backup, if recorded.
     pub server: Option<String>,
     /// The databases.
     pub databases: Vec<DatabaseMeta>,
     /// The collections.
     pub collections: Vec<BackedUpCollection>,
-    /// Whether its server asked for logins.
+    /// Whether the backed-up server required logins.
     pub logins: Logins,
-    /// `None` if it is without users.
+    /// The users and roles, or `None` for a backup without users.
     pub users: Option<BackedUpUsers>,
-    /// All keys that its server has generated are below this. `None` if the backup does not say.
+    /// All primary keys that the backed-up server had generated are below this value. `None` if not
+    /// recorded.
     pub next_id: Option<i64>,
-    /// The damaged collections that it lacks.
+    /// The damaged collections that the backup lacks.
     pub left_out: Vec<LeftOut>,
-    /// The keyrings of its encrypted files.
+    /// The wrapped keyrings of the backup's encrypted files.
     pub keyrings: Vec<WrappedKeyring>,
 }
 
 /// A collection that a backup or a restore lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftOut {
-    /// The name of its database.
+    /// The name of the collection's database.
     pub database: String,
-    /// Its name.
+    /// The collection's name.
     pub collection: String,
-    /// What is wrong with it.
+    /// Why the collection was left out.
     pub reason: String,
 }
 
@@ -75,13 +77,13 @@ impl fmt::Display for LeftOut {
 /// The users, roles, privilege groups and API keys in a backup.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BackedUpUsers {
-    /// As `holdfast-access` encodes them.
+    /// The users, roles, groups and keys, as encoded by `holdfast-access`.
     pub export: Bytes,
-    /// How many there are.
+    /// The number of entries of each kind in `export`.
     pub counts: UserCounts,
 }
 
-/// Without the hashes of passwords.
+/// Omits the password hashes.
 impl fmt::Debug for BackedUpUsers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.counts, f)
@@ -91,15 +93,15 @@ impl fmt::Debug for BackedUpUsers {
 /// A collection in a backup.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackedUpCollection {
-    /// Its definition.
+    /// The collection's definition.
     pub meta: CollectionMeta,
     /// The manifest of each shard; `None` if the shard has no rows.
     pub manifests: Vec<Option<Content>>,
     /// Number of rows that are not deleted.
     pub rows: u64,
-    /// Size of its objects, with the manifests.
+    /// Total size of the collection's objects in bytes, including manifests.
     pub bytes: u64,
-    /// Number of its objects.
+    /// Number of the collection's objects.
     pub objects: u64,
 }
 
@@ -117,7 +119,7 @@ impl Backup {
         database.map_or("", |database| &database.name)
     }
 
-    /// Says that one of its collections is not restored.
+    /// Builds the report entry for a collection of this backup that is not restored.
     #[must_use]
     pub fn leave_out(&self, collection: &BackedUpCollection, reason: String) -> LeftOut {
         LeftOut {
@@ -127,7 +129,8 @@ impl Backup {
         }
     }
 
-    /// A sentence for each collection that it lacks within a scope, or anywhere.
+    /// Returns a sentence for each collection that the backup lacks. `scope` limits which
+    /// collections are considered.
     #[must_use]
     pub fn lacks(&self, scope: Option<&BackupScope>) -> Vec<String> {
         let lacking = self
@@ -148,7 +151,7 @@ impl Backup {
         })
     }
 
-    /// A description for people.
+    /// Returns the summary of this backup that users are shown.
     #[must_use]
     pub fn summary(&self) -> BackupSummary {
         let collections = self.collections.iter().map(|collection| {

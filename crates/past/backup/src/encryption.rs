@@ -13,7 +13,7 @@ use crate::{BackedUpCollection, Backup, Location, Progress};
 pub struct Reencryption<'r> {
     /// The store that gets the copies.
     pub store: &'r Store,
-    /// The backup location that has the files, unless that store has them.
+    /// The backup location to read the files from. `None` reads them from `store`.
     pub from: Option<&'r Location>,
     /// The new key.
     pub key: &'r DataKey,
@@ -24,7 +24,8 @@ pub struct Reencryption<'r> {
 }
 
 impl Reencryption<'_> {
-    /// Replaces all objects of an entry, which has a new id, by their copies.
+    /// Re-encrypts all objects of `segment`, which must already have its new id, and updates the
+    /// entry to name the copies.
     ///
     /// # Errors
     /// `Locked`; `Corrupt` if a file is damaged; or a store is unreachable or full.
@@ -86,7 +87,7 @@ impl Backup {
     /// The keyrings, as they were wrapped when the backup was made.
     ///
     /// # Errors
-    /// `Corrupt` if one is damaged.
+    /// `Corrupt` if a keyring is damaged.
     pub fn decoded_keyrings(&self) -> Result<Vec<Keyring>, Failure> {
         let damaged = |problem| {
             Failure::new(

@@ -13,7 +13,7 @@ use crate::{Location, layout::HOLD};
 const RENEW_EVERY: Duration = Duration::from_secs(5 * 60);
 const LIFETIME_MS: i64 = 30 * 60_000;
 
-/// Keeps a backup from expiring. If it is dropped, its file is removed in the background.
+/// Keeps a backup from expiring. Dropping the hold removes its file in the background.
 #[derive(Debug)]
 #[must_use]
 pub struct Hold {
@@ -30,9 +30,9 @@ impl Hold {
 }
 
 impl Location {
-    /// Holds a backup that exists, in place of an earlier hold of the same `holder`.
-    /// Returns `None` for the server's own store, where pins do this, and
-    /// for a location that can't be written.
+    /// Keeps an existing backup from expiring, and replaces an earlier hold of the same `holder`.
+    /// Returns `None` for the server's own store, where pins do this, and for a location that can't
+    /// be written.
     pub async fn hold(&self, backup: &str, holder: &str) -> Option<Hold> {
         if self.is_own() {
             return None;

@@ -13,22 +13,23 @@
 //! deleting/<number>                   objects are being deleted
 //! ```
 //!
-//! `<backup>` is the backup's name, or `<name>@<attempt>` where objects are not copied.
+//! `<backup>` is the backup's name, or `<name>@<attempt>` in the server's own store.
 
 use holdfast_storage::Digest;
 use holdfast_types::Failure;
 use object_store::path::Path;
 
-/// Says that a place has backups.
+/// Name of the marker file that identifies a backup location.
 pub const MARKER: &str = "holdfast-backups";
-/// The same where objects are not copied. One kind of location can't be opened as the other, whose
-/// deletions would mistake its objects for unused ones.
+/// Name of the marker file for backups in the server's own store. It differs from [`MARKER`] so
+/// that neither kind of location can be opened as the other, whose deletions would mistake its
+/// objects for unused ones.
 pub(crate) const OWN_MARKER: &str = "holdfast-own-backups";
 /// The folder with the objects.
 pub const OBJECTS: &str = "objects";
 /// The folder with a file for each running deletion.
 pub(crate) const DELETIONS: &str = "deleting";
-/// Separates a name from an attempt.
+/// Separates the backup's name from the attempt id in a folder name.
 const ATTEMPT: char = '@';
 /// Suffix of a note about a damaged object.
 const DAMAGED: &str = ".damaged";
@@ -104,7 +105,7 @@ pub(crate) fn renewed(content: Digest, number: u64) -> Path {
     renewed_folder().join(format!("{content}.{number}"))
 }
 
-/// The note that an object was found damaged.
+/// Returns the path of the note that marks an object as damaged.
 pub(crate) fn damage_note(content: Digest) -> Path {
     let name = content.to_string();
     Path::from_iter([OBJECTS, &name[..2], &format!("{name}{DAMAGED}")])
@@ -122,7 +123,7 @@ pub(crate) fn is_of_backups(file: &Path, has_attempts: bool) -> bool {
     }
 }
 
-/// What a file among the objects is.
+/// The kinds of file in the objects folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObjectFile {
     Object(Digest),

@@ -27,8 +27,8 @@
 //! | [`snapshots`]  | the backups of snapshots, and copying them between sites            |
 //! | `testing`      | folders as places of backups (feature `testing`)                    |
 //!
-//! A separate crate, because both the coordinator and `holdfast bootstrap` use it, and the second
-//! has no roles.
+//! This is a separate crate because both the coordinator and `holdfast bootstrap` use it, and a
+//! bootstrap runs no roles.
 //!
 //! **Invariant:** an object is never deleted while a document names it, or while a backup that may
 //! name it is in progress.

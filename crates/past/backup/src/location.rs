@@ -25,27 +25,27 @@ pub(crate) const REQUESTS: usize = 16;
 /// since another prefix of the server's bucket is a valid backup location.
 const OWN_FOLDER: &str = "own-backups";
 
-/// A place for backups.
+/// A folder, a bucket, or the server's own store, used for backups.
 #[derive(Clone, Debug)]
 pub struct Location {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// As the user wrote it.
+    /// The location as the user wrote it.
     name: String,
-    /// The store in which the objects of the backups stay where they are. `None` if each backup has
-    /// copies.
+    /// The server's own store, if backups refer to its objects in place. `None` if backups copy
+    /// their objects.
     pub(crate) kept_in: Option<Arc<Store>>,
     pub(crate) renewed: Arc<Renewed>,
 }
 
-/// Resolves the text of a location to its objects.
+/// Opens the object store that a location string names.
 pub trait OpenLocation: Send + Sync {
-    /// The objects of a place that exists.
+    /// Opens an existing location.
     ///
     /// # Errors
     /// `InvalidArgument` if the text names no location, or one that the server must not read.
     fn existing(&self, location: &str) -> Result<Arc<dyn ObjectStore>, Failure>;
 
-    /// The objects of a backup location, which is created if it does not exist.
+    /// Opens a location for writing backups, and creates it if it does not exist.
     ///
     /// # Errors
     /// `InvalidArgument` if the text names no location, or one that the server must not write to.
@@ -56,10 +56,11 @@ pub trait OpenLocation: Send + Sync {
         std::future::ready(Lifecycle::Keeps).boxed()
     }
 
-    /// A cheaper storage class of the location.
+    /// Looks up a cheaper storage class of the location by name.
     ///
     /// # Errors
-    /// `InvalidArgument` if it has none of this name, or its objects could not be read at once.
+    /// `InvalidArgument` if the location has no such class, or objects in it can't be read
+    /// immediately.
     fn storage_class(&self, location: &str, _name: &str) -> Result<Box<dyn StorageClass>, Failure> {
         let none = format!("{location} has no storage classes");
         Err(Failure::invalid(none))
@@ -69,15 +70,15 @@ pub trait OpenLocation: Send + Sync {
 /// What a location does to objects as they age.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lifecycle {
-    /// Nothing that keeps them from being read.
+    /// Objects stay readable.
     Keeps,
-    /// It deletes or archives them, as this text says.
+    /// A lifecycle rule deletes or archives objects, as the text describes.
     Removes(String),
-    /// It does not tell, for this reason.
+    /// The lifecycle rules can't be read, for the given reason.
     Unknown(String),
 }
 
-/// What is in a place that has no marker.
+/// What a location without a marker file contains.
 enum Unmarked {
     Nothing,
     /// Backups, or what is left of them. A bucket's lifecycle rule removes the marker first,
@@ -99,8 +100,8 @@ impl Location {
     /// Opens an existing backup location. `name` is for messages.
     ///
     /// # Errors
-    /// `InvalidArgument` if the place was never used for backups; `Corrupt` if another release wrote
-    /// them; or it is unreachable.
+    /// `InvalidArgument` if the location was never used for backups; `Corrupt` if another release
+    /// wrote them; or the location is unreachable.
     pub async fn open(objects: Arc<dyn ObjectStore>, name: &str) -> Result<Self, Failure> {
         Self::of(objects, name)
             .existing()
@@ -112,7 +113,8 @@ impl Location {
     /// Opens a location for new backups, initializing it if it is empty.
     ///
     /// # Errors
-    /// `InvalidArgument` if it contains anything else; otherwise as [`Self::open`].
+    /// `InvalidArgument` if the location contains anything but backups; otherwise as
+    /// [`Self::open`].
     pub async fn open_or_create(
         objects: Arc<dyn ObjectStore>,
         name: &str,
@@ -169,7 +171,7 @@ impl Location {
         Ok(self)
     }
 
-    /// The place as the user wrote it.
+    /// Returns the location as the user wrote it.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -214,10 +216,10 @@ impl Location {
         })
     }
 
-    /// Names of all backups, those that were never completed in the second list.
+    /// Returns the names of the complete backups, and those of the incomplete ones.
     ///
     /// # Errors
-    /// The place is unreachable.
+    /// The location is unreachable.
     pub async fn names(&self) -> Result<(Vec<String>, Vec<String>), Failure> {
         let found = self.find(None).await?;
         let (complete, unfinished): (Vec<_>, Vec<_>) =
@@ -273,7 +275,8 @@ impl Location {
 
     async fn look(&self, name: String, folder: String) -> Result<Option<FoundBackup>, Failure> {
         let is_complete = self.exists(&document(&folder)).await?;
-        // Where objects are not copied, a backup counts only while it is marked as begun: see `own`.
+        // In the server's own store, a backup counts only while it has its `begun` marker: see
+        // `own`.
         let counts = is_complete && self.kept_in.is_none();
         let exists = counts || self.exists(&begun(&folder)).await?;
         Ok(exists.then_some(FoundBackup {
@@ -303,7 +306,7 @@ impl Location {
         Ok(bytes)
     }
 
-    /// Where an object is that a manifest names.
+    /// Returns the path at this location of an object that a manifest names.
     pub(crate) fn path_of(&self, named: &ObjectInfo) -> Path {
         match self.kept_in {
             None => self.object(named.blake3),
@@ -311,7 +314,7 @@ impl Location {
         }
     }
 
-    /// The object at [`Self::path_of`].
+    /// Pairs a path from [`Self::path_of`] with the object store that holds it.
     pub(crate) fn place<'p>(&'p self, location: &'p Path) -> Place<'p> {
         match &self.kept_in {
             None => Place {
@@ -329,7 +332,7 @@ impl Location {
         })
     }
 
-    /// Whether the place was used for backups.
+    /// Whether this location has been used for backups.
     pub(crate) async fn is_for_backups(&self) -> Result<bool, Failure> {
         Ok(self.is_marked().await? || matches!(self.unmarked().await?, Unmarked::Backups))
     }

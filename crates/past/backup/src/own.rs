@@ -30,13 +30,13 @@ use crate::{
 pub struct OwnBackups {
     store: Arc<Store>,
     location: Location,
-    /// The folders of the backups that this process is making. Held during a scan for those of
-    /// other processes.
+    /// The folders of the backups that this process is making. The lock is held during a scan for
+    /// backups of other processes.
     making: tokio::sync::Mutex<Vec<(String, Weak<()>)>>,
     /// The objects referenced by the manifests that were read last time.
     known: Mutex<HashMap<Digest, Arc<[ObjectPath]>>>,
     pins: Pins,
-    /// Keeps what complete backups need.
+    /// Pins on the objects that complete backups need.
     kept: Mutex<Vec<Pin>>,
 }
 
@@ -44,7 +44,7 @@ pub struct OwnBackups {
 #[derive(Debug)]
 pub struct Making {
     location: Location,
-    /// The attempt.
+    /// The announced attempt to make the backup.
     pub begun: Begun,
     _alive: Arc<()>,
 }
@@ -64,7 +64,7 @@ impl OwnBackups {
         }
     }
 
-    /// The place, which may have no backups yet.
+    /// Returns the backup location in the server's own store, which may have no backups yet.
     ///
     /// # Errors
     /// `Corrupt` if another release wrote backups there; or the store is unreachable.
@@ -72,7 +72,7 @@ impl OwnBackups {
         self.location.clone().created().await
     }
 
-    /// The place, if it was ever used.
+    /// Like [`Self::place`], but returns `None` if the store was never used for backups.
     ///
     /// # Errors
     /// As [`Self::place`].
@@ -92,7 +92,8 @@ impl OwnBackups {
         let folder = (begun.folder.clone(), Arc::downgrade(&alive));
         let mut making = self.making.lock().await;
         making.retain(|(_, alive)| alive.strong_count() > 0);
-        // Each attempt has a document of its own, so both would be completed.
+        // Refuse a concurrent backup of the same name: each attempt has its own document, so both
+        // would complete.
         if making
             .iter()
             .any(|(ours, _)| name_of_folder(ours, true) == Some(name))
@@ -156,8 +157,9 @@ impl OwnBackups {
         }
     }
 
-    /// Also keeps what has come from other sites since [`Self::keep`], and lets no more backups arrive
-    /// while the guard lives. A pass without a grace time needs that.
+    /// Also pins the objects of backups that arrived from other sites since [`Self::keep`], and
+    /// blocks further arrivals while the guard lives. Garbage collection without a grace period
+    /// needs this.
     ///
     /// # Errors
     /// As [`Self::keep`].
@@ -237,7 +239,7 @@ impl OwnBackups {
                     tracing::info!(backup = name, "an unfinished backup is withdrawn");
                     self.location.remove(&begun(folder)).await?;
                 }
-                // Its document came too late, if there is one.
+                // The attempt was withdrawn, so any document of it arrived too late.
                 None => {
                     self.location
                         .remove_all(vec![copy(folder), document(folder)])
@@ -248,7 +250,7 @@ impl OwnBackups {
         Ok(())
     }
 
-    /// `None` if the backup was deleted meanwhile.
+    /// Reads a backup's document. Returns `None` if the backup was deleted meanwhile.
     async fn read(&self, found: &FoundBackup) -> Result<Option<Backup>, Failure> {
         match self.location.read_found(found).await {
             Ok(backup) => Ok(Some(backup)),

@@ -1,4 +1,4 @@
-//! How far a task is, and how fast it may copy.
+//! Progress tracking and speed limits of backup and restore tasks.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -27,7 +27,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A task that begins now. `bytes_per_second` limits its speed.
+    /// Starts tracking a task that begins now. `bytes_per_second` limits its speed.
     #[must_use]
     pub fn new(bytes_per_second: Option<u64>) -> Self {
         let started = Instant::now();
@@ -44,12 +44,12 @@ impl Progress {
         }
     }
 
-    /// Changes the limit of its speed.
+    /// Changes the task's speed limit. `None` removes the limit.
     pub fn set_limit(&self, bytes_per_second: Option<u64>) {
         *self.bytes_per_second.lock() = bytes_per_second;
     }
 
-    /// Says what the task is doing, for people.
+    /// Sets the task's current phase, which is shown to users.
     pub fn enter(&self, phase: &'static str) {
         *self.phase.lock() = phase;
     }
@@ -80,7 +80,7 @@ impl Progress {
         self.bytes_done.fetch_add(skipped, Relaxed);
     }
 
-    /// The present state.
+    /// Returns a snapshot of the task's progress.
     #[must_use]
     pub fn now(&self) -> BackupProgress {
         BackupProgress {

@@ -18,13 +18,14 @@ use crate::{
     layout::{ObjectFile, object, renewed, renewed_folder},
 };
 
-/// The number of the newest copy of each object that has further ones.
+/// For each object that has several copies, the number of its newest copy.
 pub(crate) type Renewed = Mutex<HashMap<Digest, u64>>;
 
 /// Whether the bucket has refused to replace an object.
 pub(crate) fn is_retained(error: &StorageError) -> bool {
     match error {
-        // Azure answers 409, which the library takes for this at the end of an upload in parts.
+        // Azure answers 409, which the library reports as `AlreadyExists` at the end of a multipart
+        // upload.
         StorageError::AlreadyExists { .. } => true,
         StorageError::Unavailable { source, .. } => matches!(
             source.downcast_ref(),
@@ -48,7 +49,7 @@ impl Location {
         Ok(self)
     }
 
-    /// Takes the newest copies from a listing that has all of them.
+    /// Records the newest copy of each object, from a complete listing of the objects.
     pub(crate) fn note_renewed(&self, files: &[ObjectMeta]) {
         let mut newest = HashMap::new();
         for name in files.iter().filter_map(|file| file.location.filename()) {
@@ -65,7 +66,8 @@ impl Location {
 pub(crate) struct ObjectWriter<'l> {
     location: &'l Location,
     ts: Timestamp,
-    /// Set by the first refusal, so that the other objects are sent only once.
+    /// Set when the bucket first refuses an overwrite, so that later objects are uploaded only
+    /// once.
     is_write_once: AtomicBool,
 }
 

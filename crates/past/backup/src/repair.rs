@@ -1,4 +1,5 @@
-//! Backups as a source of repairs, and what those in the server's own store need.
+//! Repairs a store's objects from backups, and lists the files that backups in the server's own
+//! store need.
 
 use holdfast_storage::{Manifest, ObjectInfo, Store, transfer::Throttle};
 use holdfast_types::Failure;
@@ -12,10 +13,10 @@ impl Location {
         self.kept_in.is_some()
     }
 
-    /// Replaces an object of a store by the one with its hash, of whichever backup.
+    /// Replaces a damaged object in `store` with the backup object that has the same hash.
     ///
     /// # Errors
-    /// `Corrupt` if there is none, or it is damaged too; or a store fails. Nothing was replaced.
+    /// `Corrupt` if the location has no intact copy; or a store fails. Nothing was replaced then.
     pub async fn repair(
         &self,
         store: &Store,

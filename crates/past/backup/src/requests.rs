@@ -100,7 +100,7 @@ impl Location {
     /// A small object, if it exists.
     ///
     /// # Errors
-    /// `Unsupported` if it is in an archive; or the location is unreachable.
+    /// `Unsupported` if the object is in archival storage; or the location is unreachable.
     pub(crate) async fn get(&self, path: &Path) -> Result<Option<Bytes>, Failure> {
         let failed = |e| self.failed("get", path, e);
         let found = match self.objects.get(path).await {
@@ -123,8 +123,8 @@ impl Location {
         self.failure(StorageError::of_store(operation, path, e))
     }
 
-    /// The failure of a request. A bucket does not support reads of objects in an archive, and trying
-    /// again does not help.
+    /// Converts a storage error into a failure of this location. Reading an object in archival
+    /// storage is `Unsupported`, because retrying does not help.
     pub(crate) fn failure(&self, error: StorageError) -> Failure {
         if let StorageError::Unavailable { path, source, .. } = &error
             && let Some(object_store::Error::NotSupported { source }) = source.downcast_ref()

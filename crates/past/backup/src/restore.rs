@@ -35,16 +35,16 @@ use crate::{
 pub struct RestoreTarget {
     /// The catalog.
     pub catalog: Arc<Catalog>,
-    /// The manifests, over the store that gets the objects.
+    /// The manifest store, backed by the object store that receives the restored objects.
     pub manifests: Arc<Manifests>,
 }
 
-/// How a collection is restored.
+/// The name, database and channels that a restored collection gets.
 #[derive(Clone, Debug)]
 pub struct Placement {
-    /// The name of its database, which must exist already if it is encrypted.
+    /// The name of the target database. An encrypted one must already exist.
     pub database: String,
-    /// Its new name.
+    /// The name of the restored collection.
     pub name: String,
     /// The channel of each shard, with the position of its last record.
     pub shards: Vec<(ChannelId, Lsn)>,
@@ -70,12 +70,12 @@ enum Files<'s> {
     Copied(&'s Location, &'s Progress),
 }
 
-/// New ids for what a collection consists of.
+/// The new ids of a restored collection and its parts.
 struct NewIds {
     collection: CollectionId,
     partitions: HashMap<PartitionId, PartitionId>,
     indexes: HashMap<IndexId, IndexId>,
-    /// For the names of all index files: unique in the cluster.
+    /// The build id in the names of all index files. Unique in the cluster.
     build: u64,
 }
 
@@ -128,7 +128,7 @@ impl Location {
         format!("backup {backup} in {}, collection {name}", self.name())
     }
 
-    /// The sizes that objects have; `None` if one is missing.
+    /// Returns the stored size of each object, or `None` for a missing one.
     async fn sizes(&self, objects: &[&ObjectInfo]) -> Result<Vec<Option<u64>>, Failure> {
         let Some(store) = &self.kept_in else {
             let present = self.contents().await?;
@@ -301,7 +301,8 @@ impl RestoreTarget {
         Ok(ids.renamed(meta, placement))
     }
 
-    /// Commits `first` with the segments of `manifest`.
+    /// Restores the segments of `manifest`, and commits them in `first`, the new shard's first
+    /// manifest.
     async fn restore_shard(
         &self,
         manifest: &Manifest,
@@ -405,9 +406,10 @@ impl RestoreTarget {
     /// Returns whether the data was removed.
     ///
     /// # Errors
-    /// Part of it may have been done; call it again.
+    /// The removal may be incomplete; call this again.
     pub async fn give_up(&self, id: CollectionId) -> Result<bool, Failure> {
-        // First of all: a cancelled transaction, or another coordinator, may still publish it.
+        // Stop the restore first: a cancelled transaction, or another coordinator, could still
+        // publish the collection.
         if !self.catalog.stop_restore(id).await? {
             return Ok(false);
         }
@@ -435,7 +437,7 @@ impl NewIds {
             .iter()
             .map(|index| index.id)
             .zip(next.map(IndexId));
-        // The id of a text index follows from its field, which keeps its own.
+        // The id of a text index is derived from its field's id, which does not change.
         let texts = meta
             .segment_indexes()
             .filter(|index| matches!(index, SegmentIndex::Text(_)));
@@ -448,8 +450,8 @@ impl NewIds {
         })
     }
 
-    /// The entry of a segment under its new ids, with the same objects, in a log that is at
-    /// `covered`. `None` if its partition was dropped.
+    /// Returns a segment's entry with new ids but the same objects, for a log that ends at
+    /// `covered`. Returns `None` if its partition was dropped.
     fn segment(&self, old: &SegmentEntry, id: SegmentId, covered: Lsn) -> Option<SegmentEntry> {
         let indexes = old.indexes.iter().filter_map(|old| {
             Some(IndexEntry {
@@ -474,7 +476,7 @@ impl NewIds {
 
     /// The definition under its new ids and its new name.
     fn renamed(&self, old: &CollectionMeta, placement: &Placement) -> CollectionMeta {
-        // They keep their times, by which `CollectionMeta::is_restored` tells.
+        // Partitions keep their creation times, which `CollectionMeta::is_restored` relies on.
         let partitions = old.partitions.iter().map(|partition| PartitionMeta {
             id: self.partitions[&partition.id],
             ..partition.clone()
@@ -488,7 +490,7 @@ impl NewIds {
             let partitions = partitions.filter_map(|id| self.partitions.get(id).copied());
             LoadSpec {
                 partitions: partitions.collect(),
-                // Nodes and segments of that time.
+                // The old placement names nodes and segments from the time of the backup.
                 placed: Arc::default(),
                 ..load.clone()
             }

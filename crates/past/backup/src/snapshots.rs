@@ -9,7 +9,7 @@ use holdfast_types::Failure;
 
 use crate::{Backup, Location};
 
-/// The backup of a snapshot has this name, followed by the snapshot's id.
+/// Name prefix of a snapshot's backup. The snapshot's id follows.
 const PREFIX: &str = "_snapshot.";
 
 /// The name of the backup that has the rows of a snapshot.
@@ -40,7 +40,7 @@ pub struct SnapshotBackups {
 }
 
 impl SnapshotBackups {
-    /// Those in this store.
+    /// Opens the snapshot backups in `store`.
     #[must_use]
     pub fn new(store: Arc<Store>) -> Self {
         Self {
@@ -81,11 +81,11 @@ impl SnapshotBackups {
             .await
     }
 
-    /// Like [`Self::write`], after `fetch` has made sure of the objects. No prompt pass of garbage
-    /// collection comes between the two.
+    /// Like [`Self::write`], but first runs `fetch` to get the objects. No garbage collection
+    /// without a grace period can run between the two steps.
     ///
     /// # Errors
-    /// Also that of `fetch`.
+    /// As [`Self::write`], or the error of `fetch`.
     pub async fn write_after(
         &self,
         fetch: impl Future<Output = Result<(), Failure>>,

@@ -1,4 +1,4 @@
-//! Folders as places of backups, for tests.
+//! Local folders as backup locations, for tests.
 
 use std::{path::Path, sync::Arc};
 
@@ -7,7 +7,7 @@ use object_store::{ObjectStore, local::LocalFileSystem};
 
 use crate::OpenLocation;
 
-/// Any folder, by its path.
+/// Opens any local folder as a backup location, by its path.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Folders;
 

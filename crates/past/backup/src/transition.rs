@@ -11,13 +11,14 @@ use object_store::path::Path;
 
 use crate::{Location, Progress, delete::Needed, location::REQUESTS};
 
-/// Cheaper classes bill a smaller object as if it had this size.
+/// Minimum size of an object that is moved. Cheaper storage classes bill smaller objects as this
+/// size.
 const BYTES_MIN: u64 = 128 << 10;
 
 /// A cheaper storage class of a location.
 pub trait StorageClass: Send + Sync {
-    /// Moves an object to this class, if it exists and is in one that costs more. Returns whether
-    /// it has. That may change the object's date.
+    /// Moves an object to this class, if it exists and is in a more expensive one. Returns whether
+    /// it was moved. Moving may change the object's modification time.
     fn move_object<'s>(
         &'s self,
         path: &'s Path,

@@ -12,24 +12,24 @@ use object_store::path::Path;
 
 use crate::{BackedUpCollection, Backup, Location, Progress, create::COPIES, location::REQUESTS};
 
-/// What was found in a backup.
+/// The result of verifying a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// Everything that is damaged, with the collection that needs it; empty if the backup is
     /// intact.
     pub damage: Vec<String>,
-    /// What can be done about it.
+    /// Advice on what to do about the damage.
     pub notes: Vec<String>,
 }
 
 /// An object that a backup needs.
 struct Used {
     content: Content,
-    /// Who needs it, for messages.
+    /// What needs the object, for messages.
     by: String,
 }
 
-/// Whether a failure is about one object, which is damaged or in an archive.
+/// Whether a failure concerns only one object, which is damaged or in archival storage.
 fn is_of_object(failure: &Failure) -> bool {
     matches!(failure.code, Code::Corrupt | Code::Unsupported)
 }

@@ -12,13 +12,14 @@ use holdfast_wal::{Record, record::ImportPart};
 /// What one record does to its collection.
 #[derive(Debug)]
 pub struct Change<'r> {
-    /// The timestamp of all of it.
+    /// The timestamp of the whole change.
     pub ts: Timestamp,
     /// The collection.
     pub collection: CollectionId,
-    /// Whether it removes all earlier rows of the shards on its channel. It has no parts then.
+    /// Whether the record removes all earlier rows of the collection's shards on its channel.
+    /// `parts` is then empty.
     pub truncates: bool,
-    /// One for each shard and partition.
+    /// The changes, one for each shard and partition.
     pub parts: Vec<ShardChange<'r>>,
 }
 
@@ -31,21 +32,23 @@ pub struct ShardChange<'r> {
     pub partition: PartitionId,
     /// Keys whose older rows are deleted, in all partitions.
     pub deletes: Option<&'r PkList>,
-    /// New rows. They replace older rows in all partitions, even if their own was dropped since.
+    /// New rows. They replace older rows with their keys in all partitions, even if their own
+    /// partition was dropped since.
     pub rows: Option<Rows<'r>>,
 }
 
-/// Where new rows are.
+/// Where the new rows of a change are stored.
 #[derive(Clone, Copy, Debug)]
 pub enum Rows<'r> {
-    /// In the record.
+    /// The rows are in the log record.
     Logged(&'r RecordBatch),
-    /// In files, which [`crate::imported_rows`] reads. The record has their keys.
+    /// The rows are in imported files, which [`crate::imported_rows`] reads. The record has only
+    /// their keys.
     Imported(&'r ImportPart),
 }
 
 impl<'r> Change<'r> {
-    /// What a record changes.
+    /// Returns the change that `record` makes.
     #[must_use]
     pub fn of(record: &'r Record) -> Self {
         let shard = |collection, index| ShardId { collection, index };
@@ -78,13 +81,14 @@ impl<'r> Change<'r> {
         }
     }
 
-    /// Whether it changes no row, like the record with which a flush begins.
+    /// Whether the change affects no row, like the record that begins a flush.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.truncates && self.parts.iter().all(ShardChange::is_empty)
     }
 
-    /// [`knows_rows`] for all its rows. The record of an import names only its vector fields.
+    /// Whether `meta` is new enough for all rows of this change, as in [`knows_rows`]. For an
+    /// import, only the vector fields are checked, because its record names no others.
     #[must_use]
     pub fn is_known_to(&self, meta: &CollectionMeta) -> bool {
         self.parts.iter().all(|part| match part.rows {
@@ -107,13 +111,13 @@ impl<'r> Change<'r> {
 }
 
 impl ShardChange<'_> {
-    /// Whether it has neither rows nor deletes.
+    /// Whether this change has neither rows nor deletes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_none() && self.deletes.is_none()
     }
 
-    /// The keys whose older rows it deletes or replaces.
+    /// Returns the primary keys whose older rows this change deletes or replaces.
     ///
     /// # Errors
     /// As [`primary_keys`].
@@ -152,7 +156,7 @@ fn knows(
 /// The primary keys of rows.
 ///
 /// # Errors
-/// `Corrupt` if they have no such column.
+/// `Corrupt` if the rows have no column for `primary`.
 pub fn primary_keys(rows: &RecordBatch, primary: FieldId) -> Result<PkList, Failure> {
     let keys = columns::column(rows, primary).and_then(|column| PkList::from_array(column));
     keys.ok_or_else(|| Failure::new(Code::Corrupt, "a record has rows without their primary key"))

@@ -14,19 +14,19 @@ use holdfast_types::{ChannelId, Coded, CollectionId, Failure};
 use holdfast_wal::{Record, WalEntry, record::EncryptedRecord};
 use tokio::time::{Instant, timeout_at};
 
-/// How long a key may delay the other databases of a channel.
+/// How long to wait for an encryption key, which delays the other databases on the channel.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A record, as far as it can be read.
+/// The result of decoding a record that may be encrypted.
 #[derive(Debug)]
 pub enum Decoded {
-    /// All of it.
+    /// The fully decoded record.
     Record(Record),
-    /// Its key is not available, for this reason.
+    /// The record stays encrypted, because its key is unavailable for the given reason.
     Locked(EncryptedRecord, Failure),
 }
 
-/// Decodes the records that it was made for.
+/// Decodes one batch of records, with the encryption keys that were fetched for it.
 #[derive(Debug, Default)]
 pub struct Decoder {
     keys: BTreeMap<KeyId, Result<DataKey, Locked>>,
@@ -35,7 +35,8 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// For a reader that serves all collections of a channel. A key that takes long counts as locked.
+    /// Creates a decoder for the records of all collections in `entries`. A key that takes too long
+    /// to fetch counts as locked.
     pub async fn for_all(keys: &Keys, entries: &[WalEntry]) -> Self {
         let mut decoder = Self::default();
         let mut deadline = None;
@@ -50,7 +51,7 @@ impl Decoder {
             let mut key = keys.cached_key(id).map(Ok);
             if key.is_none() {
                 let keys = keys.clone();
-                // In a task of its own, so that a slow key arrives in the end.
+                // Fetch in a separate task, so that a slow key still arrives after the timeout.
                 let fetching = tokio::spawn(async move { keys.key(id).await });
                 let deadline = *deadline.get_or_insert_with(|| Instant::now() + KEY_WAIT_MAX);
                 key = timeout_at(deadline, fetching)
@@ -68,8 +69,8 @@ impl Decoder {
         decoder
     }
 
-    /// For a reader of these collections. Encrypted records of others read as empty writes, so their
-    /// keys are not needed.
+    /// Creates a decoder for the `wanted` collections. Encrypted records of other collections read
+    /// as empty writes, so their keys are not needed.
     pub async fn for_collections(
         keys: &Keys,
         entries: &[WalEntry],
@@ -116,7 +117,8 @@ impl Decoder {
         self.read(channel, entry)?.unlocked()
     }
 
-    /// The same for a reader that goes on after a locked record.
+    /// Like [`Self::decode`], but returns a locked record as [`Decoded::Locked`] instead of
+    /// failing.
     ///
     /// # Errors
     /// `Corrupt`; `Unsupported` for a record of a later release.

@@ -19,8 +19,8 @@ pub struct ImportedSegment {
 }
 
 impl ImportedSegment {
-    /// Opens it, whatever the size of the cache. `meta` must not be older than the record. Vector
-    /// fields that were added since are left out.
+    /// Opens an imported segment, regardless of the cache's size limit. `meta` must not be older
+    /// than the record. Vector fields that were added since are left out.
     ///
     /// # Errors
     /// `Corrupt` if a file is missing or damaged; or the store is unreachable.
@@ -38,7 +38,8 @@ impl ImportedSegment {
         Ok(Self { segment, fields })
     }
 
-    /// `count` rows from `first` on, as a write has them. This is work for the CPU pool.
+    /// Returns `count` rows starting at `first`, in the layout of a logged write. Call it on the
+    /// CPU pool.
     ///
     /// # Errors
     /// A file is damaged, or was lost while it was read.

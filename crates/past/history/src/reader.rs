@@ -32,7 +32,7 @@ pub struct Reader {
     archive: Shared<BoxFuture<'static, Result<Archive, Failure>>>,
     next: Lsn,
     last: Option<Lsn>,
-    /// `None` at the beginning and after an error.
+    /// Where records are currently read from. `None` before the first read and after an error.
     source: Option<Source>,
     /// Archived records from `next` on.
     ready: VecDeque<ArchivedRecord>,
@@ -58,8 +58,8 @@ impl Reader {
         }
     }
 
-    /// Ends after `last`, which must be committed. The archive then also stands in for a log that
-    /// is unreachable.
+    /// Makes the reader stop after `last`, which must be committed. It then also falls back to the
+    /// archive if the log is unreachable.
     #[must_use]
     pub fn until(mut self, last: Lsn) -> Self {
         self.last = Some(last);
@@ -196,7 +196,7 @@ fn as_logged(record: ArchivedRecord) -> WalEntry {
     }
 }
 
-/// Waits for the log: without a limit unless the reader has an end.
+/// Awaits a read of the log. The wait has a timeout only if the reader has a `last` record.
 async fn within_limit<T>(
     last: Option<Lsn>,
     reading: impl Future<Output = Result<T, WalError>>,

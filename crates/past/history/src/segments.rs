@@ -12,19 +12,21 @@ use holdfast_segment::{
 use holdfast_storage::{Bounds, FileEntry, SegmentEntry, Store};
 use holdfast_types::{Failure, Lsn, SegmentId, Timestamp};
 
-/// Copies of the rows while a segment is written: sorted columns, and the files built from them.
+/// Number of copies of the rows in memory while a segment is written: the sorted columns, and the
+/// files built from them.
 pub const SEGMENT_COPIES: u64 = 2;
 
 /// Gives new segments of a shard their ids, their memory and the names of their files.
 #[async_trait]
 pub trait SegmentSink: Send {
-    /// The id of a new segment. The first that is made of a growing one may keep its `source` id.
+    /// Returns the id for a new segment. The first segment made from a growing one may keep that
+    /// one's id, `source`.
     async fn segment_id(&mut self, source: Option<SegmentId>) -> Result<SegmentId, Failure>;
 
-    /// The memory for writing one.
+    /// Reserves memory for writing one segment.
     async fn reserve(&mut self, bytes: u64) -> Result<Reservation, Failure>;
 
-    /// Stores its files under names that were never used.
+    /// Stores a segment's files under names that were never used.
     async fn put(
         &mut self,
         segment: SegmentId,
@@ -35,15 +37,15 @@ pub trait SegmentSink: Send {
 /// Segments that were written, and are in no manifest yet.
 #[derive(Debug, Default)]
 pub struct StoredSegments {
-    /// Their entries.
+    /// The manifest entries of the segments.
     pub entries: Vec<SegmentEntry>,
     /// Reads before this timestamp would miss rows that were left out.
     pub complete_from: Timestamp,
 }
 
-/// How the rows of a shard are written.
+/// Writes the in-memory rows of a shard as sealed segments.
 pub struct SegmentWriter<'w> {
-    /// Its collection.
+    /// The definition of the shard's collection.
     pub meta: &'w CollectionMeta,
 
     /// The maximum size of a segment.
@@ -52,11 +54,11 @@ pub struct SegmentWriter<'w> {
     pub rows: SealedRows,
     /// See [`SegmentEntry::deletes_lsn`].
     pub deletes_lsn: Lsn,
-    /// Has the keys for their bounds.
+    /// Provides the keys that encrypt the segments' bounds.
     pub store: &'w Store,
     /// Sorts and encodes the rows.
     pub pool: &'w CpuPool,
-    /// Dates the segments.
+    /// Provides the segments' creation time.
     pub clock: &'w dyn Clock,
 }
 

@@ -35,13 +35,13 @@ pub(crate) use self::{
     objects::Fetched,
 };
 
-/// Objects that are copied concurrently. Each takes up to 16 MiB of memory.
+/// Number of objects that are copied concurrently. Each takes up to 16 MiB of memory.
 const OBJECTS: usize = 8;
 
 /// The messages of a primary. The stream ends when the primary has ended it.
 pub(crate) type Messages = BoxStream<'static, Result<Body, Failure>>;
 
-/// Copies one group from its primary.
+/// Copies the data of one replication group from its primary.
 pub(crate) struct Copier {
     pub(crate) group: String,
     /// The URL of the primary.
@@ -49,15 +49,16 @@ pub(crate) struct Copier {
     pub(crate) link: Arc<Link>,
     pub(crate) meta: Arc<dyn MetaStore>,
     pub(crate) catalog: Arc<Catalog>,
-    /// Over `meta`, which takes the keys of other primaries.
+    /// The manifest store, backed by `meta`, which accepts keys of groups whose primary is another
+    /// site.
     pub(crate) manifests: Arc<Manifests>,
     limit: Arc<Limit>,
-    /// The connection for objects, which records never wait for.
+    /// A separate connection for objects, so that records never queue behind them.
     for_objects: parking_lot::Mutex<Option<Connection>>,
     transfers: Semaphore,
-    /// The same for files that records wait for.
+    /// Limits the concurrent transfers of files that records are waiting for.
     urgent_transfers: Semaphore,
-    /// The objects that are on their way.
+    /// The objects that are being copied.
     in_flight: watch::Sender<BTreeSet<ObjectPath>>,
     /// Changes of definitions before this timestamp could not be copied.
     pub(crate) history_missed: AtomicU64,
@@ -96,7 +97,8 @@ impl Copier {
         ))
     }
 
-    /// A copier from any other site. One that is not the primary gives only files and archived records.
+    /// Creates a copier that reads from `site`. A site that is not the primary provides only files
+    /// and archived records.
     pub(crate) fn from_site(
         site: &Site,
         group: &str,

@@ -1,5 +1,5 @@
-//! The metadata store of a process that was elected to follow or to seed. One that is replaced goes on
-//! until it learns of that, and would put old values over those of its successor.
+//! Guards the metadata store of a process that was elected to follow or to seed. A replaced process
+//! runs on until it notices, and would otherwise overwrite its successor's values with old ones.
 
 use std::sync::Arc;
 
@@ -53,7 +53,8 @@ impl MetaStore for ElectedStore {
         loop {
             let guarded = txn.clone().expect(self.key, elected.clone());
             if guarded.check().is_err() {
-                // There is no room for the compare.
+                // The transaction has no room for another condition, so check the election
+                // separately.
                 self.claimed_at().await?;
                 return self.inner.txn(txn).await;
             }

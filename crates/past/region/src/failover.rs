@@ -1,4 +1,5 @@
-//! A standby site takes the next term without its primary, and a primary gives up a standby site.
+//! Forced failover, in which a standby site takes the next term without its primary, and the
+//! removal of a lost standby site.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ impl Region {
     /// as it hears of that.
     ///
     /// # Errors
-    /// Without `assume_dead`; without `force`, if a synchronous primary did not wait for this site;
-    /// or this site has not been seeded.
+    /// `assume_dead` is not set; a synchronous primary did not wait for this site and `force` is
+    /// not set; or this site has not been seeded.
     pub async fn failover(
         &self,
         group: &str,
@@ -49,7 +50,8 @@ impl Region {
         }
         let followed = self.followed(group).await?.unwrap_or_default();
         let mut term = before.term.max(self.fence.leases_of(group).latest().0);
-        // Only a site that the witness has fenced knows no better than the witness.
+        // Ask the witness only if this site is fenced. Otherwise it knows at least as much as the
+        // witness.
         if let Some(witness) = self
             .fence
             .witness
@@ -61,7 +63,7 @@ impl Region {
         }
         let region = self.clone();
         let old = before.clone();
-        // In a task of its own, so that it is finished if the caller leaves.
+        // Use a separate task, so that the takeover finishes even if the caller disconnects.
         let taking = tokio::spawn(async move { region.take_over(&old, term + 1).await });
         let after = taking
             .await
@@ -132,7 +134,7 @@ impl Region {
         match within(HOLD_MAX, "a stream-node", Box::pin(reading)).await {
             Ok(next) => store(&self.catalog, &held, next).await,
             Err(failure) => {
-                // If this fails too, the driver does it.
+                // Restore the previous phase. If this fails too, the term driver does it.
                 drop(store(&self.catalog, &held, in_phase(&held, before.phase)).await);
                 Err(failure)
             }
@@ -142,7 +144,7 @@ impl Region {
     /// Removes a site that is gone for good, so that nothing waits for it.
     ///
     /// # Errors
-    /// This site is not the primary; or that one is unknown, is a primary, or still answers.
+    /// This site is not the primary; or the named site is unknown, is a primary, or still answers.
     pub async fn remove_site(&self, name: &str) -> Result<(), Failure> {
         let (topology, _) = self.fence.stored().await?;
         topology.check_writable(&topology.groups[0])?;
@@ -165,7 +167,8 @@ impl Region {
                     )));
                 }
                 if group.failover.partner == id && group.failover.pairing != Pairing::Alone {
-                    // It can't take over any more, whatever the witness says, which may be gone too.
+                    // Unpair without the witness, which may be gone too: a removed site can't take
+                    // over.
                     *group = changed(group, |next| next.failover = Failover::default());
                 }
             }

@@ -42,20 +42,20 @@ use crate::{
     witness::Witness,
 };
 
-/// What one process knows of the right of its site to acknowledge. It does nothing for a server
+/// Tracks whether this process may acknowledge writes for its site. It has no effect on a server
 /// without other sites.
 pub struct Fence {
     pub(crate) policy: Policy,
     throttles_imports: bool,
-    /// Its own, so that no lease waits behind records.
+    /// Separate connections to other sites, so that lease requests never queue behind records.
     pub(crate) link: Arc<Link>,
     pub(crate) witness: Option<Witness>,
     pub(crate) compared: Arc<Compared>,
     meta: Arc<dyn MetaStore>,
     clock: Arc<dyn Clock>,
-    /// The catalog's store holds this fence.
+    /// A weak reference, because the catalog's metadata store holds this fence.
     catalog: OnceLock<Weak<Catalog>>,
-    /// By group.
+    /// This process's leases, by replication group name.
     leases: watch::Sender<BTreeMap<String, Leases>>,
     contacts: Contacts,
     started: OnceLock<Started>,
@@ -64,7 +64,7 @@ pub struct Fence {
 /// What a process notes at its start, because it needs it while the metadata store is down.
 #[derive(Clone, Copy)]
 pub(crate) struct Started {
-    /// Of the metadata. Processes restart when it changes.
+    /// The timeline of the metadata. Processes restart when it changes.
     pub(crate) timeline: u64,
     /// The timeline of the archive, which a seeding changes too.
     pub(crate) archive_timeline: Timeline,
@@ -161,7 +161,8 @@ impl Fence {
         }
     }
 
-    /// The witness, unless there is no other site. A copy of a server must leave that of its source alone.
+    /// Returns the witness, or `None` if there is no other site. A copy of a server must not touch
+    /// the witness of its source.
     pub(crate) fn witness_for(&self, topology: &Topology) -> Option<&Witness> {
         self.witness.as_ref().filter(|_| topology.sites.len() > 1)
     }
@@ -173,7 +174,8 @@ impl Fence {
         };
         for group in &topology.groups {
             let Ok(reading) = witness.read(topology, &group.name).await else {
-                // Without it, only a lease lets this site acknowledge, or it has no successor.
+                // Going on without the witness is safe: this site either needs a lease to
+                // acknowledge, or has no successor.
                 return;
             };
             if let Some(value) = reading.value {
@@ -243,7 +245,7 @@ impl Fence {
     }
 }
 
-/// Our topology with what is newer in theirs.
+/// Returns our topology, updated with whatever is newer in `theirs`.
 fn merged(ours: &Topology, theirs: &Topology, policy: Policy) -> Result<Topology, Failure> {
     let is_same = |id| {
         let both = ours.site(id).zip(theirs.site(id));

@@ -55,9 +55,10 @@ use crate::{
 /// Pause after the link broke; it doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Time between two reports of the iterators here. The primary keeps their rows for minutes.
+/// Interval at which this site reports its open iterators to the primary, which keeps their rows
+/// for minutes.
 const PROTECT_PERIOD: Duration = Duration::from_secs(15);
-/// An iterator whose note is older has ended.
+/// An iterator that has not been recorded as active for this many milliseconds counts as ended.
 const NOTE_MS_MAX: u64 = 120_000;
 
 /// The term of each group that this site follows, and the address of its primary.
@@ -71,7 +72,7 @@ struct Follower {
     progress: watch::Sender<Progress>,
     pending: Pending,
     backfill: Backfill,
-    /// Whether the keys of the last connection's base are all stored.
+    /// Whether the full set of keys that began the last connection is stored.
     has_all_keys: AtomicBool,
 }
 
@@ -99,7 +100,7 @@ impl Region {
             let mut followers = JoinSet::new();
             for (group, (term, _)) in &now {
                 let link = (&self.options, &self.link);
-                // It fails only if the topology has changed again.
+                // Creating the copier fails only if the topology has changed again.
                 if let Ok(copier) = Copier::new(group, link, &self.meta, &self.catalog, &self.store)
                 {
                     followers.spawn(Arc::new(Follower::new(self, copier, *term)).run());
@@ -150,7 +151,8 @@ impl Follower {
         topology.follows(group) && group.term == self.term
     }
 
-    /// Changes the entry of the group, and the rest of the topology, while this follows it.
+    /// Applies `change` to the stored topology, provided that this site still follows the group in
+    /// this term.
     async fn update(&self, change: impl Fn(&mut Topology) + Send + Sync) -> Result<(), Failure> {
         let known = self.region.topology()?;
         let Region { catalog, meta, .. } = &self.region;
@@ -234,7 +236,7 @@ impl Follower {
     }
 }
 
-/// Asks primaries for the stream-node of this process.
+/// Queries the primary sites on behalf of this process's stream-node.
 pub struct Primaries {
     link: Arc<Link>,
     catalog: Arc<Catalog>,
@@ -244,7 +246,8 @@ pub struct Primaries {
 }
 
 impl Primaries {
-    /// Asks over these connections, for the site with this catalog and metadata store.
+    /// Creates a client that reaches primaries over `link`, for the site with this catalog and
+    /// metadata store.
     #[must_use]
     pub fn new(link: Arc<Link>, catalog: Arc<Catalog>, meta: Arc<dyn MetaStore>) -> Self {
         Self {

@@ -20,15 +20,15 @@ pub struct Followed {
     pub term: u64,
     /// The revision of the primary's metadata up to which all keys but pointers are stored here.
     pub revision: u64,
-    /// Pointers up to that revision that wait for their objects or records.
+    /// Number of manifest pointers up to `revision` that wait for their objects or records.
     pub pending_manifests: u64,
     /// Bytes of objects that are known to be missing, and an estimate of those of records.
     pub pending_bytes: u64,
     /// All writes up to this timestamp are in the logs here.
     pub closed: Timestamp,
-    /// Whether it has had everything at some moment since it was seeded.
+    /// Whether the site has fully caught up at least once since it was seeded.
     pub has_caught_up: bool,
-    /// Why it does not follow at present; empty if it does.
+    /// Why the site is not following at present. Empty if it is.
     pub problem: String,
     /// Whether files or records of the recovery window are still being copied.
     pub lacks_window: bool,
@@ -43,13 +43,13 @@ pub struct Followed {
 }
 
 impl Followed {
-    /// Its key in the metadata store.
+    /// Returns the metadata key that holds the progress of `group`.
     #[must_use]
     pub fn key(group: &str) -> String {
         format!("coordinator/followed/{group}")
     }
 
-    /// The value of [`Self::key`].
+    /// Encodes the progress as the value of [`Self::key`].
     #[must_use]
     pub fn encode(&self, key: &str) -> Bytes {
         let wire = pb::Followed {
@@ -109,7 +109,8 @@ impl Followed {
         Ok(meta.txn(Txn::new().put(key, value)).await.map(drop)?)
     }
 
-    /// Tells the primary of a term what this site has. Revisions of another term mean nothing to it.
+    /// Builds the request that tells the primary of `term` what this site has. Revisions from
+    /// another term are omitted, because they mean nothing to that primary.
     pub(crate) fn request(&self, term: u64, after: Vec<ReplicatedEnd>) -> FollowRequest {
         let is_of_term = self.term == term;
         let (timeline, revision) = self.watermark;

@@ -1,5 +1,6 @@
-//! Lets a switchover wait for the changes that proxies had begun before it, so that none is cut
-//! in two. In a cluster each proxy writes a key when it holds new ones and has finished the others.
+//! Lets a switchover wait for the changes that proxies began before it, so that none is cut in two.
+//! In a cluster, each proxy writes a key once it holds back new changes and has finished the
+//! running ones.
 
 use std::time::Duration;
 
@@ -11,9 +12,11 @@ use holdfast_types::Failure;
 
 use crate::Region;
 
-/// Prefix of the keys, before the name of a node. Only their revisions count.
+/// Prefix of the key with which a proxy reports that it holds back changes. The node's name
+/// follows. Only the key's revision matters.
 const HOLDING: &str = "coordinator/holding/";
-/// A change that takes longer may end with an unknown outcome. All others are held meanwhile.
+/// How long a switchover waits for running changes, while new ones are held. A change that takes
+/// longer may end with an unknown outcome.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Region {
@@ -53,8 +56,8 @@ impl Region {
         Ok(())
     }
 
-    /// Reports for the proxy of a cluster's `node` whenever it holds changes. Returns when the
-    /// catalog has stopped.
+    /// During each switchover, reports once the proxy of `node` has finished its running changes.
+    /// Returns when the catalog has stopped.
     pub async fn report_holding(&self, node: &str) {
         let mut reported = None;
         loop {

@@ -71,7 +71,7 @@ impl Region {
         let topology = self.topology()?;
         let group = require_group(&topology, name)?;
         if self.channels_of(group).is_empty() {
-            // It may have been interrupted before the channel was added.
+            // An earlier move may have been interrupted before the channel was added.
             let database = DatabaseMeta::clone(self.catalog.snapshot().database(name)?);
             self.ask_for_group(&database).await?;
         }
@@ -124,7 +124,7 @@ impl Region {
         if topology.site(home).is_none() {
             return Err(Failure::invalid("home: there is no such site"));
         }
-        // So that nothing is begun that can't be finished.
+        // Check first that all sites answer, so that nothing is begun that can't be finished.
         self.tell_every_site(&topology.groups[0]).await?;
         let present = self.channels.count();
         let group = self.catalog.add_group(&database, home, present).await?;
@@ -137,7 +137,7 @@ impl Region {
         Ok(())
     }
 
-    /// Adds the channel of a new group, once all sites know that.
+    /// Adds the channel of a new group, once all sites know the group.
     pub(crate) async fn finish_group(&self, group: &Group) -> Result<(), Failure> {
         self.tell_every_site(group).await?;
         self.add_channels_of(group, &*self.fence.store()).await

@@ -1,4 +1,4 @@
-//! Keeps the progress of an import honest through a failover.
+//! Keeps the row count of an import job correct across a failover.
 //!
 //! A job is copied like a definition, so it may arrive before the rows that it counts. Until they are
 //! here, a note has the last count that was true, and where the primary's logs ended.
@@ -16,9 +16,9 @@ pub(crate) type Ends = BTreeMap<ChannelId, Lsn>;
 
 #[derive(Debug, PartialEq)]
 struct Note {
-    /// This site has at least these.
+    /// Number of imported rows that this site certainly has.
     rows: u64,
-    /// It has all that the job counts once its logs reach this far.
+    /// The log positions at which this site has all rows that the job counts.
     ends: Ends,
 }
 
@@ -114,7 +114,8 @@ impl Region {
         Ok(())
     }
 
-    /// Takes back what the imports of a group count beyond these logs, before this site takes over.
+    /// Lowers the row counts of a group's import jobs whose rows lie beyond the local log ends
+    /// `ours`. Called before this site takes over.
     pub(crate) async fn rewind_imports(&self, group: &str, ours: &Ends) -> Result<(), Failure> {
         let prefix = prefix(group);
         for item in self.meta.range(&prefix).await?.items {
@@ -143,7 +144,8 @@ impl Region {
     }
 }
 
-/// It must not run again: clients may have changed its rows since it ended.
+/// Marks a completed import whose rows may be missing as failed. It must not run again, because
+/// clients may have changed its rows since it ended.
 fn fail_if_completed(job: &mut Job) {
     if job.state == JobState::Completed {
         let reason = "the former primary had completed it, but its rows may not all have arrived at the failover: \

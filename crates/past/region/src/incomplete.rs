@@ -1,5 +1,5 @@
-//! Restored collections that lack rows at this site: what it says about them, and how one whose files
-//! were lost is opened again.
+//! Reports restored collections that lack rows at this site, and reopens those whose files were
+//! lost.
 
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::admin::ConfirmRequest;
@@ -10,11 +10,11 @@ use crate::{Followed, Region, terms::no_other_site};
 
 /// A collection that clients see, and that lacks rows at this site.
 pub(crate) struct Incomplete {
-    /// With its database.
+    /// The collection's name, qualified by its database.
     pub(crate) name: String,
-    /// When it was restored.
+    /// When the collection was restored.
     pub(crate) since: Timestamp,
-    /// Whether the primary lacks them too.
+    /// Whether the primary lacks the rows too.
     pub(crate) is_lost: bool,
 }
 
@@ -38,7 +38,8 @@ impl Region {
         ids.filter_map(described).collect()
     }
 
-    /// The first files of those asked for that are not here. The keys that were asked for are.
+    /// Describes the first requested files that this site lacks, or returns `None` if it has all.
+    /// Assumes that the requested metadata keys have arrived.
     pub(crate) async fn lacking_files(
         &self,
         request: &ConfirmRequest,
@@ -82,7 +83,7 @@ impl Region {
     /// A salvage that turns up later still adds the others.
     ///
     /// # Errors
-    /// It has lost nothing, or this site is not its primary.
+    /// The collection has lost nothing, or this site is not its primary.
     pub async fn accept_loss(&self, database: &str, collection: &str) -> Result<(), Failure> {
         let meta = self
             .catalog
@@ -99,7 +100,7 @@ impl Region {
 
     /// Lets a collection be read from now on, if it was incomplete. This site must be its primary.
     pub(crate) async fn mark_complete(&self, meta: &CollectionMeta) -> Result<(), Failure> {
-        // First, so that it has no row from after `until`.
+        // Take the base first, so that it has no row from after `until`.
         let base = self.history().present_base(Some(meta.id)).await?;
         let now = Timestamp::from_unix_ms(self.clock.unix_ms());
         let mut until = now;
@@ -123,8 +124,8 @@ impl Region {
         Box::pin(marking).await.map(drop)
     }
 
-    /// Stores the base from which a collection is replayed after it was lost. That of its restore names
-    /// the files that never arrived.
+    /// Stores the base from which a collection is replayed after a loss of its files. The base of
+    /// its restore names files that never arrived.
     pub(crate) async fn begin_window(
         &self,
         id: CollectionId,

@@ -25,7 +25,7 @@ pub struct SiteKeyring {
     pub database: String,
     /// The keyring.
     pub keyring: Keyring,
-    /// Why the site can't unwrap it.
+    /// Why the site can't unwrap the keyring, if it can't.
     pub problem: Option<String>,
 }
 
@@ -134,7 +134,7 @@ impl Region {
         }
     }
 
-    /// The keyrings of the databases here. None of them is tried.
+    /// Returns the keyrings of this site's databases, without trying to unwrap them.
     pub(crate) fn own_keyrings(&self) -> Vec<SiteKeyring> {
         let snapshot = self.catalog.snapshot();
         snapshot

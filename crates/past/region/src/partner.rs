@@ -57,7 +57,7 @@ impl Region {
         Ok(self.meta.txn(Txn::new().put(key, value)).await.map(drop)?)
     }
 
-    /// What this site has heard in the present term of a group.
+    /// Returns the primary's partner that this site last heard of in the group's current term.
     pub(crate) async fn last_partner(&self, group: &Group) -> Result<Option<Partner>, Failure> {
         let key = key_of(group);
         let Some(stored) = self.meta.get(&key).await? else {

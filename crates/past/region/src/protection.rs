@@ -108,7 +108,8 @@ impl Region {
         Ok(protection)
     }
 
-    /// Its pairing, and why it is unhealthy.
+    /// Returns the primary's pairing state and its health problem (empty if healthy), or why the
+    /// group has no working primary.
     async fn state_of_primary(
         &self,
         topology: &Topology,

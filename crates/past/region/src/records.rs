@@ -57,8 +57,8 @@ impl Region {
         self.records_of(None, channel, from).await
     }
 
-    /// The same for a reader that may need only some collections. Purged records of others then read
-    /// as empty writes, which must not be stored anywhere.
+    /// Like [`Self::records`], for a reader that needs `only` some collections. Purged records of
+    /// other collections then read as empty writes, which must not be stored anywhere.
     ///
     /// # Errors
     /// As [`Reader::into_stream`].

@@ -30,17 +30,17 @@ pub struct Region {
     pub cluster: String,
     /// The URL of this site, as far as this process knows it.
     pub address: String,
-    /// The metadata store. It takes keys of groups that have another primary.
+    /// The unfenced metadata store, which accepts keys of groups whose primary is another site.
     pub meta: Arc<dyn MetaStore>,
     /// The definitions, and the topology.
     pub catalog: Arc<Catalog>,
     /// All channels.
     pub channels: Channels,
-    /// The objects.
+    /// The object store.
     pub store: Arc<Store>,
     /// The manifests of all shards.
     pub manifests: Arc<Manifests>,
-    /// The logs.
+    /// The write-ahead logs of the channels.
     pub wal: Arc<dyn Wal>,
     /// Whether the logs are archived.
     pub has_archive: bool,
@@ -61,7 +61,7 @@ pub struct Region {
 }
 
 impl Region {
-    /// Starts what the process with the active coordinator does, until `term` ends.
+    /// Starts the replication tasks that run beside the active coordinator, until `term` ends.
     pub fn start(&self, term: &Shutdown) {
         let mut elected = self.clone();
         if let Some(me) = &self.candidate {

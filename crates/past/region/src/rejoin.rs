@@ -42,8 +42,8 @@ impl Region {
     /// Makes this server the site that it was bootstrapped from.
     ///
     /// # Errors
-    /// It is isolated, its source had no other site, or the metadata store fails. Or it has rejoined,
-    /// and another site does not answer.
+    /// The server is isolated, its source had no other site, or the metadata store fails. Also
+    /// fails after rejoining if another site does not answer.
     pub async fn rejoin(&self) -> Result<SiteStatus, Failure> {
         self.store_rejoined().await?;
         let topology = self.topology()?;
@@ -58,8 +58,9 @@ impl Region {
         self.status(false).await
     }
 
-    /// Rejoins a primary whose settings give it the address of its source, when a site of that source
-    /// calls it there. A copy for a rehearsal gets no such call, whatever its settings are.
+    /// Rejoins a bootstrapped primary that is configured with its source's address, when one of the
+    /// source's sites calls it there. A copy made for a rehearsal gets no such call, whatever its
+    /// settings.
     pub(crate) async fn rejoin_if_called(&self, theirs: &Topology) -> Result<(), Failure> {
         if self.topology()?.sites.len() > 1 {
             return Ok(());
@@ -128,13 +129,14 @@ fn rejoin(origin: &mut Origin, alone: &mut Topology, options: &Options) -> Resul
             continue;
         }
         if group.primary != me {
-            // It has acted as a primary, so it returns like one: what only it has is salvaged.
+            // This server has acted as a primary, so fence it like a returning one: writes that
+            // only it has are salvaged.
             origin.fence(group);
         } else if matches!(
             group.failover.pairing,
             Pairing::CatchingUp | Pairing::Paired
         ) {
-            // Its partner lacks what it has acknowledged alone.
+            // The partner lacks the writes that this server acknowledged alone.
             group.failover.pairing = Pairing::Joining;
         }
     }

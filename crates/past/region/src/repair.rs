@@ -216,7 +216,8 @@ impl Replicas for Region {
                     object
                         .keys
                         .into_iter()
-                        // Its key in the inventory comes along, and is no part of the object.
+                        // The reply includes the object's inventory key, which is not part of the
+                        // object.
                         .filter(|it| !it.key.starts_with(keys::HISTORY))
                         .map(|it| (it.key, it.value))
                         .collect(),

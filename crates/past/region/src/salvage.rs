@@ -57,17 +57,17 @@ pub(crate) use definitions::with_tombstones;
 pub(crate) use reports::Conflicts;
 pub use reports::{Applied, Salvage, SalvageList, SalvagedCollection, UnsavedSalvage};
 
-/// See [`applied_key`].
+/// Prefix of the metadata keys that mark salvages as applied. See [`applied_key`].
 const APPLIED: &str = "coordinator/salvaged/";
 const EVERYTHING: &str = "all";
 /// Bytes of records after which a file, or an answer to another site, ends.
 const BATCH_BYTES: usize = 4 << 20;
 /// How long another site may take to read or delete objects.
 const READ_MAX: Duration = Duration::from_secs(60);
-/// How long the primary may take to write a salvage again.
+/// How long the primary may take to apply a salvage.
 const APPLY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// A salvage, and the site that has it unless that is this one.
+/// A salvage, with the site that stores it unless that is this site.
 struct Found {
     summary: Summary,
     holder: Option<Arc<Peer>>,
@@ -80,7 +80,8 @@ impl Region {
     /// # Errors
     /// There is no other site, or the store of this one fails.
     pub async fn salvage_list(&self) -> Result<SalvageList, Failure> {
-        // In this order, because a site saves its salvage before it stops being fenced.
+        // List the fenced sites first, because a site saves its salvage before it stops being
+        // fenced.
         let fenced = self.fenced_sites().await?;
         let (found, unreachable) = self.find_all().await?;
         let unsaved = self.unsaved(fenced, &found).await?;
@@ -141,8 +142,9 @@ impl Region {
         Ok(unsaved)
     }
 
-    /// Writes the rows and deletes of a salvage again, or with an empty `id` those of all. Keys that
-    /// have changed since are left alone, unless `overwrite` is set. So it can be repeated.
+    /// Applies the rows and deletes of the salvage `id`, or of all salvages if `id` is empty. Keys
+    /// that changed since the failover are skipped unless `overwrite` is set, so the call can be
+    /// repeated.
     ///
     /// # Errors
     /// There is no such salvage; a site is unreachable; or no site knows any more what has changed.
@@ -253,7 +255,8 @@ impl Region {
         Ok(fenced)
     }
 
-    /// The salvages of all sites that answer, the newest first, and why others do not.
+    /// Returns the salvages of all sites that answer, newest first, and the errors of the other
+    /// sites.
     async fn find_all(&self) -> Result<(Vec<Found>, Vec<String>), Failure> {
         let (topology, _) = self.fence.stored().await?;
         let mut replies = vec![(None, self.own_salvages().await?)];
@@ -270,7 +273,8 @@ impl Region {
         for (holder, reply) in &replies {
             for bytes in &reply.summaries {
                 let summary = decode(bytes)?;
-                // Any site may have been the primary that has applied it.
+                // Ask all sites, because any of them may have applied the salvage while it was the
+                // primary.
                 let key = applied_key(&summary, EVERYTHING);
                 found.push(Found {
                     summary,
@@ -311,7 +315,7 @@ impl Region {
         Ok(peer.answer(READ_MAX, asking).await?.bytes)
     }
 
-    /// The summaries in the store of this site, and what it has applied.
+    /// Lists the salvages stored at this site, and the salvages that this site has applied.
     pub(crate) async fn own_salvages(&self) -> Result<ListSalvagesReply, Failure> {
         let salvages = Salvages(&self.store);
         let mut summaries = Vec::new();
@@ -325,7 +329,7 @@ impl Region {
         })
     }
 
-    /// The salvages of this site, if this is the id of one.
+    /// Returns this site's salvage store, or fails if it has no salvage `id`.
     async fn own(&self, id: &str) -> Result<Salvages<'_>, Failure> {
         let salvages = Salvages(&self.store);
         if salvages.ids().await?.iter().any(|known| known == id) {
@@ -391,19 +395,20 @@ fn applied_prefix(id: &str) -> String {
     format!("{APPLIED}{id}/")
 }
 
-/// The key which says that a collection of a salvage, or [`EVERYTHING`] in it, has come back.
+/// Returns the metadata key that marks one collection of a salvage, or [`EVERYTHING`] in it, as
+/// applied.
 fn applied_key(summary: &Summary, part: impl fmt::Display) -> String {
     let ends: u64 = summary.logs.iter().map(|log| log.last).sum();
     format!("{}{ends}/{part}", applied_prefix(&summary.id))
 }
 
-/// Reports something that has not come back.
+/// Adds something that could not be recovered to a collection's report.
 fn add_problem(report: &mut AppliedCollection, problem: impl fmt::Display) {
     let separator = if report.problem.is_empty() { "" } else { "; " };
     report.problem += &format!("{separator}{problem}");
 }
 
-/// Reports something that has not come back, and is not about the rows of one collection.
+/// Builds a report entry for something unrecovered that is not about one collection's rows.
 fn general_problem(problem: String) -> AppliedCollection {
     AppliedCollection {
         database: "*".to_owned(),

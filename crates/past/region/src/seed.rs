@@ -51,13 +51,13 @@ use crate::{
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// Time between two reports of progress.
 const REPORT_PERIOD: Duration = Duration::from_millis(250);
-/// Shards that are copied concurrently.
+/// Number of shards that are copied concurrently.
 const SHARDS: usize = 16;
-/// Key that the one process of a cluster holds that seeds it.
+/// The election key held by the one process that seeds a cluster.
 const SEEDING: &str = "coordinator/seeding";
 const SESSION_TTL: Duration = Duration::from_secs(15);
 
-/// The stores of a process whose roles have not started.
+/// Seeds a site, using the stores of a process whose roles have not started.
 pub struct Seeder<'p> {
     /// The settings.
     pub options: &'p Options,
@@ -69,17 +69,17 @@ pub struct Seeder<'p> {
     pub address: &'p str,
     /// The name of this process.
     pub node: &'p str,
-    /// The metadata store. It takes keys of groups that have another primary.
+    /// The unfenced metadata store, which accepts keys of groups whose primary is another site.
     pub meta: &'p Arc<dyn MetaStore>,
-    /// The same store, if other processes use it too.
+    /// The metadata store's sessions, if other processes share the store.
     pub sessions: Option<Arc<dyn Sessions>>,
     /// The definitions, and the topology.
     pub catalog: &'p Arc<Catalog>,
-    /// The objects.
+    /// The object store.
     pub store: &'p Arc<Store>,
-    /// The logs.
+    /// The write-ahead logs of the channels.
     pub wal: &'p dyn Wal,
-    /// Is told what this process is waiting for.
+    /// A callback that receives what this process is waiting for.
     pub report: &'p (dyn Fn(String) + Sync),
 }
 
@@ -111,7 +111,8 @@ fn seeding(topology: &Topology) -> Option<&Group> {
 }
 
 impl Seeder<'_> {
-    /// Returns once the roles may start. It waits for the primary for as long as that takes.
+    /// Seeds this site if necessary, and returns once the roles may start. Waits for the primary
+    /// without a timeout.
     ///
     /// # Errors
     /// A server that has data is to become a standby, or the metadata store fails.
@@ -162,7 +163,7 @@ impl Seeder<'_> {
         } = self.options;
         let updating = self.catalog.update_topology(|now| {
             let mut now = now.unwrap_or(&known).clone();
-            // After the first term it may name a site that is no longer the primary.
+            // After the first term, `standby_of` may name a site that is no longer the primary.
             let is_new = now.sites.iter().all(|site| site.address != *standby_of);
             let has_moved = is_new && now.groups[0].term == 1;
             let me = now.me;
@@ -185,7 +186,7 @@ impl Seeder<'_> {
         updating.await.map(drop)
     }
 
-    /// Does the next step, while no other process of this site does anything.
+    /// Runs the next seeding step, while no other process of this site is active.
     async fn seed_alone(&self) -> Result<(), Failure> {
         let Some(sessions) = &self.sessions else {
             return self.step().await;
@@ -323,7 +324,7 @@ impl Seeder<'_> {
     }
 }
 
-/// Says how far the copy is.
+/// Formats a progress message for the seeding.
 fn copying(copier: &Copier, missing_bytes: u64) -> String {
     let address = &copier.address;
     let megabytes = missing_bytes.div_ceil(1_000_000);

@@ -1,4 +1,4 @@
-//! What a primary answers its standby sites. It keeps nothing for them, so one that is slow or lost
+//! The replication service of a primary. It keeps no state for standby sites, so a slow or lost one
 //! costs it nothing.
 //!
 //! | module | responsibility                                  |
@@ -116,8 +116,9 @@ impl Region {
             .streams
             .point_of_channel(channel, Timestamp(request.ts));
         let point = point.await?;
-        // After the point: a channel that is followed by now has answered without asking anybody.
-        // Only the next primary can have acknowledged writes that it lacks.
+        // Check after taking the point: a channel that has become a follower meanwhile answered
+        // without asking anybody. Only the next primary can have acknowledged writes that the point
+        // lacks.
         if !self.fence.is_still_primary(channel, group.term).await? {
             return Err(not_primary(&group.name, group.term));
         }

@@ -52,7 +52,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The word for it.
+    /// Returns the role's name, as the status shows it.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

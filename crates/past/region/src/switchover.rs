@@ -144,7 +144,7 @@ impl Region {
         }
         let region = self.clone();
         let peer = self.fence.peer(&topology, theirs.me)?;
-        // In a task of its own, so that writes do not stay held if the caller leaves.
+        // Use a separate task, so that writes do not stay held if the caller disconnects.
         let handing = tokio::spawn(async move {
             let mut group = group;
             let handed = Box::pin(region.hand_to(&peer, &mut group)).await;
@@ -152,7 +152,7 @@ impl Region {
                 && group.phase != Phase::Active
             {
                 tracing::warn!(%error, "the switchover is given up: this site stays the primary");
-                // If this fails too, the driver does it.
+                // Resume writes. If this fails too, the term driver does it.
                 drop(store(&region.catalog, &group, in_phase(&group, Phase::Active)).await);
             }
             handed
@@ -163,7 +163,8 @@ impl Region {
         Ok(self.fence.stored().await?.0.to_bytes())
     }
 
-    /// Keeps `group` as it was last stored.
+    /// Runs the primary's side of a switchover to `peer`. `group` is updated with each state that
+    /// is stored.
     async fn hand_to(&self, peer: &Peer, group: &mut Group) -> Result<(), Failure> {
         *group = store(&self.catalog, group, in_phase(group, Phase::Draining)).await?;
         Box::pin(peer.compare_history_anew(group, DRAIN_MAX)).await?;

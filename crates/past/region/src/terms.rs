@@ -70,10 +70,11 @@ pub(crate) fn no_other_site() -> Failure {
     Failure::invalid("this server has no other site: start one with --standby-of")
 }
 
-/// Replaces a group by what `transitions` has made of it, and returns that.
+/// Replaces the stored group `before` with `next`, a result of `transitions`. Returns the stored
+/// group.
 ///
 /// # Errors
-/// `Conflict` if it has changed meanwhile.
+/// `Conflict` if the group has changed meanwhile.
 pub(crate) async fn store(
     catalog: &Catalog,
     before: &Group,
@@ -88,7 +89,7 @@ pub(crate) async fn store(
             let problem = "the role of this site has changed meanwhile: see holdfast region status";
             return Err(Failure::new(Code::Conflict, problem));
         };
-        // The rest is changed by others, without a new generation.
+        // Copy only these fields: other tasks change the rest without a new generation.
         if group.term != next.term {
             group.freshness = next.freshness;
         }

@@ -65,7 +65,8 @@ impl Region {
         Ok(waiting)
     }
 
-    /// Finishes the upgrade of another site. This one must have finished, or it is asked in turn.
+    /// Finishes the upgrade of another site. This site must have finished first, or the other site
+    /// will ask it in turn.
     ///
     /// # Errors
     /// The site does not answer, or refuses.

@@ -35,7 +35,8 @@ use self::digest::{BUCKETS, Digest};
 pub use self::report::{Difference, Verified};
 use crate::{Region, switchover::not_following, terms::within};
 
-/// How often a definition must be found unequal, with the same values.
+/// How many times a definition must be found unequal, with the same values, to count as a
+/// difference.
 const ROUNDS: usize = 3;
 /// How often a collection is compared while its definition changes or it is truncated.
 const TRIES_MAX: usize = 5;
@@ -94,14 +95,14 @@ enum Rows {
     Damaged(String),
 }
 
-/// A site that answers questions.
+/// A site that answers the requests of a verification.
 #[async_trait]
 trait Site: Send + Sync {
     fn name(&self) -> &str;
     async fn answer(&self, question: VerifyRequest) -> Result<Value, Failure>;
 }
 
-/// This site if it has no address, or else another one.
+/// A [`Site`] reached over the network, or this site itself if there is no address.
 struct Linked<'r> {
     region: &'r Region,
     name: String,
@@ -185,12 +186,12 @@ impl Region {
         answers::answer(self, question).await
     }
 
-    /// Describes the questions of [`Self::verify_read`].
+    /// Returns the JSON schema of the requests of [`Self::verify_read`].
     pub fn verify_question_schema(types: &mut SchemaGenerator) -> Schema {
         types.subschema_for::<VerifyRequest>()
     }
 
-    /// Describes its answers.
+    /// Returns the JSON schema of the responses of [`Self::verify_read`].
     pub fn verify_answer_schema(types: &mut SchemaGenerator) -> Schema {
         let answers = [
             types.subschema_for::<u64>(),
@@ -228,7 +229,8 @@ async fn now(sites: &[&dyn Site]) -> Result<Timestamp, Failure> {
     Ok(Timestamp(all.into_iter().max().unwrap_or_default()))
 }
 
-/// Returns the definitions of the first site.
+/// Compares the definitions of two sites, and adds to `differences`. Returns the first site's
+/// definitions.
 async fn compare_definitions(
     pair: [&dyn Site; 2],
     differences: &mut Vec<Difference>,
@@ -271,7 +273,7 @@ async fn compare_collection(
             listed: BTreeSet::new(),
         };
         obstacle = match ask_both(pair, VerifyRequest::Rows(question.clone())).await? {
-            // It was dropped meanwhile.
+            // The collection was dropped meanwhile.
             [Rows::Absent, Rows::Absent] => return Ok(()),
             [
                 Rows::Read {
@@ -316,7 +318,8 @@ async fn compare_collection(
     Ok(())
 }
 
-/// Nothing for equal digests; otherwise the numbers of rows, and some of the keys that differ.
+/// Describes how two digests differ: the row counts, and some of the differing keys. Empty if they
+/// are equal.
 async fn name_rows(
     pair: [&dyn Site; 2],
     name: &str,

@@ -1,9 +1,9 @@
 //! Notices that this primary has lost definitions which a standby site has, because it was started
 //! from an earlier copy of its disks.
 //!
-//! Revisions don't tell that: the metadata reach them again with other changes. So a key is written
-//! before definitions are sent, and its revision goes with them. Nothing else writes that key, so after
-//! a rollback it stays behind.
+//! Revisions alone can't show a rollback, because the metadata reach them again with other changes.
+//! So a watermark key is written before definitions are sent, and its revision is sent with them.
+//! Nothing else writes that key, so after a rollback it stays behind.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{Region, copy::is_definition, terms::within};
 /// How long definitions wait for the key to be written.
 const WRITE_MAX: Duration = Duration::from_secs(3);
 
-/// The key for one group and one standby site.
+/// The watermark key for one group and one standby site.
 pub(crate) struct Watermark {
     region: Region,
     group: String,
@@ -38,8 +38,9 @@ impl Watermark {
         })
     }
 
-    /// Refuses a site that has a later one. A bootstrap begins a timeline without the key, and a gap in
-    /// its logs tells whether it has lost anything.
+    /// Fails with `Corrupt` if the standby site has a later watermark than this primary. A
+    /// bootstrap begins a timeline without the key; a gap in its logs then shows whether anything
+    /// was lost.
     pub(crate) async fn check(&self, request: &pb::FollowRequest) -> Result<(), Failure> {
         let ours = (self.timeline, self.stored().await?.unwrap_or(0));
         if request
@@ -52,8 +53,8 @@ impl Watermark {
         Err(Failure::new(Code::Corrupt, problem))
     }
 
-    /// The revision up to which the site has all definitions, if it says `claimed`. It is lower if this
-    /// site has used revisions again for definitions that it never sent.
+    /// Returns the revision up to which the other site really has all definitions. It is below
+    /// `claimed` if this site reused revisions for definitions that it never sent.
     pub(crate) async fn shared(&self, claimed: u64) -> Result<u64, Failure> {
         let Some(sent) = self.stored().await? else {
             return Ok(claimed);
@@ -81,7 +82,8 @@ impl Watermark {
             })
     }
 
-    /// Advances it if one of these keys is a definition of the group.
+    /// Advances the watermark if one of `keys` is a definition of the group, and returns its new
+    /// value.
     pub(crate) async fn advance_for(
         &self,
         keys: &[pb::ReplicatedKey],
@@ -93,8 +95,8 @@ impl Watermark {
         }
     }
 
-    /// `None` if the key can't be written. A primary in that state is about to be replaced, so the
-    /// definitions must be sent all the same.
+    /// Advances the watermark. Returns `None` if its key can't be written: such a primary is about
+    /// to be replaced, so the definitions must be sent anyway.
     pub(crate) async fn advance(&self) -> Option<pb::DefinitionsWatermark> {
         let timeline = self.timeline;
         let put = Txn::new().put(self.key.clone(), Bytes::new());

@@ -26,7 +26,8 @@ use crate::terms::{
     within,
 };
 
-/// Versions that a bucket keeps. A listing that runs beside a write finds one of them.
+/// Number of versions that a bucket keeps, so that a listing concurrent with a write finds at least
+/// one.
 const VERSIONS_KEPT: u64 = 16;
 
 /// The witness of a site. It connects at its first use.
@@ -86,7 +87,8 @@ impl Witness {
         Ok(Reading { version, value })
     }
 
-    /// Replaces the value of a group if it still has this version. Only a read tells whether it did.
+    /// Replaces a group's value if it still has version `over`. Only a later read shows whether it
+    /// was replaced.
     pub(crate) async fn publish(
         &self,
         topology: &Topology,
@@ -190,7 +192,7 @@ impl Connection {
                 // A late write may bring a deleted version back, but never as the highest.
                 let is_new = create(&**objects, &object(key, over + 1), bytes).await?;
                 if is_new && over >= VERSIONS_KEPT {
-                    // If this fails, some bytes stay.
+                    // Ignore a failure, which only leaves an old version behind.
                     drop(objects.delete(&object(key, over + 1 - VERSIONS_KEPT)).await);
                 }
                 Ok(())

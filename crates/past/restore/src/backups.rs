@@ -1,4 +1,4 @@
-//! Tasks about backups.
+//! Dispatches backup, restore and branch tasks.
 //!
 //! | module    | what it knows                                            |
 //! |-----------|----------------------------------------------------------|
@@ -59,7 +59,8 @@ pub use self::users::{restore_users, users_of};
 use crate::RestoreService;
 
 impl RestoreService {
-    /// Answers a task that only reads a little, and so is not a job. `None` for any other.
+    /// Answers a task that only reads a little, and so does not run as a job. Returns `None` for
+    /// any other task.
     pub(crate) async fn read_backups(
         &self,
         task: &BackupTask,

@@ -186,7 +186,7 @@ fn changed() -> Failure {
     Failure::new(Code::Conflict, "the manifest has changed")
 }
 
-/// Lets the job go on after a failure that concerns one collection.
+/// Records a failure that concerns only one collection in `damage`, so that the job can continue.
 fn set_aside(
     outcome: Result<(), Failure>,
     id: CollectionId,

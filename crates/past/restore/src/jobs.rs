@@ -18,17 +18,20 @@ use holdfast_types::{
 
 use crate::{RestoreService, backups};
 
-/// Tasks of one kind and database that may run or wait at the same time. Backups never block a restore.
+/// Maximum number of running or waiting tasks per kind and database. Backups therefore never block
+/// a restore.
 const UNFINISHED_MAX: usize = 16;
-/// Answers to reads that a client may ask for again, as for the report of a job.
+/// Number of results of read-only tasks that are kept, so that a client can fetch them again like a
+/// job's report.
 const READS_KEPT: usize = 16;
 /// How often the progress of a task is saved if it has changed.
 const SAVE_PERIOD: Duration = Duration::from_millis(500);
-/// After this many periods it is saved anyway, to show that the task is alive.
+/// Unchanged progress is saved after this many periods anyway, to show that the task is alive.
 const PERIODS_UNSAVED_MAX: u32 = 120;
 
-/// The group whose primary is asked for the state of a restore: that of the new collection, which
-/// the asking site waits for, unless that would lead away from this site.
+/// Returns the group whose primary is asked for the state of a snapshot restore. That is the new
+/// collection's group, which the asking site waits for, if this site is its primary, and otherwise
+/// the source's group.
 fn group_to_ask<'t>(topology: &'t Topology, restore: &RestoreSnapshot) -> &'t Group {
     match topology.group_of_database(&restore.to_database) {
         group if topology.is_home(group) => group,
@@ -37,7 +40,8 @@ fn group_to_ask<'t>(topology: &'t Topology, restore: &RestoreSnapshot) -> &'t Gr
 }
 
 impl RestoreService {
-    /// Starts a task, unless the same one is unfinished. One that only reads is answered at once.
+    /// Starts a task as a job, unless an identical one is unfinished. A read-only task is answered
+    /// at once.
     ///
     /// # Errors
     /// This site is not a primary, too many tasks wait, or the metadata store is unreachable.
@@ -137,7 +141,8 @@ impl RestoreService {
         })
     }
 
-    /// A text that may quote rows of a database, as the record of a job may have it.
+    /// Encrypts a text that may quote rows of an encrypted database, so that a job's record can
+    /// hold it.
     async fn conceal(&self, database: &str, text: &str) -> Result<String, Failure> {
         let id = self.parts.catalog.snapshot().database(database)?.id;
         self.parts.store.keys().encrypt_text(id, text).await

@@ -6,7 +6,8 @@ use holdfast_meta::{Schedule, ScheduleStatus};
 use holdfast_storage::space::Usage;
 use metrics::{counter, gauge};
 
-/// Sets how old the newest good backup and trial of a schedule are, and how late the next ones.
+/// Sets the gauges for the age of a schedule's newest good backup and test restore, and for how
+/// overdue the next ones are.
 pub(crate) fn schedule(schedule: &Schedule, status: &ScheduleStatus, now_ms: u64) {
     let since = |ms: u64| Duration::from_millis(now_ms.saturating_sub(ms)).as_secs_f64();
     set_shrunk(schedule.name(), status.shrunk_ms.is_some());

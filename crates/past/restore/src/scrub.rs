@@ -54,7 +54,8 @@ use parking_lot::Mutex;
 pub use self::{findings::Findings, options::ScrubOptions, sources::used_locations};
 pub(crate) use self::{objects::is_index, pass::Pass};
 
-/// The copies that the logs and the other sites have. One that can't be read counts as absent.
+/// Fetches copies for repairs from the logs and from other sites. An unreadable copy counts as
+/// absent.
 #[async_trait]
 pub trait Replicas: Send + Sync {
     /// Replaces an object of `store` by that of another site. Returns the site's name.
@@ -93,10 +94,11 @@ pub struct ScrubComponents {
     pub findings: Findings,
 }
 
-/// What passes share.
+/// The state that all scrub passes share.
 #[derive(Default)]
 pub(crate) struct Scrubber {
-    /// Only until the term ends, because they refer back to the coordinator.
+    /// The scrub's components. Cleared when the coordinator's term ends, because they refer back to
+    /// the coordinator.
     parts: Mutex<Option<Arc<ScrubComponents>>>,
     /// The objects that this process has verified, each with the time at which it had been written.
     verified: Mutex<HashMap<ObjectPath, u64>>,
@@ -106,7 +108,7 @@ pub(crate) struct Scrubber {
     full_ms: AtomicU64,
 }
 
-/// `None` for what is damaged or missing, which another part of the pass reports.
+/// Maps the error for a damaged or missing object to `None`. Another part of the pass reports it.
 fn unless_damaged<T>(read: Result<T, impl Into<Failure>>) -> Result<Option<T>, Failure> {
     match read.map_err(Into::<Failure>::into) {
         Err(failure) if failure.code == holdfast_types::Code::Corrupt => Ok(None),

@@ -110,7 +110,7 @@ pub struct Components {
     pub clock: Arc<dyn Clock>,
     /// The channels among which shards are distributed; at least one.
     pub channels: Channels,
-    /// Finds the places of backups.
+    /// Opens backup locations.
     pub locations: Arc<dyn OpenLocation>,
     /// Users and roles, for backups.
     pub access: Arc<Access>,
@@ -124,7 +124,8 @@ pub struct Components {
 pub struct RestoreService {
     pub(crate) parts: Components,
     pub(crate) options: Options,
-    /// The coordinator's, so that all changes of definitions have one order.
+    /// The coordinator's hybrid logical clock, shared so that all definition changes have one
+    /// order.
     pub(crate) hlc: Arc<Hlc>,
     coordinator: Weak<dyn Collections>,
     /// Objects that are needed although no manifest lists them.
@@ -132,7 +133,7 @@ pub struct RestoreService {
     pub(crate) window: Window,
     pub(crate) space: Space,
     pub(crate) scrubber: Scrubber,
-    /// The moments that clients read.
+    /// The past moments that clients are reading.
     pub(crate) moments: Moments,
     pub(crate) inspections: Inspections,
     /// The last answers to reads about backups, the newest first.
@@ -141,11 +142,14 @@ pub struct RestoreService {
     pub(crate) start_lock: tokio::sync::Mutex<()>,
     /// The backups in the server's own store.
     pub(crate) own_backups: OwnBackups,
-    /// Held during a restore, so that whatever is unfinished then was interrupted.
+    /// Held during a restore. Whoever holds it knows that any other unfinished restore was
+    /// interrupted.
     pub(crate) restore_lock: tokio::sync::Mutex<()>,
-    /// Shared while a branch is unfinished. So it need not wait for a restore that copies for hours.
+    /// Held for reading while a branch is unfinished. It is separate from `restore_lock`, so that a
+    /// branch need not wait for a restore that copies for hours.
     pub(crate) branch_lock: tokio::sync::RwLock<()>,
-    /// Shared while a snapshot is being created, which has a backup before it has a name.
+    /// Held for reading while a snapshot is created, because its backup exists before its name
+    /// does.
     pub(crate) snapshot_lock: tokio::sync::RwLock<()>,
 }
 
@@ -203,7 +207,8 @@ impl RestoreService {
         snapshot.resolve(&name.database, &name.collection).cloned()
     }
 
-    /// Whether this site does what concerns no single database.
+    /// Whether this site maintains the first replication group, and so does the work that concerns
+    /// no single database.
     pub(crate) fn maintains_first_group(&self) -> bool {
         let snapshot = self.parts.catalog.snapshot();
         (snapshot.topology()).is_none_or(|topology| topology.is_maintained(&topology.groups[0]))

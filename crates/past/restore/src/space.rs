@@ -27,25 +27,25 @@ use self::archive::{Pace, Swept};
 pub use self::trim::DEAD_ROWS_MARGIN;
 use crate::{RestoreService, window::Retention};
 
-/// How long reads may go on with replaced files when space is freed promptly.
+/// How long reads may keep using replaced files when space is freed without the usual grace period.
 const READ_GRACE: Duration = Duration::from_secs(5);
 
 /// What this coordinator knows about freeing space.
 pub(crate) struct Space {
     /// Held for a pass over the store.
     passes: tokio::sync::Mutex<Passes>,
-    /// Shared by whoever has read a manifest and has not pinned its files yet.
+    /// Held for reading between loading a manifest and pinning its files.
     pub(crate) pinning: tokio::sync::RwLock<()>,
     trimmed: Mutex<Trimmed>,
 }
 
-/// What one pass leaves for the next.
+/// The state that one garbage collection pass leaves for the next.
 struct Passes {
     collector: Collector,
     archives: HashMap<ChannelId, Swept>,
     /// What the history needed when the store was last measured.
     surveyed: Option<Retention>,
-    /// The bytes that all prompt passes have deleted.
+    /// Total bytes deleted by passes without the usual grace period.
     freed: u64,
 }
 
@@ -54,7 +54,7 @@ struct Passes {
 pub struct Trimmed {
     pub(crate) all: Timestamp,
     purged: HashMap<CollectionId, Timestamp>,
-    /// When the last were given up, in monotonic time.
+    /// When history was last given up, in monotonic time.
     at: Option<Duration>,
 }
 
@@ -68,7 +68,7 @@ impl Trimmed {
         self.purged = purges.filter(|(_, ts)| *ts > Timestamp::ZERO).collect();
     }
 
-    /// The collection's moments before this were given up.
+    /// Returns the timestamp before which a collection's history was given up.
     #[must_use]
     pub fn before(&self, id: CollectionId) -> Timestamp {
         self.purged
@@ -137,9 +137,11 @@ impl RestoreService {
             return Err(Failure::new(Code::Conflict, problem));
         }
         let passes = &mut *self.space.passes.lock().await;
-        // Before the definitions are read, which then have the collection of each record up to there.
+        // Read the checkpoints before the definitions, which then include the collection of every
+        // record up to them.
         let checkpoints = self.window.history.checkpoints().await?;
-        // Before the history is read, which then has the bases of all that was replaced or dropped.
+        // Take the time before reading the history, which then has the bases of everything replaced
+        // or dropped by that time.
         let now = self.time_of_pass();
         let dropped = passes.collector.proven_drops().await?;
         // A base that is being written may name what was replaced long before `now`.
@@ -170,7 +172,8 @@ impl RestoreService {
         })
     }
 
-    /// While it is, no manifest here names the files that arrive.
+    /// Whether this site is being seeded again. Meanwhile, no local manifest names the files that
+    /// arrive.
     fn is_reseeding(&self) -> bool {
         self.parts
             .catalog
@@ -189,7 +192,8 @@ impl RestoreService {
         })
     }
 
-    /// Neither a clock step nor a machine whose clock is behind makes an object older.
+    /// Returns the current time for garbage collection, chosen so that neither a clock step nor a
+    /// slow machine clock makes objects look older.
     fn time_of_pass(&self) -> Now {
         let clock = &self.parts.clock;
         let grace = self.options.gc_grace;

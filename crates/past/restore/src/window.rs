@@ -143,13 +143,14 @@ pub(crate) struct Window {
     pub(crate) history: History,
     /// Held while a base is read and gets its timestamp, and while a change is recorded.
     written: tokio::sync::Mutex<Written>,
-    /// Keeps what the bases need.
+    /// Pins the objects that the bases need.
     roots: Mutex<Option<Pin>>,
     /// The dropped collections in the history.
     dropped: Mutex<HashMap<CollectionId, Retained>>,
     /// The last listing for a change stream, whose readers ask often.
     listed: Mutex<Option<Arc<Past>>>,
-    /// The first bases of the collections that no later base lacks.
+    /// The first bases of the restored collections that need no more completing, because no later
+    /// base lacks them.
     completed: tokio::sync::Mutex<BTreeSet<Entry>>,
 }
 

@@ -32,9 +32,9 @@ pub(crate) struct Bucket {
 /// What happens to a process at one of its calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It dies before the call has an effect.
+    /// The process dies before the call has an effect.
     DiesBefore,
-    /// It dies before it gets the answer.
+    /// The call takes effect, but the process dies before it gets the answer.
     DiesAfter,
     /// The call is under way until somebody lets it go on.
     Stalls,
@@ -66,12 +66,12 @@ impl Client {
         }))
     }
 
-    /// Something will happen at the call that comes after this many others from now on.
+    /// Schedules `fate` for the call that follows the next `calls` calls.
     pub(crate) fn set_fate(&self, calls: usize, fate: Fate) {
         *self.0.fate.lock() = Some((self.0.calls.load(SeqCst) + calls, fate));
     }
 
-    /// Nothing will happen any more.
+    /// Cancels the scheduled fault.
     pub(crate) fn spare(&self) {
         *self.0.fate.lock() = None;
     }
@@ -85,7 +85,7 @@ impl Client {
         self.0.stalls.notified().await;
     }
 
-    /// Lets the call go on that stalls.
+    /// Resumes the stalled call.
     pub(crate) fn go_on(&self) {
         self.0.goes_on.notify_one();
     }

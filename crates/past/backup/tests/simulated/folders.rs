@@ -67,7 +67,7 @@ impl World {
         self.padded_segment(id, 0).await
     }
 
-    /// The same, with this many more bytes of columns.
+    /// Like `segment`, with `padding` extra bytes of columns.
     async fn padded_segment(&self, id: i64, padding: usize) -> SegmentEntry {
         let shard = self.shard();
         let mut files = Vec::new();
@@ -167,7 +167,7 @@ impl World {
         (made.await.unwrap(), progress.now().bytes_copied)
     }
 
-    /// Waits until files that are written get another time than those that were.
+    /// Waits until new files get a later modification time than existing ones.
     async fn tick(&self) {
         let probe = self.dir.path().join("probe");
         let written = || {
@@ -259,7 +259,7 @@ async fn nothing_is_deleted_while_a_backup_is_being_made() {
         unfinished.message.contains("never completed"),
         "{unfinished}"
     );
-    // It is continued, and finds everything in its place.
+    // The backup is resumed, and finds all its objects in place.
     assert_eq!(world.make("second", vec![one]).await.1, 0);
     // While objects are being deleted, no backup begins.
     let deletion = world.dir.path().join("backups/deleting");
@@ -267,7 +267,7 @@ async fn nothing_is_deleted_while_a_backup_is_being_made() {
     fs::write(deletion.join("1"), "").unwrap();
     let refused = world.location.begin("third").await.unwrap_err();
     assert_eq!(refused.code, Code::Unavailable);
-    // Whatever the clock of the place showed, a deletion gets time to give way, and no more.
+    // Whatever the location's clock showed, a deletion gets time to yield, and no more.
     let file = deletion.join("1");
     let now = fs::metadata(&file).unwrap().modified().unwrap();
     let day = std::time::Duration::from_secs(86_400);
@@ -291,7 +291,7 @@ async fn a_backup_that_is_deleted_while_it_is_made_is_not_completed() {
     location.delete("b", &progress).await.unwrap();
     let late = location.complete(&begun, &state, store, &progress).await;
     assert_eq!(late.unwrap_err().code, Code::Conflict);
-    // Not even if the name is used again.
+    // The deleted attempt can't complete even if its name is used again.
     let again = location.begin("b").await.unwrap();
     let late = location.complete(&begun, &state, store, &progress).await;
     assert!(late.unwrap_err().message.contains("begun again"));
@@ -315,7 +315,7 @@ async fn a_damaged_object_is_copied_again_by_the_next_backup() {
     let mut altered = whole.clone();
     altered[3] ^= 1;
     fs::write(&file, altered).unwrap();
-    // Nobody has noticed that yet.
+    // The damage is not known yet, so nothing is copied.
     assert_eq!(world.make("second", vec![one.clone()]).await.1, 0);
     assert_eq!(world.damage("first").await.len(), 1);
     world.tick().await;

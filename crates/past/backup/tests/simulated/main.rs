@@ -28,8 +28,8 @@ use self::{
 
 const MINUTE_MS: i64 = 60_000;
 
-/// Merges what a coordinator is backing up, while it stalls at one call after the other and another
-/// one takes its place and collects garbage.
+/// A coordinator stalls at each call of a backup in turn, while its successor merges the segments
+/// and collects garbage.
 #[tokio::test(start_paused = true)]
 async fn a_coordinator_that_stalls_never_completes_a_backup_without_its_objects() {
     let mut refused = 0;
@@ -177,7 +177,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// An operation, and when the coordinator dies in it, if it does.
+/// An operation, and the call at which the coordinator dies during it, if any.
 type Step = (Op, Option<(usize, bool)>);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -185,7 +185,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec((op(), death), 1..60)
 }
 
-/// What must exist.
+/// The model of what must exist in the store.
 #[derive(Default)]
 struct Model {
     collections: Vec<(Arc<CollectionMeta>, u64)>,
@@ -297,7 +297,7 @@ async fn run(bucket_ahead_minutes: i64, steps: &[Step]) {
         }
         let backups = process.whole_backups().await;
         if done.is_err() {
-            // It may have been done or not.
+            // A failed operation may or may not have taken effect.
             if let Op::BackUp { name, collection } = op
                 && let Some(rows) = backups.get(&format!("b{name}"))
             {

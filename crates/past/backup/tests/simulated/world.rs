@@ -29,7 +29,7 @@ pub(crate) const GRACE: Duration = Duration::from_secs(3_600);
 /// When everything begins, in Unix milliseconds.
 const START_MS: i64 = 1_800_000_000_000;
 
-/// What outlives processes.
+/// The simulated state that outlives processes.
 pub(crate) struct World {
     pub(crate) bucket: Arc<Bucket>,
     meta: Arc<dyn MetaStore>,
@@ -45,7 +45,7 @@ pub(crate) struct Process {
     pub(crate) own: Arc<OwnBackups>,
     pins: Pins,
     collector: Collector,
-    /// How far its clock is ahead of that of the simulation.
+    /// How far the process's clock is ahead of the simulation's.
     ahead_ms: i64,
 }
 

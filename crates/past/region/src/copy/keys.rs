@@ -21,10 +21,11 @@ use holdfast_types::{Code, CollectionId, Failure, ShardId, Timestamp};
 
 use super::{Copier, Fetched, topology};
 
-/// Keys with their new values; `None` for one that is deleted.
+/// Metadata keys with their new values. `None` deletes a key.
 pub(crate) type Keys = BTreeMap<String, Option<Bytes>>;
 
-/// Whether a client waits for the changes of this key. Pointers only say again what the log has.
+/// Whether a metadata key is a replicated definition, whose changes clients wait for. Manifest
+/// pointers are not, because they only repeat what the log has.
 pub(crate) fn is_definition(key: &str) -> bool {
     is_followed(key) && !key.starts_with(keys::MANIFESTS)
 }
@@ -46,7 +47,8 @@ impl Copier {
         Ok(())
     }
 
-    /// What has to change here so that the group's keys are those of this base.
+    /// Returns the changes that make the group's local keys equal to `base`, the full set of the
+    /// primary's keys.
     pub(crate) async fn difference(&self, mut base: Keys) -> Result<Keys, Failure> {
         let ours = self.meta.range("").await?.items;
         let topology = topology(&self.catalog)?;
@@ -130,7 +132,7 @@ impl Copier {
         for batch in in_batches(txn) {
             self.commit(batch, allows).await?;
         }
-        // Garbage collection needs the proof.
+        // Garbage collection needs proof that these collections were dropped.
         for collection in dropped {
             // A collection that stays loses a pointer if only a former primary had flushed the shard.
             if self
@@ -216,7 +218,8 @@ fn in_batches(txn: Txn) -> Vec<Txn> {
     batches
 }
 
-/// False if a value that only rises would not.
+/// Whether `new` may replace our value of `key`. The channel count and the last change's timestamp
+/// may only increase.
 fn may_replace(key: &str, ours: Option<&Bytes>, new: Option<&Bytes>) -> Result<bool, Failure> {
     let count = |value: Option<&Bytes>| value.map(|it| channels::decode(it)).transpose();
     Ok(match key {
@@ -250,7 +253,8 @@ fn change_at(
     Ok(RecordedChange::new(ts, before.as_ref(), after.as_ref()))
 }
 
-/// The collection whose data go with this key: its definition, or one of its pointers.
+/// Returns the collection that a key belongs to, if the key is a collection's definition or a
+/// manifest pointer.
 fn collection_of(key: &str, value: Option<&Bytes>) -> Option<CollectionId> {
     let pointer = || Some(replica::pointer(key, value?).ok()?.0.collection);
     keys::collection_id(key).or_else(pointer)

@@ -6,13 +6,14 @@ use holdfast_runtime::Reloadable;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// Time that was not used counts for this long, so that pauses between transfers are not lost.
+/// How long unused bandwidth is carried over, so that pauses between transfers are not wasted.
 const BURST: Duration = Duration::from_millis(100);
 
 pub(super) struct Limit {
-    /// 0: no limit.
+    /// The bandwidth limit. Zero means no limit.
     bytes_per_second: Reloadable<u64>,
-    /// When the records so far are paid for, and when everything is.
+    /// The times at which the allowed rate has covered the records sent so far, and all bytes sent
+    /// so far.
     paid: Mutex<[Instant; 2]>,
 }
 
@@ -24,13 +25,13 @@ impl Limit {
         }
     }
 
-    /// Waits as long as these bytes take if nothing but records is sent.
+    /// Throttles `bytes` of records. They have priority, so they wait only for earlier records.
     pub(super) async fn take_first(&self, bytes: u64) {
         self.pay(1, bytes);
         wait(self.pay(0, bytes)).await;
     }
 
-    /// Waits until these bytes and all before them are paid for.
+    /// Throttles `bytes` of objects. They wait for all earlier traffic, including records.
     pub(super) async fn take_rest(&self, bytes: u64) {
         wait(self.pay(1, bytes)).await;
     }

@@ -19,8 +19,9 @@ use tonic::Streaming;
 
 use super::{Copier, OBJECTS, client, received};
 
-/// A transfer that breaks continues where it was, this many times in a row and after this pause.
+/// How many times in a row a broken transfer is resumed.
 const ATTEMPTS_MAX: u32 = 30;
+/// Pause before a broken transfer is resumed.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A manifest of the primary that is not stored here yet.
@@ -139,15 +140,16 @@ impl Copier {
         manifest: &Manifest,
         missing: &AtomicU64,
     ) -> Result<(), Failure> {
-        // A damaged one is replaced.
+        // A damaged local manifest counts as absent, and is replaced.
         let installed = self.manifests.current(manifest.shard).await.ok().flatten();
         let wanted = manifest.objects_since(installed.as_deref());
-        // Again after a copy: during a long one, garbage collection may take the first objects.
+        // Check again after each copy: during a long one, garbage collection may delete the first
+        // objects.
         while self.copy_lacking(&wanted, missing).await? {}
         Ok(())
     }
 
-    /// Copies the files that a record names. Only that of an import has any.
+    /// Copies the files that a record names. Only import records name any.
     pub(crate) async fn copy_imported(
         &self,
         payload: &Bytes,
@@ -242,7 +244,7 @@ impl Copier {
         part.ok_or_else(|| Failure::new(Code::Unavailable, "the primary has ended a transfer"))
     }
 
-    /// Counts bytes that have arrived, and waits until the bandwidth that records leave allows more.
+    /// Counts received bytes, and throttles them to the bandwidth that records leave unused.
     pub(crate) async fn account_for(&self, kind: &'static str, bytes: u64) {
         received(kind, bytes);
         self.limit.take_rest(bytes).await;

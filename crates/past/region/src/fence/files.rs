@@ -19,7 +19,7 @@ use crate::{
     terms::{peer::Wanted, within},
 };
 
-/// Pauses between the questions whether files have arrived.
+/// Backoff for polling whether the files have arrived.
 const POLLS: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 /// A site that has begun to copy is given up after this many failures in a row.
 const FAILURES_MAX: u32 = 8;

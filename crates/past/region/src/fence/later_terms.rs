@@ -32,8 +32,9 @@ const REPEAT_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Contacts {
     /// For each site that has answered: whether it has ever told its term.
     has_told: watch::Sender<BTreeMap<SiteId, bool>>,
-    /// Whether a site that refuses the login without telling its term holds writes up. A witness
-    /// tells the term too, and a site without a login has never been told.
+    /// Whether writes are held while a site refuses our login without reporting its term.
+    /// Unnecessary with a witness, which reports the term too, or if this site has no login and so
+    /// was never told a term.
     waits_for_terms: bool,
     superseded: Notify,
 }
@@ -63,16 +64,16 @@ impl Fence {
             .send_modify(|all| all.entry(name.to_owned()).or_default().saw(rank));
     }
 
-    /// A site has told its term.
+    /// Records that `site` has reported its term.
     pub(crate) fn note_known_term(&self, site: SiteId) {
         let has_told = &self.contacts.has_told;
         if has_told.send_if_modified(|all| all.insert(site, true) == Some(false)) {
-            // Those who wait look again.
+            // Wake the waiters, so that they check again.
             self.leases.send_modify(|_| {});
         }
     }
 
-    /// A site has refused the login without telling its term, as earlier releases do.
+    /// Records that `site` refused the login without reporting its term, as earlier releases do.
     pub(crate) fn note_unknown_term(&self, site: SiteId) {
         if self.contacts.waits_for_terms {
             self.contacts
@@ -84,7 +85,8 @@ impl Fence {
     /// The leases of this process for a group.
     pub(crate) fn leases_of(&self, name: &str) -> Leases {
         let exists = |site: SiteId| self.topology().is_some_and(|it| it.site(site).is_some());
-        // First, because a later term is noted before the doubt ends.
+        // Read this before the leases, because a later term is recorded before the doubt is
+        // cleared.
         let is_in_doubt = self
             .contacts
             .has_told
@@ -161,8 +163,8 @@ impl Region {
         }
     }
 
-    /// Returns whether that has to be repeated. Even after the term is stored, an owner may be cut off
-    /// from the metadata store.
+    /// Tells the channels' owners about later terms. Returns whether to repeat that: even after the
+    /// term is stored, an owner may be cut off from the metadata store.
     async fn tell_owners(&self) -> bool {
         let Ok(topology) = self.topology() else {
             return false;

@@ -48,7 +48,7 @@ impl Fence {
                 ((), ()) = join(renewing, self.compare_ahead(&topology, &group)) => {}
                 changed = changed => if changed.is_err() { return },
             }
-            // Those who wait look at the topology again.
+            // Wake the waiters, so that they check the topology again.
             self.leases.send_modify(|_| {});
         }
     }
@@ -97,8 +97,8 @@ impl Fence {
         self.policy.timeout * 4
     }
 
-    /// Waits until this site is not the primary of a group in this term, and then returns no permit;
-    /// or until the permit satisfies `is_enough`.
+    /// Waits until the permit for group `name` satisfies `is_enough`, and returns it with the
+    /// topology. The permit is `None` once this site is no longer the group's primary in `term`.
     async fn until(
         &self,
         name: &str,
@@ -205,7 +205,8 @@ impl Fence {
         Err(Failure::new(Code::OutcomeUnknown, problem))
     }
 
-    /// False if the term has ended, and the next primary may lack the change.
+    /// Waits until a change may be acknowledged. Returns false if the term has ended and the next
+    /// primary may lack the change.
     async fn permitted(&self, name: &str, term: u64, wanted: &Wanted) -> Result<bool, Failure> {
         let mut is_confirmed = false;
         loop {

@@ -20,7 +20,7 @@ struct FencedStore {
 }
 
 impl Fence {
-    /// The metadata store for everything but following.
+    /// Returns the fenced metadata store, which everything but the follower uses.
     #[must_use]
     pub fn store(self: &Arc<Self>) -> Arc<dyn MetaStore> {
         Arc::new(FencedStore {
@@ -42,7 +42,8 @@ fn writable_groups(topology: &Topology, txn: &Txn) -> Result<Vec<Group>, MetaErr
             continue;
         };
         if groups.iter().all(|known| known.name != group.name) {
-            // Other sites would get its parts at different times, or only one of them.
+            // Refuse a transaction across groups: other sites would get its parts at different
+            // times, or only one of them.
             if let Some(other) = groups.first() {
                 return Err(MetaError::Refused(format!(
                     "it changes the groups {} and {}, which can have different primaries",
@@ -95,7 +96,8 @@ impl FencedStore {
                 }
             };
             if is_full {
-                // There was no room for the compare. If the site may still write, it did in time.
+                // The transaction had no room for the topology condition. If the site may still
+                // write now, it could also write then.
                 let after = fence.stored().await.map_err(|it| unknown(it.message))?;
                 writable_groups(&after.0, &txn).map_err(|it| unknown(it.to_string()))?;
             }
@@ -132,7 +134,8 @@ impl FencedStore {
 
 #[async_trait]
 impl MetaStore for FencedStore {
-    /// Every change begins here. One that is sent again and finds itself made must wait as well.
+    /// Reads a key. For a definition, first waits until pending changes may be acknowledged: every
+    /// change begins with this read, and a retry that finds itself already applied must wait too.
     async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
         let pending = self.pending.lock().clone();
         if is_definition(key) {

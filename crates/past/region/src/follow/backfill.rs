@@ -45,7 +45,7 @@ pub(super) struct Backfill {
     missing: AtomicU64,
 }
 
-/// Counts the requests that no finished pass has seen.
+/// Counts the backfill requests that no finished pass has covered yet.
 #[derive(Default)]
 pub(super) struct Work(watch::Sender<u64>);
 
@@ -66,7 +66,8 @@ impl Work {
 }
 
 impl Backfill {
-    /// Bytes that are known to be missing; at least one until all is here.
+    /// Returns the number of bytes known to be missing. It is at least 1 until the backfill is
+    /// complete.
     pub(super) fn missing_bytes(&self) -> u64 {
         let is_pending = self.window.is_pending() || self.snapshots.is_pending();
         (self.missing.load(Ordering::Relaxed)).max(is_pending.into())
@@ -178,7 +179,8 @@ impl Follower {
             if copied.bases.contains(entry) {
                 continue;
             }
-            // Its versions were used again, so a bootstrap might take the wrong manifest.
+            // The collection's manifest versions from before its loss were reused, so a bootstrap
+            // might take the wrong manifest.
             if let Kind::Base(Some(id)) = entry.kind
                 && entry.ts < self.region.topology()?.lost_until(id)
             {
@@ -195,7 +197,7 @@ impl Follower {
                 }
             }
         }
-        // First, because the primary may be lost before it answers.
+        // Record the missing manifests first, because the primary may be lost before it sends them.
         self.note_lacking(&listing, &lacking, copied.bases.is_empty())
             .await?;
         for (shard, object) in &lacking {
@@ -228,8 +230,9 @@ impl Follower {
         Ok(self.region.store.size(&object.path).await?.is_none())
     }
 
-    /// Records that these manifests have not arrived, so that the scrub takes them for no damage. With
-    /// `is_all` no base of the group lacks another, and obsolete notes are deleted.
+    /// Records that the `lacking` manifests have not arrived, so that the scrub does not report
+    /// them as damage. `is_all` means that the list is complete for the group; obsolete entries are
+    /// then deleted.
     async fn note_lacking(
         &self,
         listing: &Listing,
@@ -257,7 +260,8 @@ impl Follower {
         (self.region.topology()).is_ok_and(|it| it.group_of_id(id.0).name == self.copier.group)
     }
 
-    /// False for hidden branches and abandoned restores, which bases have too.
+    /// Whether a collection belongs to this group and has history to copy. False for hidden
+    /// branches and abandoned restores, which bases also list.
     fn has_past(&self, listing: &Listing, id: CollectionId) -> bool {
         let snapshot = self.region.catalog.snapshot();
         let mut changes = listing.changes(Subject::Collection(id), Timestamp::ZERO);
@@ -274,7 +278,8 @@ impl Follower {
         let Fetched {
             manifest, bytes, ..
         } = self.copier.fetch_manifest(object).await?;
-        // One that is ahead of its pointer would pass for a commit that the metadata store has lost.
+        // Wait for the pointer: a manifest ahead of it would look like a commit that the metadata
+        // store has lost.
         let mut backoff = Backoff::new(PAUSE_MIN / 10, PAUSE_MIN * 10);
         loop {
             let is_coming = self.pending.has(shard.collection);
@@ -384,7 +389,8 @@ impl Follower {
     }
 }
 
-/// Goes on without what the primary can't give. A restore that needs it is refused by its name.
+/// Turns the error for history that the primary can't provide into a default value, so that the
+/// backfill continues. A restore that needs the missing part is refused with its name.
 fn unless_lost<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.or_else(|error| {
         if matches!(error.code, Code::SnapshotTooOld | Code::Unsupported) {

@@ -1,5 +1,5 @@
-//! Installs the primary's pointers. One waits until its objects are here, and the log reaches what it
-//! covers. Versions that are replaced before their turn are left out.
+//! Installs the primary's manifest pointers. Each waits until its objects are copied and the local
+//! log has the records that it covers. Versions that are replaced while they wait are skipped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,11 +19,11 @@ use tokio::{sync::Notify, time::sleep};
 use super::{Follower, progress::Progress};
 use crate::{Region, copy::Fetched};
 
-/// Shards that are copied concurrently.
+/// Number of shards that are copied concurrently.
 const SHARDS: usize = 16;
 /// Pause after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Time between two looks at the announced manifests.
+/// Interval between clean-ups of the announced manifests.
 const TIDY_EVERY: Duration = Duration::from_secs(5);
 
 /// The newest pointer of a shard at the primary.
@@ -31,19 +31,19 @@ const TIDY_EVERY: Duration = Duration::from_secs(5);
 struct Pointer {
     manifest: ObjectInfo,
     value: Bytes,
-    /// Pointers take their turns in this order.
+    /// The pointer's position in the queue. Lower numbers go first.
     number: u64,
 }
 
 /// The pointers that are not installed yet.
 #[derive(Default)]
 pub(super) struct Pending {
-    /// With the number of the next one.
+    /// The pending pointer of each shard, and the counter for queue positions.
     pointers: Mutex<(BTreeMap<ShardId, Pointer>, u64)>,
     pub(super) changed: Notify,
     /// Held while keys are stored, so that no pointer is installed after its deletion.
     pub(super) storing: tokio::sync::Mutex<()>,
-    /// Bytes of their objects that are known to be missing.
+    /// Bytes that are known to be missing from the pending manifests' objects.
     pub(super) missing: AtomicU64,
 }
 
@@ -62,7 +62,7 @@ impl Pending {
         );
     }
 
-    /// Keeps those whose keys satisfy `keep`.
+    /// Keeps only the pending pointers whose keys satisfy `keep`.
     pub(super) fn retain(&self, keep: impl Fn(&str) -> bool) {
         let (pointers, _) = &mut *self.pointers.lock();
         pointers.retain(|shard, _| keep(&keys::manifest(*shard)));
@@ -93,7 +93,7 @@ impl Pending {
             .collect()
     }
 
-    /// The one that has waited longest, of other shards than these.
+    /// Returns the pointer that has waited longest, skipping the shards in `running`.
     fn next(&self, running: &BTreeSet<ShardId>) -> Option<(ShardId, Pointer)> {
         let (pointers, _) = &*self.pointers.lock();
         let waiting = pointers
@@ -103,7 +103,8 @@ impl Pending {
         Some((*shard, pointer.clone()))
     }
 
-    /// Ends the turn of a shard. It waits for another unless this value was installed.
+    /// Removes a shard's pointer from the queue if it equals `installed`, and otherwise moves it to
+    /// the back.
     fn end_turn(&self, shard: ShardId, installed: Option<&Bytes>) {
         let (pointers, next) = &mut *self.pointers.lock();
         if let Some(mut pointer) = pointers
@@ -192,8 +193,8 @@ impl Follower {
                 .wait_for(|it| self.has_records(&fetched.manifest, it))
                 .await,
         );
-        // In a task of its own: the manifest gets its pointer, or is discarded, even if this site
-        // stops following meanwhile.
+        // Use a separate task, so that the manifest gets its pointer or is discarded even if this
+        // site stops following meanwhile.
         let follower = Arc::clone(self);
         let storing =
             tokio::spawn(async move { follower.point_to(shard, fetched, pointer.value).await });

@@ -1,7 +1,7 @@
 //! Asks the primary to flush when its unflushed rows do not fit into memory here.
 //!
-//! Only its manifests free that memory. A primary with more of it has no reason to write one soon,
-//! and until then reads here could not get any newer.
+//! Only the primary's manifests free that memory. A primary with more memory has no reason to flush
+//! soon, and until it does, reads at this site can't advance.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -13,7 +13,7 @@ use super::Follower;
 
 /// A channel that applies none of its records for this long is taken to wait for memory.
 const STALL: Duration = Duration::from_secs(2);
-/// Fewer rows are not worth a segment.
+/// Minimum size of the unflushed rows for which a flush is requested. Less is not worth a segment.
 const FLUSH_BYTES_MIN: u64 = 1 << 20;
 
 impl Follower {
@@ -34,7 +34,7 @@ impl Follower {
         }
     }
 
-    /// How far the channels are applied whose logs have more.
+    /// Returns the applied position of each channel whose log has unapplied records.
     async fn behind(&self) -> BTreeMap<ChannelId, Lsn> {
         let ends = self.progress.borrow().ends();
         let mut behind = BTreeMap::new();

@@ -1,7 +1,8 @@
 //! Copies the files of an import before the primary logs its record, so that no record waits for them.
 //!
-//! Any process of this site may get the request. It leaves a key for each segment, and the follower,
-//! which keeps to `region.bandwidth_max`, deletes that when it has tried to copy the files.
+//! Any process of this site may get the request, and queues a metadata key for each segment. The
+//! follower, which observes `region.bandwidth_max`, deletes the key once it has tried to copy the
+//! files.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -48,7 +49,7 @@ impl Region {
         })
     }
 
-    /// Returns whether the segment has yet to be copied.
+    /// Queues a segment for copying if necessary. Returns whether it has yet to be copied.
     async fn queue_segment(
         &self,
         request: &PrefetchRequest,

@@ -21,38 +21,42 @@ const REPORT_PERIOD: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// A site that is at most this far behind the last report has caught up.
 const BEHIND_MS_MAX: u64 = 1_000;
-/// Points of a channel that wait for their records. Later ones are forgotten.
+/// Maximum number of the primary's reported points per channel that wait for their records. Later
+/// ones are dropped.
 const POINTS_MAX: usize = 1_024;
 
-/// How far one channel is.
+/// The replication progress of one channel.
 #[derive(Debug, Default)]
 struct Log {
     /// The last durable record here.
     end: Lsn,
-    /// The last point of the primary; `None` if it does not have the channel.
+    /// The last position and timestamp that the primary reported. `None` if it does not have the
+    /// channel.
     newest: Option<(Lsn, Timestamp)>,
     /// Points whose records have not all arrived.
     waiting: VecDeque<(Lsn, Timestamp)>,
-    /// All records up to here have arrived.
+    /// All records up to this timestamp have arrived.
     closed: Timestamp,
-    /// Records that have arrived, and their bytes.
+    /// The number of received records, and their total bytes.
     received: (u64, u64),
 }
 
-/// How far a follower is.
+/// The replication progress of a follower.
 #[derive(Debug)]
 pub(super) struct Progress {
     logs: BTreeMap<ChannelId, Log>,
-    /// `None` before the first base.
+    /// The primary's metadata revision up to which keys are stored. `None` until the first full set
+    /// of keys has arrived.
     revision: Option<u64>,
-    /// Rises with everything that others may be waiting for.
+    /// A counter that rises with every event that other tasks may be waiting for.
     events: u64,
     /// When the closed timestamp last rose.
     advanced: Instant,
     problem: String,
-    /// As in [`Followed`], once that was read.
+    /// Whether the site has caught up since it was seeded. Valid once the stored [`Followed`] was
+    /// read.
     has_caught_up: bool,
-    /// As in [`Followed`].
+    /// Whether a stream from the primary is open, as in [`Followed`].
     is_connected: bool,
     watermark: Option<(u64, u64)>,
     /// The channels whose records wait for the files of an import.
@@ -93,13 +97,13 @@ impl Progress {
             .collect()
     }
 
-    /// All writes up to here are in the logs.
+    /// Returns the timestamp up to which all writes are in the local logs.
     pub(super) fn closed(&self) -> Timestamp {
         let reported = self.logs.values().filter(|log| log.newest.is_some());
         reported.map(|log| log.closed).min().unwrap_or_default()
     }
 
-    /// The keys up to this revision are stored.
+    /// Records that the primary's keys up to `revision` are stored.
     pub(super) fn stored(&mut self, revision: u64, watermark: Option<pb::DefinitionsWatermark>) {
         self.revision = Some(revision);
         self.watermark = watermark
@@ -109,7 +113,7 @@ impl Progress {
         self.events += 1;
     }
 
-    /// Brings up to date what was stored about the definitions of this term.
+    /// Updates `followed` with how far the definitions of `term` have been stored.
     pub(super) fn update_definitions(&self, term: u64, followed: &mut Followed) {
         if let Some(revision) = self.revision {
             let stored = (followed.term == term).then_some(followed.watermark);
@@ -118,7 +122,7 @@ impl Progress {
         }
     }
 
-    /// The records of these channels wait for the files of an import.
+    /// Sets the channels whose records are waiting for the files of an import.
     pub(super) fn set_waiting(&mut self, channels: Vec<u32>) {
         self.waiting = channels;
     }
@@ -127,7 +131,8 @@ impl Progress {
         self.events += 1;
     }
 
-    /// The link broke. Returns the problem before.
+    /// Records that the link to the primary broke. Returns the previous problem, or an empty
+    /// string.
     pub(super) fn broke(&mut self, failure: &Failure) -> String {
         self.events += u64::from(self.problem.is_empty());
         self.is_connected = false;
@@ -150,7 +155,7 @@ impl Progress {
         }
     }
 
-    /// The log of a channel ends here, after this many more bytes.
+    /// Records that `bytes` were appended to a channel's log, which now ends at `end`.
     pub(super) fn appended(&mut self, channel: ChannelId, end: Lsn, bytes: u64) {
         let before = self.closed();
         let log = self.logs.entry(channel).or_default();
@@ -170,7 +175,7 @@ impl Progress {
         }
     }
 
-    /// Whether it has everything that the primary had a moment ago.
+    /// Whether this site has everything that the primary had a moment ago.
     fn is_current(&self) -> bool {
         let is_near = |log: &Log| {
             let newest = log.newest.map_or(0, |(_, ts)| ts.unix_ms());
@@ -183,7 +188,8 @@ impl Progress {
         !self.problem.is_empty() || self.advanced.elapsed() > SILENCE_MAX
     }
 
-    /// Bytes of the records that have not arrived, if they are like those that have.
+    /// Estimates the bytes of the records that have not arrived, from the average size of those
+    /// that have.
     fn missing_bytes(&self) -> u64 {
         let missing = |log: &Log| {
             let records = log
@@ -194,8 +200,8 @@ impl Progress {
         self.logs.values().map(missing).fold(0, u64::saturating_add)
     }
 
-    /// What the freshness becomes. A site that starts is not ready before it has the manifests too,
-    /// unless it can't reach the primary and has caught up before.
+    /// Returns the site's next freshness state. A starting site is not ready until it has the
+    /// manifests too, unless it can't reach the primary and has caught up before.
     fn freshness(&self, before: Freshness, pending_manifests: u64) -> Freshness {
         match before {
             Freshness::Starting if self.has_caught_up && !self.problem.is_empty() => {
@@ -242,13 +248,13 @@ impl Follower {
         };
         self.progress.send_if_modified(|progress| {
             progress.has_caught_up = before.has_caught_up || progress.is_current();
-            // Only this task looks at it.
+            // Don't notify: only this task reads the flag.
             false
         });
         let known = self.freshness().unwrap_or_default();
         let (now, freshness) = {
             let progress = self.progress.borrow();
-            // After the revision: a pointer is pending before its revision counts.
+            // Read this after the revision: a pointer becomes pending before its revision counts.
             let pending_manifests = self.pending.count();
             let problem = match (&*progress.problem, progress.waiting.first()) {
                 ("", _) if !progress.is_cut_off() => String::new(),

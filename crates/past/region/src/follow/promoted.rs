@@ -55,8 +55,9 @@ impl Region {
         }
     }
 
-    /// A site is asked only for what is lacking, so one that is away matters only until another has
-    /// given everything.
+    /// Copies the missing recovery window and snapshots of a group from the other sites. Each is
+    /// asked only for what is lacking, so an unreachable site matters only until another has
+    /// provided everything.
     async fn copy_past(&self, topology: &Topology, group: &Group) -> Result<(), Failure> {
         let mut followed = self.followed(&group.name).await?.unwrap_or_default();
         if !followed.lacks_window && !followed.lacks_snapshots {

@@ -40,7 +40,7 @@ struct Batch {
 
 enum Event {
     Message(Body),
-    /// The files that this channel waits for are here.
+    /// The import files that the given channel was waiting for have been copied.
     Copied(u32),
 }
 
@@ -127,13 +127,13 @@ impl Follower {
             }
             self.progress.send_if_modified(|progress| {
                 progress.set_waiting(waiting.channels());
-                // The next report has it.
+                // Don't notify: the next periodic report includes the change.
                 false
             });
         }
     }
 
-    /// Stores what a message has, except its records, which it returns.
+    /// Stores the content of a message from the primary. Records are returned instead.
     async fn take_message(
         &self,
         body: Body,
@@ -156,7 +156,8 @@ impl Follower {
                     .send_modify(|progress| progress.stored(end.revision, watermark));
             }
             Body::Change(change) => {
-                // Records that came first may be of a collection that this drops.
+                // Append earlier records first: they may belong to a collection that this message
+                // drops.
                 self.append(batch).await?;
                 let mut changes = Keys::new();
                 self.copier.select(change.keys, &mut changes)?;
@@ -252,7 +253,8 @@ impl Follower {
         try_join_all(appends).await.map(drop)
     }
 
-    /// Returns whether a definition has changed.
+    /// Stores the full set of the primary's keys that begins a stream. Returns whether a definition
+    /// has changed.
     async fn store_base(
         &self,
         mut base: Keys,
@@ -293,8 +295,8 @@ impl Follower {
         Ok(is_redefined)
     }
 
-    /// Stores all keys but new pointers, which wait for their objects. The primary's logs had these `ends`
-    /// after the imports among them were saved.
+    /// Stores changed keys, except new manifest pointers, which wait for their objects. `ends` are
+    /// the ends of the primary's logs after the import jobs among the changes were saved.
     async fn store_changes(&self, mut changes: Keys, ends: &Ends) -> Result<(), Failure> {
         let group = &self.copier.group;
         let ours = Ends::from_iter(self.progress.borrow().ends());
@@ -342,7 +344,8 @@ impl Follower {
             let base = base.with_pointers(self.pending.pointers_of(*id))?;
             if !base.manifests().is_empty() {
                 history.write_base(ts, Some(*id), &base).await?;
-                // Its manifests may be replaced or dropped before their turn.
+                // Backfill the base's manifests, which may be replaced or dropped before they are
+                // installed.
                 self.backfill.window.request();
             }
         }

@@ -33,7 +33,8 @@ impl Follower {
         Ok(restored)
     }
 
-    /// Marks those of these collections whose files are not here. Call it before they are defined.
+    /// Marks the `restored` collections whose files have not arrived as incomplete. Call it before
+    /// their definitions are stored.
     pub(super) async fn mark_incomplete(&self, restored: &[CollectionId]) -> Result<(), Failure> {
         let mut lacking = Vec::new();
         for id in restored {
@@ -51,7 +52,8 @@ impl Follower {
         marking.await
     }
 
-    /// Marks what the primary lacks, if this is its topology.
+    /// If `theirs` is the current primary's topology, adopts its record of the collections that
+    /// lost rows.
     pub(super) async fn inherit_losses(&self, theirs: &Topology) -> Result<(), Failure> {
         let name = &self.copier.group;
         match theirs.group(name) {
@@ -71,7 +73,7 @@ impl Follower {
         Ok(false)
     }
 
-    /// Opens the collections for reads whose rows have arrived.
+    /// Opens each incomplete collection for reads once its rows have arrived. Never returns.
     pub(super) async fn complete_collections(&self) -> Infallible {
         let mut progress = self.progress.subscribe();
         loop {

@@ -1,7 +1,7 @@
 //! Records that wait for the files of an import, while definitions and other channels go on. No I/O.
 //!
-//! Those of one channel keep their order. After a failover, a site could otherwise have the deletes
-//! that followed an import, and lack the rows that replaced the deleted ones.
+//! The records of one channel keep their order. After a failover, a site could otherwise have the
+//! deletes that followed an import, and lack the rows that replaced the deleted ones.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,11 +20,11 @@ pub(super) enum Step {
         lsn: u64,
         payload: Bytes,
     },
-    /// Copy its files, and then call [`Waiting::copied`].
+    /// Copy the record's files, and then call [`Waiting::copied`].
     Copy { channel: u32, payload: Bytes },
 }
 
-/// The queue of each channel begins with the import whose files are being copied.
+/// Per-channel queues of waiting records. Each begins with the import whose files are being copied.
 #[derive(Default)]
 pub(super) struct Waiting {
     queues: BTreeMap<u32, VecDeque<(u64, Bytes)>>,
@@ -40,13 +40,14 @@ impl Waiting {
         self.queues.keys().copied().collect()
     }
 
-    /// Records have arrived.
+    /// Takes newly received records, and returns the steps that can run now.
     pub(super) fn add(&mut self, records: ReplicatedRecords) -> Vec<Step> {
         let positions = records.first..=u64::MAX;
         self.pass(records.channel, positions.zip(records.payloads), Vec::new())
     }
 
-    /// The files that a channel has waited for are here.
+    /// Records that the files which `channel` waited for have arrived, and returns the steps that
+    /// can run now.
     pub(super) fn copied(&mut self, channel: u32) -> Vec<Step> {
         let mut queue = self.queues.remove(&channel).unwrap_or_default();
         self.bytes -= queue

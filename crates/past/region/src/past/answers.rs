@@ -17,7 +17,8 @@ use crate::{Region, repair::is_in_step, terms::require_group};
 pub(super) const OBJECTS_MAX: usize = 32;
 /// An answer with records ends once it has this many bytes.
 const RECORDS_BYTES: usize = 4 << 20;
-/// How long a standby site, and so the records for it, wait for an object store that is down.
+/// How long a standby site's request waits for an object store that is down. Its records are
+/// delayed meanwhile.
 const STORE_WAIT: Duration = Duration::from_secs(2);
 
 impl Region {
@@ -62,7 +63,7 @@ impl Region {
             let (_, entry) = Entry::parse(&name)
                 .ok_or_else(|| Failure::invalid("names: not an object of the history"))?;
             reads.push(async move {
-                // It is empty: its name says all.
+                // A purge object is empty: its name holds all the information.
                 if matches!(entry.kind, Kind::Purge(_)) {
                     return Ok(Some(pb::HistoryObject {
                         name,
@@ -117,14 +118,14 @@ impl Region {
                         reply.payloads.push(record.payload);
                     }
                 }
-                // The next call meets it again.
+                // Return what was read. The next call meets the error or the end again.
                 Some(Err(_)) | None if bytes > 0 => break,
                 Some(Err(ArchiveError::Gap { last, .. })) => {
                     reply.first = last.0.max(reply.first) + 1;
                     batches = archive.read(Lsn(reply.first));
                 }
                 Some(Err(error)) => return Err(error.into()),
-                // They were flushed, and are not archived yet.
+                // The records were flushed, but are not archived yet.
                 None => {
                     let first = Lsn(reply.first);
                     let last = Lsn(request.last);

@@ -23,7 +23,7 @@ use crate::copy::{Copier, Keys, client, topology};
 /// The history of a primary, as far as it concerns one group.
 struct Listed {
     entries: BTreeSet<Entry>,
-    /// It has every change from here on.
+    /// The history contains every change from this timestamp on.
     since: Timestamp,
 }
 
@@ -32,7 +32,8 @@ impl Copier {
         History::new(Arc::clone(&self.manifests))
     }
 
-    /// The primary's answer. `Unsupported` if its release does not have the call.
+    /// Unwraps a response of the primary. Fails with `Unsupported` if its release does not have the
+    /// call.
     pub(crate) fn answer<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Failure> {
         answer.map(Response::into_inner).map_err(|status| {
             self.reconnect_for_objects();
@@ -102,7 +103,8 @@ impl Copier {
         history.note_missed(Some(since)).await?;
         let objects = decoded(objects);
         for id in dropped(&objects, base)? {
-            // The others get their proof when their keys are deleted.
+            // Collections that still exist here get their proof of the drop when their keys are
+            // deleted.
             if snapshot.collection_in_any_state(id).is_none() {
                 self.manifests.delete_all(id).await?;
             }
@@ -223,7 +225,8 @@ impl Copier {
         Ok(Ok(Listed { entries, since }))
     }
 
-    /// Those of these objects that the primary can read, and from when on none is missing.
+    /// Fetches the `wanted` history objects that the primary can read. Also returns the timestamp
+    /// from which none is missing.
     async fn read_history(
         &self,
         wanted: &[Entry],
@@ -234,7 +237,7 @@ impl Copier {
         for some in wanted.chunks(OBJECTS_MAX) {
             let names = some.iter().map(|entry| entry.name(0)).collect();
             let read = self.answer(client.read_history(pb::ReadHistoryRequest { names }).await)?;
-            // Without a base of all collections, a replay begins at another.
+            // A missing base of all collections is harmless: a replay begins at another base.
             for entry in some.iter().filter(|entry| entry.kind != Kind::Base(None)) {
                 let name = entry.name(0);
                 if read.objects.iter().all(|object| object.name != name) {

@@ -34,11 +34,12 @@ use crate::{
     terms::{known_group, lease::gives_lease},
 };
 
-/// How often one write may meet changes of its keys, or an owner without memory for it.
+/// Maximum attempts of one write, if its keys change concurrently or the channel's owner lacks
+/// memory.
 const ATTEMPTS_MAX: usize = 100;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Keys that one write deletes.
+/// Maximum number of keys that one write deletes.
 const DELETES_MAX: usize = 10_000;
 
 struct Replay<'r> {
@@ -46,19 +47,20 @@ struct Replay<'r> {
     topology: Arc<Topology>,
     found: &'r Found,
     conflicts: Conflicts,
-    /// By their ids in the salvage.
+    /// The pending changes of each collection, by its id in the salvage.
     collections: BTreeMap<CollectionId, Pending>,
-    /// The collections of which the salvage has all rows, and the primary those from before the fork.
+    /// The collections that the salvage holds as a full copy, while the primary has their rows from
+    /// before the fork.
     copies: Vec<CollectionId>,
     /// The incomplete collections of which the salvage has all rows.
     completes: Vec<CollectionId>,
-    /// Up to where the logs were read.
+    /// How far the primary's log of each channel has been read.
     read: BTreeMap<ChannelId, (Lsn, Timestamp)>,
 }
 
 impl Region {
-    /// Writes a salvage of any site again. This site must be the primary. A collection that fails does
-    /// not keep the others from being written.
+    /// Applies a salvage of any site. This site must be the primary. A collection that fails does
+    /// not stop the others.
     pub(crate) async fn apply_here(
         &self,
         id: &str,
@@ -118,7 +120,8 @@ impl Region {
 }
 
 impl Replay<'_> {
-    /// Finds a place for each collection. Returns the reports of those that have none.
+    /// Finds or creates the target of each salvaged collection. Returns reports for those without a
+    /// target.
     async fn prepare(&mut self, others: &[Found]) -> Result<Vec<AppliedCollection>, Failure> {
         let region = self.region;
         let summary = &self.found.summary;
@@ -184,8 +187,9 @@ impl Replay<'_> {
         Ok(refused)
     }
 
-    /// A note for each field that is yet to be added, and that the site of another salvage has
-    /// dropped. The rows of that one may be back already, and are not written a second time.
+    /// Returns a note for each field of `old` that is yet to be added here, but that the site of
+    /// another salvage dropped. That salvage's rows may already be applied, and are not written
+    /// again.
     fn dropped_elsewhere(&self, old: &CollectionMeta, others: &[Found]) -> Vec<String> {
         let snapshot = self.region.catalog.snapshot();
         let mut notes = Vec::new();
@@ -242,7 +246,7 @@ impl Replay<'_> {
         }
         let mut shared = BTreeMap::new();
         for (channel, (fork, _)) in &self.read {
-            // If the record is gone, the rows of the primary tell nearly the same.
+            // If the fork's record is gone, the primary's rows give nearly the same timestamp.
             if *fork > Lsn(0)
                 && let Ok(payloads) = self.history(*channel, *fork, *fork).await
                 && let Some(Ok(ts)) = payloads.into_iter().next().map(Record::timestamp_of)
@@ -262,8 +266,9 @@ impl Replay<'_> {
         }
     }
 
-    /// After a restore in place that the primary has missed, both states lead to the collection that
-    /// has the name here. The restored one is the later. Returns it for each collection that it has replaced.
+    /// Discards the salvaged changes of collections that the former primary later replaced by a
+    /// restore in place, because both map to the same collection here. Returns the restored
+    /// collection for each replaced id.
     fn prefer_restored(&mut self) -> BTreeMap<CollectionId, Arc<CollectionMeta>> {
         let targets = self
             .collections
@@ -277,7 +282,7 @@ impl Replay<'_> {
         replaced
     }
 
-    /// Repeats truncates and restores as deletes, so that the rows stay which were written since.
+    /// Replays truncates and restores as deletes, so that rows written since the fork survive.
     async fn remove_earlier_rows(&mut self) {
         let summary = &self.found.summary;
         for pending in self.collections.values_mut() {
@@ -291,7 +296,7 @@ impl Replay<'_> {
                         .remove_earlier_rows(self.region, Timestamp(summary.forked))
                         .await
                 }
-                // The log will tell which are newer.
+                // Mark all rows. Reading the log later exempts those written after the fork.
                 (false, false) => {
                     pending
                         .remove_earlier_rows(self.region, Timestamp::MAX)
@@ -310,8 +315,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Forgets the keys that the primary has changed since the fork, unless they are to be overwritten,
-    /// and those of requests that their clients have sent again.
+    /// Drops the pending changes of keys that the primary changed since the fork, unless they are
+    /// to be overwritten. Also drops those of requests that clients have resent.
     async fn leave_newer_changes(&mut self) -> Result<(), Failure> {
         let region = self.region;
         let summary = &self.found.summary;
@@ -393,14 +398,16 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Some records from `first` on. A primary that was seeded since the fork has to ask another site.
+    /// Reads a batch of a channel's records from `first` on. A primary that was seeded since the
+    /// fork has to ask another site.
     async fn history(
         &self,
         channel: ChannelId,
         first: Lsn,
         last: Lsn,
     ) -> Result<Vec<Bytes>, Failure> {
-        // A purge of another collection must not hide what has happened to these.
+        // Read only the target collections, so that a purge of another one does not hide their
+        // changes.
         let wanted = Vec::from_iter(self.collections.values().map(|it| it.target.meta.id));
         let mut gone = match self
             .region
@@ -468,7 +475,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Writes what is left of a step. A failure ends the work on its collection.
+    /// Writes the still pending changes of a step. A failure ends the work on its collection.
     async fn write(&mut self, id: CollectionId, step: Step<'_>) {
         let Some(pending) = self.collections.get(&id).filter(|it| !it.is_empty()) else {
             return;

@@ -1,4 +1,4 @@
-//! The definitions that a former primary has changed after the fork, in words.
+//! Describes the definition changes that a former primary made after the fork.
 
 use bytes::Bytes;
 use holdfast_backup::snapshots::salvaged_name;
@@ -14,7 +14,7 @@ use holdfast_types::{Code, CollectionId, Failure};
 use super::{damaged, database_of, save::Saver};
 use crate::Region;
 
-/// What keys begin with, and what their definitions are called.
+/// Metadata key prefixes, each with the word for its kind of definition.
 pub(super) const KINDS: [(&str, &str); 6] = [
     (keys::DATABASES, "database"),
     (keys::SCHEDULES, "schedule"),
@@ -23,7 +23,7 @@ pub(super) const KINDS: [(&str, &str); 6] = [
     ("access/role/", "role"),
     ("access/privilege-group/", "privilege group"),
 ];
-/// Prefix of tombstones, before the key that was deleted. Only their revisions count.
+/// Prefix of tombstone keys, followed by the deleted key. Only their revisions matter.
 const DROPPED: &str = "coordinator/dropped/";
 
 /// Adds a tombstone for each definition that a transaction drops, which would otherwise leave no
@@ -122,7 +122,7 @@ impl Saver<'_> {
 }
 
 impl Region {
-    /// The definition of a collection when the sites parted, if the history here still tells.
+    /// Returns a collection's definition at the fork, if this site's history still has it.
     pub(super) async fn definition_at_fork(
         &self,
         id: CollectionId,

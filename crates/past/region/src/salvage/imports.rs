@@ -10,8 +10,8 @@ use holdfast_types::{CollectionId, Failure, Pk};
 /// The imports into one collection. A job is known by the client id of its writes.
 #[derive(Debug, Default)]
 pub(super) struct Imports {
-    /// Of rows that the primary has stored under other keys: the first key at the former primary,
-    /// how many follow, and the first key here.
+    /// Row ranges that the primary stored under other keys: first key at the former primary, row
+    /// count, and first key here.
     moved: Vec<(i64, u64, i64)>,
     /// The jobs of the former primary, and whether the primary still lists each.
     shared: HashMap<u64, bool>,
@@ -25,7 +25,7 @@ impl Imports {
     /// Compares the imports of a salvage with the jobs of the primary.
     ///
     /// # Errors
-    /// `InvalidArgument` while one is running with other keys.
+    /// `InvalidArgument` while one of the imports is running at the primary with other keys.
     pub(super) fn of(
         id: CollectionId,
         saved: &[pb::Import],
@@ -90,7 +90,7 @@ impl Imports {
     pub(super) fn note_write(&mut self, client: u64) -> bool {
         let is_listed = self.shared.get(&client).copied();
         if is_listed == Some(false) {
-            // It was resumed, and has ended so long ago that it is forgotten.
+            // The job was resumed here, and ended so long ago that it is no longer listed.
             self.completed.insert(client);
             self.abandoned.retain(|job| job.unsigned_abs() != client);
         }

@@ -1,7 +1,7 @@
 //! The lost changes of definitions that nobody has repeated at the primary.
 //!
-//! They are left to the operator: clients have gone on with the names, logins and collections that the
-//! primary has.
+//! These changes are left to the operator, because clients have carried on with the primary's
+//! names, logins and collections.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,8 @@ use super::{
 use crate::Region;
 
 impl Region {
-    /// A line for each. `replaced` has the restores that took the place of collections.
+    /// Returns a line for each lost definition change that was not repeated here. `replaced` maps
+    /// collections to the restores that replaced them.
     pub(super) async fn outstanding(
         &self,
         summary: &Summary,
@@ -79,8 +80,8 @@ impl Region {
     }
 }
 
-/// The key that a line of a summary is about, and what happened to it. Summaries have no more than
-/// that, so that they hold no hashes of passwords.
+/// Parses a line of a salvage summary into a metadata key and what happened to it. Summaries store
+/// no values, so that they hold no password hashes.
 fn stored_change(line: &str) -> Option<(String, &str)> {
     KINDS.iter().find_map(|(prefix, kind)| {
         let (name, what) = line

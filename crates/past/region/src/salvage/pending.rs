@@ -27,10 +27,10 @@ use crate::Region;
 /// The last salvaged change of a key.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
-    /// The number of its record, from 1; 0 for a delete that has none.
+    /// The number of the salvaged record, counted from 1. Zero for a delete without a record.
     record: u64,
     ts: Timestamp,
-    /// Who wrote it; 0 if that is unknown.
+    /// The id of the client that made the change. Zero if unknown.
     client: u64,
     /// The partition of the row; `None` for a delete.
     partition: Option<PartitionId>,
@@ -76,13 +76,13 @@ impl Pending {
         self.keys.is_empty()
     }
 
-    /// Gives up the keys that are left.
+    /// Skips all remaining keys, and adds `failure` to the report.
     pub(super) fn fail(&mut self, failure: &Failure) {
         self.skip(|_, _| true);
         add_problem(&mut self.report, &failure.message);
     }
 
-    /// Leaves some keys alone, and returns how many.
+    /// Drops the pending changes that match `is_skipped`. Returns their number.
     fn skip(&mut self, mut is_skipped: impl FnMut(&Pk, &Last) -> bool) -> u64 {
         let count = self
             .keys
@@ -127,8 +127,8 @@ impl Pending {
             }
         }
         for part in &change.parts {
-            // If its partition was dropped afterwards, all that is left of a row is that it has
-            // replaced the one before.
+            // If a row's partition was dropped afterwards, its only remaining effect is to delete
+            // the older row with its key.
             let partition = old.partition_by_id(part.partition).map(|it| it.id);
             if let Some(Rows::Logged(rows)) = part.rows {
                 let lacking = self.only_here.extract_if(.., |it| {
@@ -217,7 +217,7 @@ impl Pending {
         Ok(())
     }
 
-    /// Leaves the keys alone that a record of the primary has changed.
+    /// Drops the pending changes of the keys that a record of the primary has changed.
     pub(super) fn note_changed(
         &mut self,
         request: Option<(u64, u64)>,
@@ -311,7 +311,8 @@ impl Pending {
         Ok(())
     }
 
-    /// Leaves the keys alone whose rows were written since the fork, for when no log tells any more.
+    /// Drops the pending changes of keys whose rows were written since the fork. Used when the log
+    /// of that time is gone.
     pub(super) async fn note_newer_rows(
         &mut self,
         region: &Region,
@@ -408,7 +409,8 @@ impl Pending {
         deleted.map(|(key, _)| key.clone()).collect()
     }
 
-    /// The write that does what is left of a step on one channel, and its keys.
+    /// Builds the write for the still pending changes of `step` on one channel. Also returns their
+    /// keys.
     pub(super) async fn left_of(
         &self,
         region: &Region,
@@ -504,7 +506,7 @@ impl Pending {
     }
 }
 
-/// What is written at a time.
+/// A unit of salvaged changes that is written at once.
 #[derive(Clone, Copy)]
 pub(super) enum Step<'s> {
     /// The rows of the salvaged record with this number.

@@ -1,4 +1,4 @@
-//! What the commands about salvages take and print.
+//! The options and reports of the salvage commands.
 
 use std::fmt;
 
@@ -40,11 +40,11 @@ impl fmt::Display for UnsavedSalvage {
 /// What applying a salvage does with keys that the primary has changed since the failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Conflicts {
-    /// They are left alone, and so are those that may have been deleted.
+    /// Changed keys are skipped, and so are keys that may have been deleted.
     Skip,
-    /// They are left alone. Where no log tells whether a key was deleted, its row is written.
+    /// Changed keys are skipped. If no log shows whether a key was deleted, its row is written.
     AllowDeleted,
-    /// They are overwritten.
+    /// Changed keys are overwritten.
     Overwrite,
 }
 

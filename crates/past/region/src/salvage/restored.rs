@@ -41,7 +41,8 @@ impl Region {
         Ok(found)
     }
 
-    /// False if a collection had its name at the fork, so that a primary without it has dropped it.
+    /// Whether a collection may have been created after the fork. If not, a primary that lacks it
+    /// has dropped it.
     async fn may_be_newer(&self, meta: &CollectionMeta, fork: &Fork) -> Result<bool, Failure> {
         let named = self
             .meta

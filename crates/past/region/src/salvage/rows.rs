@@ -15,7 +15,7 @@ use holdfast_types::{
 use super::BATCH_BYTES;
 use crate::Region;
 
-/// Rows that are read at a time, unless they are large.
+/// Number of rows that are read at a time, unless they are large.
 const PAGE_ROWS: usize = 50_000;
 
 /// The rows that are still to be read.
@@ -29,7 +29,7 @@ pub(super) struct Pages<'r> {
 
 /// Some rows of one segment.
 pub(super) struct Page {
-    /// Means nothing with a partition key.
+    /// The rows' partition. Meaningless if the collection has a partition key.
     pub(super) partition: PartitionId,
     pub(super) rows: RecordBatch,
     /// When each row was written.
@@ -37,7 +37,7 @@ pub(super) struct Page {
 }
 
 impl<'r> Pages<'r> {
-    /// The keys and these fields of the rows at a timestamp.
+    /// Exports a collection at `at`, and opens it for reading its primary keys and `fields`.
     pub(super) async fn export(
         region: &'r Region,
         meta: &Arc<CollectionMeta>,

@@ -149,7 +149,7 @@ impl Saver<'_> {
         if self.summary.is_fork_dated && missing_records(&self.summary) > 0 {
             Box::pin(self.replace_missing(group, diverged)).await?;
         }
-        // So that this site stays fenced with its files.
+        // Count the damage as a missing record, so that this site stays fenced and keeps its files.
         if let Some(log) = self.summary.logs.first_mut().filter(|_| is_damaged) {
             log.missing += 1;
         }
@@ -185,7 +185,7 @@ impl Saver<'_> {
         Ok(summary)
     }
 
-    /// Writes the files, over those of an earlier call.
+    /// Writes the salvage's record files, replacing those of an earlier call.
     async fn save_rows(&mut self, group: &Group, diverged: &Fork) -> Result<(), Failure> {
         let region = self.region;
         (self.summary.files, self.bytes) = (0, 0);
@@ -280,14 +280,15 @@ impl Saver<'_> {
         Ok(missing)
     }
 
-    /// False if the rows of the record are gone.
+    /// Adds a log record to the salvage. Returns false if the record's rows are gone.
     async fn add(&mut self, channel: ChannelId, payload: Bytes) -> Result<bool, Failure> {
         let mut wanted = None;
         if let Some(record) = EncryptedRecord::parse(&payload)?
             && let Some(meta) = self.snapshot.collection(record.collection()).cloned()
             && record.shards().next().is_some()
         {
-            // Without a key, so that a locked database does not keep this site fenced.
+            // Save the record without decrypting it, so that a locked database does not keep this
+            // site fenced.
             if !self.whole.contains(&meta.id) && !is_import(&payload) {
                 let entry = self.entry(&meta);
                 let (rows, deletes) = record.counts();
@@ -459,7 +460,7 @@ impl Region {
         let mut bytes = 0;
         while let Some(entry) = records.next().await {
             let entry = match entry {
-                // The next call reports it.
+                // Return what was read. The next call reports the error.
                 Err(_) if !payloads.is_empty() => break,
                 entry => entry?,
             };

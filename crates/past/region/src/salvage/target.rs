@@ -1,6 +1,6 @@
-//! Where salvaged rows go. After the fork each site has given ids of its own, so what is younger is
-//! matched by name. What only the former primary had is created; what was dropped since is not. A
-//! field or a partition that may be either is left to the operator.
+//! Finds the collection that salvaged rows go to. After the fork, each site allocated its own ids,
+//! so anything newer is matched by name. What only the former primary had is created, but what was
+//! dropped since is not. A field or partition for which that is unclear is left to the operator.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::Region;
 
 /// A collection of a salvage, and the one that its rows go to.
 pub(super) struct Target {
-    /// As the former primary had it.
+    /// The collection's definition at the former primary.
     pub(super) old: Arc<CollectionMeta>,
     pub(super) meta: Arc<CollectionMeta>,
     /// Whether the former primary has restored `old` in place of `meta`.
@@ -35,7 +35,7 @@ pub(super) struct Target {
     pub(super) uncertain: Vec<PartitionId>,
 }
 
-/// A target that is being made ready.
+/// A target collection whose definition is being adapted to the salvaged rows.
 struct Fitting<'r> {
     region: &'r Region,
     name: CollectionName,
@@ -48,10 +48,10 @@ struct Fitting<'r> {
 }
 
 impl Region {
-    /// Finds or makes the place for the rows of a salvaged collection.
+    /// Finds or creates the collection that takes the rows of a salvaged collection.
     ///
     /// # Errors
-    /// `InvalidArgument` if they have none.
+    /// `InvalidArgument` if no collection can take the rows.
     pub(super) async fn target_of(
         &self,
         summary: &Summary,
@@ -118,11 +118,12 @@ impl Region {
             report,
         };
         fitting.check_fields()?;
-        // Before the fields, whose changes can't be told from the drop of a partition.
+        // Do this before changing fields, because such a change can't be told from the drop of a
+        // partition.
         let uncertain = fitting.uncertain_partitions();
         let partitions = fitting.fit_partitions(&uncertain).await?;
         let mut fields = fitting.fit_fields().await?;
-        // Records from before the drop have their values.
+        // Keep the fields that only the former primary dropped: earlier records have their values.
         let kept = fitting.fields_with_lost_drops(summary);
         fields.extend(kept.into_iter().map(|id| (id, id)));
         fitting.reserve_keys().await?;
@@ -196,12 +197,14 @@ impl<'r> Fitting<'r> {
         found.filter(|it| it.name == field.name)
     }
 
-    /// Only a nullable field can have been added.
+    /// Whether a field has existed since the collection was created. Only nullable and dynamic
+    /// fields can be added later.
     fn is_original(&self, field: &FieldSchema) -> bool {
         self.meta.id == self.old.id && !field.nullable && !field.is_dynamic
     }
 
-    /// Also true if another field has got its name since.
+    /// Whether this site has dropped a field that both sites had, even if another field has taken
+    /// its name since.
     fn was_dropped(&self, field: &FieldSchema) -> bool {
         (self.is_original(field) || self.shared_field(field).is_some())
             && self.meta.schema.field_by_id(field.id).is_none()
@@ -222,7 +225,8 @@ impl<'r> Fitting<'r> {
         (self.meta.id == self.old.id).then_some(self.shared.as_ref().unwrap_or(&*self.meta))
     }
 
-    /// Whether a field with its id was dropped. Each site may have given that id to another one.
+    /// Whether this site has dropped a field with the same id. That may be a different field,
+    /// because each site allocates ids after the fork.
     fn may_be_dropped(&self, field: &FieldSchema) -> bool {
         self.earliest().is_some_and(|it| {
             field.id < it.next_field_id && it.schema.field_by_id(field.id).is_none()
@@ -252,7 +256,8 @@ impl<'r> Fitting<'r> {
                         == (&field.data_type, field.dim, field.is_primary)
                         && !self.meta.schema.is_computed(now.id)
                 }
-                // Rows that were written without its values would not be written a second time.
+                // Refuse: rows written without this field's values would not be written a second
+                // time.
                 None if self.may_be_dropped(field) => {
                     return Err(Failure::invalid(format!(
                         "its field {} may have been dropped, and the recovery window does not tell: add it, apply the salvage again, and drop it if it is not wanted",
@@ -329,7 +334,7 @@ impl<'r> Fitting<'r> {
         coordinator.add_struct(add).await
     }
 
-    /// Makes room for the values that only the former primary has allowed.
+    /// Raises a field's limits to fit the values that only the former primary allowed.
     async fn raise_limits(&mut self, old: &FieldSchema, now: &FieldSchema) -> Result<(), Failure> {
         let shared = self.shared_field(old).unwrap_or(now);
         let limits = [
@@ -370,7 +375,8 @@ impl<'r> Fitting<'r> {
     ) -> Result<HashMap<PartitionId, PartitionId>, Failure> {
         let mut partitions = HashMap::new();
         if self.old.num_partitions > 0 || self.meta.num_partitions > 0 {
-            // No client has chosen them, or the values of the rows will.
+            // With a partition key, any partition will do: no client chose it, or the rows' values
+            // will decide.
             let first = self.meta.partitions[0].id;
             return Ok(self
                 .old
@@ -414,7 +420,8 @@ impl<'r> Fitting<'r> {
         Ok(partitions)
     }
 
-    /// Keeps generated keys away from those that rows have brought to the former primary.
+    /// Keeps generated primary keys from colliding with explicit ones that were inserted at the
+    /// former primary.
     async fn reserve_keys(&mut self) -> Result<(), Failure> {
         let set = self
             .meta

@@ -173,7 +173,8 @@ impl Seeder<'_> {
         Ok(puts.try_collect::<()>().await?)
     }
 
-    /// Lets the roles start. This site lacks exactly what the primary lacked.
+    /// Marks a group's seeding as finished, which lets the roles start. This site inherits the
+    /// primary's record of lost rows.
     async fn finish(&self, name: &str, primary: &Topology) -> Result<(), Failure> {
         let followed = Followed {
             lacks_window: true,

@@ -1,4 +1,5 @@
-//! Seeding at format level 3. Release 0.4.0 knows no timeline that a seeding has begun.
+//! Seeding at format level 3, without a new timeline: release 0.4.0 does not know timelines begun
+//! by a seeding.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -26,7 +26,8 @@ use crate::{
 /// Time between two stored reports of progress.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
-/// Whether a copy is to be staged. A site that is taking over is held.
+/// Whether a new seed must be staged for a group. False while the group is held, as during a
+/// takeover.
 fn is_due(group: &Group) -> bool {
     group.failover.is_reseeding && group.phase != Phase::Held
 }
@@ -81,7 +82,8 @@ impl Region {
         }
     }
 
-    /// Stages a copy and stops the roles if that is due. Otherwise deletes one that was given up.
+    /// If reseeding is due, stages a seed and makes the roles stop. Otherwise deletes any abandoned
+    /// staged seed.
     async fn stage_or_clear(&self, group: &Group) -> Result<(), Failure> {
         let name = &group.name;
         if group.phase == Phase::Seeding {
@@ -113,7 +115,7 @@ impl Region {
         }
     }
 
-    /// Stores what `status` shows. No follower does that meanwhile.
+    /// Stores the seeding progress that `status` shows, because no follower runs meanwhile.
     async fn report_seeding(&self, name: &str, what: &str, missing_bytes: Option<u64>) {
         let storing = async {
             let before = self.followed(name).await?.unwrap_or_default();

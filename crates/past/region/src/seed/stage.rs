@@ -22,7 +22,7 @@ const RECORDS_BYTES: usize = 4 << 20;
 
 /// The keys of a group at its primary, at one revision.
 pub(crate) struct Base {
-    /// The primary's, from just before.
+    /// The primary's topology from just before the keys were read.
     pub(crate) topology: Topology,
     pub(crate) keys: Keys,
     /// The records that complete the manifests.
@@ -33,7 +33,7 @@ pub(crate) struct Base {
 /// A state of the primary whose records and files are all in the store of this site.
 pub(super) struct Seed {
     pub(super) base: Base,
-    /// In the order of their keys.
+    /// The manifests, in the order of their pointers' keys.
     pub(super) manifests: Vec<Fetched>,
     /// The names of the staged records, in order.
     pub(super) records: Vec<String>,
@@ -43,7 +43,8 @@ pub(super) struct Seed {
 }
 
 impl Base {
-    /// Asks the primary. Its records are in the messages that are left.
+    /// Fetches the group's keys from the primary. Also returns the rest of the stream, which has
+    /// the records.
     pub(crate) async fn read(copier: &Copier) -> Result<(Self, Messages), Failure> {
         let request = pb::FollowRequest {
             is_seeding: true,
@@ -76,13 +77,13 @@ impl Base {
         }
     }
 
-    /// Whether it is of the term that this site knows.
+    /// Whether these keys come from the term and primary that `group` names.
     pub(super) fn is_of(&self, group: &Group) -> bool {
         let theirs = self.topology.group(&group.name);
         theirs.is_some_and(|it| (it.term, it.primary) == (group.term, group.primary))
     }
 
-    /// The manifests that its pointers name.
+    /// Returns the manifests that the pointers among the keys name.
     fn manifests(&self) -> Result<Vec<ObjectInfo>, Failure> {
         let mut objects = Vec::new();
         for (key, value) in &self.keys {
@@ -155,7 +156,7 @@ pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, 
     let mut copies = Vec::new();
     for (at, fetched) in manifests.into_iter().enumerate() {
         copies.push(async move {
-            // Also those that the manifests here name, which may be lost.
+            // Check even the files that local manifests name, because they may be lost.
             let files: Vec<_> = fetched.manifest.objects().cloned().collect();
             let damaged = match copier.copy_lacking(&files, missing).await {
                 Err(failure) if is_damage(&failure) => {
@@ -211,11 +212,12 @@ pub(super) fn is_damage(failure: &Failure) -> bool {
     matches!(failure.code, Code::Corrupt | Code::SnapshotTooOld)
 }
 
-/// Copies the files of a manifest that the primary can read, and returns the paths of the others. One
-/// damaged collection must not leave all without a standby site; the scrub reports and repairs it.
+/// Copies the files of a manifest that the primary can read, and returns the paths of the others.
+/// One damaged collection must not leave the rest without a standby site; the scrub reports and
+/// repairs it.
 ///
 /// # Errors
-/// Also if a file is gone because the primary has replaced it.
+/// The copy fails, including when a file is gone because the primary has replaced it.
 async fn copy_intact(
     copier: &Copier,
     manifest: &Manifest,
@@ -265,7 +267,7 @@ async fn stage_records(
         *end.ok_or_else(ended)? += records.payloads.len() as u64;
         for payload in &records.payloads {
             match copier.copy_imported(payload, missing).await {
-                // They are gone only if a manifest covers the record.
+                // An import's files are gone only if a manifest covers its record.
                 Err(failure) if failure.code == Code::SnapshotTooOld => {}
                 copied => copied?,
             }
@@ -287,8 +289,8 @@ async fn stage_records(
     Ok(names)
 }
 
-/// Takes the term of another site, unless it is an earlier one, if the roles here are stopped. While
-/// they run, terms change by the rules of [`crate::terms`].
+/// Adopts the term in `theirs` if it is not older than ours and this site's roles are stopped for
+/// seeding. While the roles run, terms change by the rules of [`crate::terms`].
 async fn adopt(copier: &Copier, theirs: &Topology) -> Result<(), Failure> {
     let known = topology(&copier.catalog)?;
     let name = &copier.group;

@@ -35,9 +35,10 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 const POINT_MAX: Duration = Duration::from_secs(3);
 /// A message ends once it has this many bytes.
 const MESSAGE_BYTES: usize = 1 << 20;
-/// Messages that wait for a slow reader.
+/// Number of messages that are buffered for a slow reader.
 const MESSAGES_AHEAD: usize = 2;
-/// No log grows by this many records. One that has lost its end skips more positions than that.
+/// A jump in log positions above this reveals a lost log end: recovery skips more positions, and no
+/// log grows by this many records.
 const RECORDS_MAX: u64 = 1 << 39;
 
 /// Consecutive records of a channel.
@@ -55,7 +56,8 @@ struct Logs {
     open: Vec<ChannelId>,
 }
 
-/// The answer to a request. Its task ends when the stream is dropped.
+/// Starts the replication stream for a standby site's request. Its task ends when the stream is
+/// dropped.
 pub(super) fn start(region: Region, request: pb::FollowRequest) -> Answers<pb::FollowMessage> {
     let (out, mut messages) = mpsc::channel(MESSAGES_AHEAD);
     drop(tokio::spawn(async move {
@@ -78,7 +80,7 @@ impl Feed {
         region.check_level(request.newest_level, "start it with the primary's release")?;
         let term = theirs.group(&request.group).map_or(0, |group| group.term);
         let primary = region.as_primary(&request.group, term).await;
-        // Also before a refusal, so that the caller learns where the primary is.
+        // Send the topology even before a refusal, so that the caller learns where the primary is.
         self.send(Body::Topology(region.topology()?.to_bytes()))
             .await?;
         let topology = primary?;
@@ -98,7 +100,8 @@ impl Feed {
             .as_ref()
             .is_err_and(|failure| failure.code == Code::SnapshotTooOld)
         {
-            // The standby site would let itself be seeded, and might discard the only copy.
+            // Check for a rollback first: on `SnapshotTooOld` the standby site is reseeded, and
+            // might discard the only copy.
             Watermark::new(region, group, theirs.me)?
                 .check(&request)
                 .await?;
@@ -132,7 +135,7 @@ impl Feed {
         .await
     }
 
-    /// Sends a base, and all that comes after the caller's records.
+    /// Sends the full set of keys, and then everything after the caller's last records.
     async fn send_all(
         &self,
         group: &Group,
@@ -146,7 +149,7 @@ impl Feed {
         Box::pin(self.bridge_outage(group, request, &mut logs)).await?;
         watermark.check(request).await?;
         let revision = self.send_base().await?;
-        // The rows that the imports of the base count are before these.
+        // All rows that the import jobs just sent count lie before these points.
         let points = self.points(group, POINT_MAX).await;
         let ends: Vec<_> = points
             .into_iter()
@@ -170,7 +173,7 @@ impl Feed {
             group,
             watermark,
         );
-        // Beside the rest: closing a timestamp takes locks that must not wait for the reader.
+        // Close timestamps concurrently: that takes locks which must not wait for the reader.
         let (closing, closed) = watch::channel(Vec::new());
         tokio::select! {
             never = self.close_timestamps(group, &closing) => match never {},
@@ -184,13 +187,13 @@ impl Feed {
         sent.await.map_err(left)
     }
 
-    /// Sends all keys at one revision, and returns that.
+    /// Sends all replicated keys as of one revision, and returns that revision.
     async fn send_base(&self) -> Result<u64, Failure> {
         let listed = self.region.meta.range("").await?;
         let revision = listed.revision;
         let items = listed.items.into_iter().filter(|item| is_sent(&item.key));
         let mut all: BTreeMap<String, Bytes> = items.map(|item| (item.key, item.value)).collect();
-        // A standalone server may have it only in its settings.
+        // A standalone server may have the channel count only in its settings.
         let count = self.region.channels.count().to_string();
         all.entry(keys::CHANNEL_COUNT.to_owned())
             .or_insert(count.into());
@@ -223,8 +226,8 @@ impl Feed {
     /// Sends a base, and the records that a restart from it would read.
     async fn send_seed(&self, group: &Group) -> Result<(), Failure> {
         let region = &self.region;
-        // In this order: the base's manifests cover what was not needed before, and nothing beyond
-        // where the logs end afterwards.
+        // The order matters: the manifests sent next then cover everything before these
+        // checkpoints, and nothing beyond the log ends that are read afterwards.
         let checkpoints = region.history().present_base(None).await?;
         let mut logs = Vec::new();
         for channel in region.channels_of(group) {
@@ -333,7 +336,8 @@ impl Feed {
         Ok(())
     }
 
-    /// The records after the last one of the standby site, if that is a record of this log.
+    /// Opens a channel's records after the standby site's last one, provided that this log has that
+    /// record.
     async fn open_log(
         &self,
         channel: ChannelId,
@@ -359,8 +363,8 @@ impl Feed {
         Ok(batches(channel, records))
     }
 
-    /// Closes the present timestamp in all channels, again and again. One without an owner is left
-    /// out.
+    /// Periodically closes the current timestamp in all channels of a group. Channels without an
+    /// owner are skipped.
     async fn close_timestamps(
         &self,
         group: &Group,
@@ -430,7 +434,7 @@ fn is_sent(key: &str) -> bool {
     is_followed(key) || key == keys::LAST_CHANGE
 }
 
-/// Puts the records that are there already into one message, as far as they fit.
+/// Groups the records that are immediately available into messages of limited size.
 fn batches(channel: ChannelId, records: BoxStream<'static, Result<WalEntry, Failure>>) -> Batches {
     let batches = stream::unfold(records.fuse(), move |mut records| async move {
         let mut batch = pb::ReplicatedRecords {

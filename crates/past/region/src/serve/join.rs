@@ -71,8 +71,8 @@ impl Region {
     }
 }
 
-/// The topology with another site. It replaces a standby of the same name or address, which has lost
-/// its data.
+/// Returns the topology with `joining` added. It replaces a standby site of the same name or
+/// address, which has lost its data.
 fn with_site(before: &Topology, joining: &Site) -> Result<Topology, Failure> {
     before.check_writable(&before.groups[0])?;
     let mut topology = before.clone();
@@ -119,7 +119,8 @@ fn with_site(before: &Topology, joining: &Site) -> Result<Topology, Failure> {
     Ok(topology)
 }
 
-/// A site that listens on all addresses is reached at the one that it calls from.
+/// Replaces an unspecified host in a site's URL, such as `0.0.0.0`, with the address that the site
+/// calls from.
 fn with_host(url: String, peer: Option<SocketAddr>) -> String {
     let listening = url.split_once("://").and_then(|(scheme, address)| {
         let address: SocketAddr = address.parse().ok()?;

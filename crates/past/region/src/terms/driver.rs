@@ -32,7 +32,7 @@ struct Driver<'r> {
     partners: Mutex<BTreeMap<String, Partner>>,
 }
 
-/// Logs a failure that repeats only once.
+/// Logs a repeating failure only once, and logs when it ends.
 #[derive(Default)]
 struct Outage(bool);
 
@@ -71,7 +71,7 @@ impl Region {
     }
 }
 
-/// Each group with each other site.
+/// Returns every pair of a group and another site.
 fn contacts(topology: &Topology) -> Vec<(String, SiteId)> {
     let mut all = Vec::new();
     for site in topology.sites.iter().filter(|site| site.id != topology.me) {
@@ -137,7 +137,8 @@ impl Driver<'_> {
             }
             return region.salvage(&topology, &group, diverged).await;
         }
-        // Such a group may still be given up, so the witness must not have a value for it.
+        // A group without channels may still be given up, so the witness must not have a value for
+        // it.
         if region.channels_of(&group).is_empty() {
             return if topology.is_maintained(&topology.groups[0]) {
                 region.finish_group(&group).await

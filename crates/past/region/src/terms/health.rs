@@ -42,7 +42,8 @@ impl Region {
             match self.streams.check_channel(&check).await {
                 Ok(health) if health.problem.is_empty() => Ok(health.is_cut_off),
                 Ok(health) => Err(Failure::new(Code::Unavailable, health.problem)),
-                // This waits for the next owner, and one of an earlier release answers it too.
+                // Fall back to a call that waits for the next owner, and that earlier releases also
+                // answer.
                 Err(_) => {
                     self.streams
                         .point_of_channel(channel, Timestamp::ZERO)

@@ -1,5 +1,5 @@
-//! Checks that the primary has all that this site has. One that was started from an earlier copy of
-//! its disks gives the same positions and revisions to other changes, in the same term.
+//! Checks that the primary has everything that this site has. A primary started from an earlier
+//! copy of its disks reuses positions and revisions for other changes, in the same term.
 
 use std::time::Duration;
 
@@ -40,10 +40,12 @@ impl Region {
     /// connects. The follower itself may not have noticed yet that the primary has restarted.
     ///
     /// # Errors
-    /// `Corrupt` or `SnapshotTooOld` if this site can't follow it. Other failures may pass.
+    /// `Corrupt` or `SnapshotTooOld` if this site can't follow the primary. Other failures may be
+    /// transient.
     pub(super) async fn compare_history(&self, name: &str) -> Result<(), Failure> {
         let (topology, group) = known_group(&self.catalog, name)?;
-        // Before the primary reads its revision, so that this is not ahead just by being newer.
+        // Read our revision before the primary reads its own, so that ours is not ahead merely by
+        // being read later.
         let followed = self.followed(name).await?.unwrap_or_default();
         let mut ends = Vec::new();
         for channel in self.channels_of(&group) {
@@ -155,8 +157,8 @@ impl Region {
     }
 }
 
-/// Fails while this site has followed a term beyond the present revision of its primary. That ends
-/// with the next base.
+/// Fails if this site has followed `term` beyond the primary's `present` revision. The next full
+/// set of keys from the primary clears that.
 fn check_revision(followed: &Followed, term: u64, present: u64) -> Result<(), Failure> {
     if followed.term != term || followed.revision <= present {
         return Ok(());

@@ -1,8 +1,8 @@
 //! When a process of the primary may acknowledge. No I/O.
 //!
-//! A lease counts from before the request that got it, by the clock of its holder. Whoever ends it
-//! waits longer by its own clock, so the clocks may show anything, and run at somewhat different
-//! rates.
+//! A lease starts before the request that obtained it, by its holder's clock. A site that needs the
+//! lease to have ended waits longer, by its own clock. So the clocks need not agree, and may run at
+//! somewhat different rates.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use holdfast_sites::{Options, Synchronous};
 
 use super::rules::{Rule, kept};
 
-/// What the operator has chosen.
+/// The operator's settings for synchronous replication and automatic failover.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
     pub(crate) synchronous: Synchronous,
@@ -65,9 +65,9 @@ pub(crate) fn gives_lease(standby: &Group, term: u64, primary: SiteId) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permit {
     Now,
-    /// Once this site has it too.
+    /// The change may be acknowledged once the given site has it too.
     After(SiteId),
-    /// Not before a lease is renewed, or it is settled which site is the primary.
+    /// The change must wait until a lease is renewed, or it is settled which site is the primary.
     NotYet,
 }
 
@@ -80,7 +80,7 @@ struct Lease {
 /// The leases of one process for one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Leases {
-    /// From its own site, which needs no partner.
+    /// The lease from this process's own site, for when the primary has no partner.
     alone: Lease,
     from_partner: Lease,
     partner: SiteId,
@@ -93,7 +93,8 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Takes note of the group as this site had stored it at some moment after `asked`.
+    /// Renews the lease for acknowledging alone, if `stored` shows this site as an unpaired
+    /// primary. `asked` is a time before `stored` was read.
     pub(crate) fn read(&mut self, me: SiteId, stored: &Group, asked: Duration, policy: Policy) {
         if stored.primary == me && stored.failover.pairing == Pairing::Alone {
             self.alone = Lease {
@@ -129,8 +130,8 @@ impl Leases {
         self.later > group.rank() && kept(Rule::FenceBeforeStoring)
     }
 
-    /// Whether it lacks a lease that it can't ask for. One that the partner withholds does not count,
-    /// or a suspicion would keep itself alive.
+    /// Whether this process lacks a lease because it can't reach the partner. A lease that the
+    /// partner withholds does not count, or the partner's suspicion would sustain itself.
     pub(crate) fn is_cut_off(&self, group: &Group, policy: Policy, now: Duration) -> bool {
         self.permit(group, policy, now) == Permit::NotYet
             && self.reached.is_none_or(|at| now >= at + policy.lease())

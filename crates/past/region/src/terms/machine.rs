@@ -8,7 +8,8 @@
 //! continue. Everything that safety depends on is stored, so a machine may be replaced at any moment,
 //! and the old one may go on running.
 //!
-//! A site that can't store a write stays out of that race, so that the other one wins it.
+//! A site that can't store a write stays out of the race for the witness, so that the other site
+//! wins.
 
 use std::time::Duration;
 
@@ -31,14 +32,14 @@ pub(crate) const HOLD_MAX: Duration = Duration::from_secs(15);
 pub(crate) struct WitnessValue {
     pub(crate) term: u64,
     pub(crate) primary: SiteId,
-    /// Of the primary's group, so that an older value never replaces a newer one.
+    /// The generation of the primary's group, so that an older value never replaces a newer one.
     pub(crate) generation: u64,
     /// The site that may take the next term.
     pub(crate) successor: Option<SiteId>,
 }
 
 impl WitnessValue {
-    /// Whether it has ended the term of this group.
+    /// Whether this witness value shows that the term of `group` has ended.
     pub(crate) fn supersedes(&self, group: &Group) -> bool {
         (self.term, self.primary) > group.rank()
     }
@@ -47,7 +48,7 @@ impl WitnessValue {
 /// An answer of the witness.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reading {
-    /// Changes with every write.
+    /// The version of the witness value. It changes with every write.
     pub(crate) version: u64,
     pub(crate) value: Option<WitnessValue>,
 }
@@ -60,12 +61,12 @@ pub(crate) struct Confirmation {
     pub(crate) has_witness: bool,
 }
 
-/// What is to be done.
+/// An action that the [`Machine`] asks its driver to take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Store this, unless the generation has changed.
+    /// Store this group state, unless the stored generation has changed.
     Store(Box<Group>),
-    /// Write this to the witness, unless its version has changed.
+    /// Write `value` to the witness, if the witness still has version `over`.
     Publish { over: u64, value: WitnessValue },
     /// Stop following and become the primary of this term, unless the generation has changed.
     TakeOver { term: u64 },
@@ -83,12 +84,13 @@ pub(crate) struct Machine {
     answered: Duration,
     confirmation: Option<Confirmation>,
     witness: Option<Reading>,
-    /// When the last check began that this site passed, and whether it has failed one since.
+    /// The start time of the last health check that this site passed.
     healthy: Option<Duration>,
+    /// Whether this site has failed a health check since the last one that it passed.
     is_unhealthy: bool,
     /// When the partner last answered while this site had nothing for it to confirm.
     excused: Option<Duration>,
-    /// The other sites, once it has been told them.
+    /// The other sites. `None` until [`Self::listed`] is called.
     others: Option<Vec<SiteId>>,
 }
 
@@ -124,14 +126,14 @@ impl Machine {
         !is_gone(site) && (is_free || site == failover.partner)
     }
 
-    /// The primary has answered this standby site.
+    /// Records that the primary answered this standby site, and whether it was healthy.
     pub(crate) fn primary_answered(&mut self, now: Duration, is_healthy: bool) {
         if is_healthy || !kept(Rule::UnhealthyIsAway) {
             self.answered = now;
         }
     }
 
-    /// This site has checked whether it can store a write.
+    /// Records the result of this site's check of whether it can store a write.
     pub(crate) fn checked(&mut self, began: Duration, is_healthy: bool) {
         self.is_unhealthy = !is_healthy;
         if is_healthy {
@@ -139,16 +141,17 @@ impl Machine {
         }
     }
 
-    /// The partner has answered. If this primary is unhealthy, the partner can do no more than that,
-    /// and gets its full time to confirm afterwards.
+    /// Records that the partner answered. While this primary is unhealthy, the partner can't
+    /// confirm anything, so it gets a full timeout to confirm afterwards.
     pub(crate) fn partner_answered(&mut self, now: Duration) {
         if self.is_unhealthy {
             self.excused = Some(now);
         }
     }
 
-    /// Whether a lack of confirmations may be the fault of this primary. A check takes as long to
-    /// fail as the partner takes to be away, so only one that was passed well into the silence counts.
+    /// Whether missing confirmations may be this primary's own fault. A health check takes as long
+    /// to fail as the partner takes to time out, so only a check passed well into the silence
+    /// clears the primary.
     fn may_be_at_fault(&self, now: Duration, is_away: bool) -> bool {
         let timeout = self.policy.timeout;
         let is_cleared = self
@@ -158,7 +161,7 @@ impl Machine {
         (self.is_unhealthy || is_away && !is_cleared) && kept(Rule::HealthBeforeLeaving)
     }
 
-    /// A standby site has confirmed what this primary asked while its state was `asked`.
+    /// Records a standby site's confirmation of a request that this primary sent in state `asked`.
     pub(crate) fn confirmed(&mut self, now: Duration, asked: &Group, confirmation: Confirmation) {
         let counts = self.may_pair_with(&asked.failover, confirmation.site);
         if counts && self.seen.is_some_and(|(term, _)| term == asked.term) {
@@ -166,12 +169,12 @@ impl Machine {
         }
     }
 
-    /// The witness has answered, or with `None` failed to.
+    /// Records the witness's answer. `None` means that it did not answer.
     pub(crate) fn witnessed(&mut self, reading: Option<Reading>) {
         self.witness = reading;
     }
 
-    /// What to do about the group, which may be out of date.
+    /// Decides the next action for `group`, if any. `group` may be out of date.
     pub(crate) fn step(&mut self, now: Duration, group: &Group) -> Option<Action> {
         let seen = (group.term, group.failover.generation);
         let before = self.seen.replace(seen);
@@ -212,7 +215,8 @@ impl Machine {
             return gives_up.then(|| Action::Store(in_phase(group, Phase::Active).into()));
         }
         if group.failover.has_witness && self.may_be_at_fault(now, is_away) {
-            // It keeps its successor, or still names the one that it was about to.
+            // A primary that may be at fault keeps its successor, or still names the one that it
+            // was about to.
             if group.failover.pairing == Pairing::Paired {
                 return self.publish(group, is_away);
             }

@@ -18,15 +18,16 @@ use crate::Fence;
 /// The largest answer: a file of a salvage that ends with the largest record.
 const ANSWER_BYTES_MAX: usize = 2 * MAX_RECORD_BYTES;
 
-/// By site and group: set once that site has told this process that it has nothing which this one
-/// lacks. Its disks go back in time only while its processes are down, so once is enough for writes.
+/// For each site and group, a cell that is set once that site has confirmed that it has nothing
+/// which this site lacks. Disks go back in time only while a site's processes are down, so one
+/// comparison per process is enough for writes.
 pub(crate) type Compared = Mutex<BTreeMap<(SiteId, String), Arc<OnceCell<()>>>>;
 
-/// Another site.
+/// A connection to another site.
 pub(crate) struct Peer {
     pub(crate) site: Site,
     client: TermsClient<Connection>,
-    /// How long it may take for a call that waits for nothing.
+    /// Timeout for a call that the other site can answer without waiting.
     timeout: Duration,
     /// Whether acknowledgements of this site wait for a standby site.
     is_synchronous: bool,
@@ -37,21 +38,21 @@ pub(crate) struct Peer {
 pub(crate) struct Exchanged {
     pub(crate) topology: Topology,
     pub(crate) has_witness: bool,
-    /// The length of the leases that it gives.
+    /// The duration of the leases that the site grants.
     pub(crate) lease: Duration,
-    /// Why it is unhealthy; empty if it is healthy, or has not checked.
+    /// Why the site is unhealthy. Empty if it is healthy, or has not checked.
     pub(crate) problem: String,
 }
 
-/// What a standby site is to have.
+/// What a standby site is asked to confirm that it has.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) records: BTreeMap<ChannelId, Lsn>,
     /// The definitions up to this revision.
     pub(crate) revision: u64,
-    /// Also the manifests up to it.
+    /// Whether the manifests up to `revision` are required too.
     pub(crate) with_manifests: bool,
-    /// If there are any: only some manifest for each of these keys.
+    /// If not empty, limits the required manifests to any version for each of these pointer keys.
     pub(crate) pointers: Vec<String>,
 }
 
@@ -137,7 +138,7 @@ impl Peer {
         self.client.clone()
     }
 
-    /// The answer to a call whose work may take `wait`.
+    /// Awaits the response of a call, and allows `wait` extra time for its work.
     pub(crate) async fn answer<T>(
         &self,
         wait: Duration,
@@ -164,7 +165,8 @@ impl Peer {
         Ok(())
     }
 
-    /// The same even if it is known: a virtual machine can go back in time together with its memory.
+    /// Like [`Self::compare_history`], but always compares: a virtual machine can go back in time
+    /// together with its memory.
     pub(crate) async fn compare_history_anew(
         &self,
         group: &Group,
@@ -180,8 +182,8 @@ impl Peer {
         self.answer(limit, client.confirm(request)).await.map(drop)
     }
 
-    /// Waits at most `wait` until it has stored these things of the term of `group`. The first call
-    /// of a process compares the histories before that.
+    /// Waits at most `wait` until the other site has stored what is `wanted` in the term of
+    /// `group`. A process's first call compares the histories beforehand.
     pub(crate) async fn confirm(
         &self,
         group: &Group,

@@ -7,12 +7,13 @@
 use holdfast_meta::topology::{Group, SiteId, Topology};
 use tonic::Status;
 
-/// A list of `group:term:primary`, where a group is its position in the caller's topology.
+/// The response header that lists later terms as `group:term:primary`, where `group` is an index
+/// into the caller's topology.
 const HEADER: &str = "holdfast-later-terms";
 /// Stands for an empty list, because proxies may drop an empty header.
 const NONE: &str = "none";
 
-/// Adds the terms of `ours` that have ended those of the caller.
+/// Adds a header to `refusal` with the terms in `ours` that supersede the caller's.
 pub(super) fn with_later_terms(mut refusal: Status, ours: &Topology, theirs: &Topology) -> Status {
     let both = ours.site(ours.me).zip(theirs.site(ours.me));
     if theirs.me == ours.me || both.is_none_or(|(ours, theirs)| ours.cluster != theirs.cluster) {

@@ -1,22 +1,22 @@
-//! The rules that keep two sites from acknowledging, and one of them at work. A test can break one
-//! for its own thread, to show that the simulation notices.
+//! The rules that keep two sites from acknowledging at once, and keep one of them available. A test
+//! can disable a rule on its own thread, to show that the simulation notices.
 
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// A primary that has a partner acknowledges only under its lease.
     LeaseBeforeAck,
-    /// In synchronous mode, it acknowledges only what the partner has.
+    /// In synchronous mode, a primary acknowledges only what its partner has.
     PartnerBeforeAck,
     /// A standby site gives no lease while it suspects the primary.
     NoLeaseWhileSuspecting,
-    /// It takes over only after its last lease has run out.
+    /// A standby site takes over only after the last lease that it granted has run out.
     WaitBeforeTakeover,
-    /// It takes over only if the witness names it as the successor.
+    /// A standby site takes over only if the witness names it as the successor.
     SuccessorOnly,
     /// A primary goes on alone only after the witness has stopped naming a successor.
     WitnessBeforeAlone,
-    /// It names a successor only after all its processes have stopped acknowledging alone.
+    /// A primary names a successor only after all its processes have stopped acknowledging alone.
     WaitBeforePairing,
     /// A site that may have records which its new primary lacks is fenced.
     FenceDiverged,

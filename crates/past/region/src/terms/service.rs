@@ -47,7 +47,8 @@ impl Region {
         self.rejoin_if_called(&theirs).await?;
         self.heard(&theirs).await?;
         let policy = self.fence.policy;
-        // A lease rests on this, so it must not be what this process happens to know.
+        // Read the stored topology: a lease depends on it, and this process's cached copy may be
+        // stale.
         let (stored, _) = within(policy.timeout, "its metadata store", self.fence.stored()).await?;
         let problem = match stored.group(&request.checked_group) {
             Some(group) if stored.is_home(group) => self.health_problem(group).await,
@@ -80,7 +81,8 @@ impl Region {
         Ok(ConfirmReply {})
     }
 
-    /// The first thing of those asked for that is not stored here.
+    /// Describes the first requested item that this site has not stored, or returns `None` if it
+    /// has all.
     async fn lacks(&self, request: &ConfirmRequest) -> Result<Option<String>, Failure> {
         if request.compares_history
             && let Err(failure) = Box::pin(self.compare_history(&request.group)).await
@@ -102,7 +104,7 @@ impl Region {
                         end.next()
                     )));
                 }
-                // Its owner may be changing roles.
+                // The channel's owner may be changing roles.
                 Err(failure) => return Ok(Some(format!("channel {channel} ({failure})"))),
             }
         }

@@ -28,19 +28,19 @@ const FAULTY_TICKS: u64 = 900;
 const QUIET_TICKS: u64 = 900;
 const CHANNEL: ChannelId = ChannelId(0);
 
-/// What a run is about.
+/// The failover setup that a run simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// Automatic failover of an asynchronous pair.
     Asynchronous,
-    /// The same of a synchronous one.
+    /// Automatic failover of a synchronous pair.
     Synchronous,
     /// No witness. Operators force failovers, also while the primary lives.
     Forced,
 }
 
 enum Message {
-    /// To the other site.
+    /// A topology exchange, sent to the other site.
     Exchange {
         ours: Group,
         asked: Duration,
@@ -53,9 +53,9 @@ enum Message {
     },
     /// The other site refuses the login, and has this term and primary.
     Refused((u64, SiteId)),
-    /// The result of a health check of its own site that began at this time.
+    /// The start time and the result of a health check of the process's own site.
     Checked(Duration, bool),
-    /// To the other site: whether it has this many records, the last of which may be a write.
+    /// Asks the other site whether it has `records` records, the last of which may be a write.
     Confirm {
         ours: Group,
         records: usize,
@@ -71,7 +71,7 @@ enum Message {
         over: u64,
         value: WitnessValue,
     },
-    /// To its own site, over this generation.
+    /// Stores a group at the process's own site, if the stored one still has this generation.
     Store(u64, Box<Group>),
     TakeOver {
         generation: u64,
@@ -83,26 +83,28 @@ enum Message {
 struct Site {
     group: Group,
     log: Vec<u64>,
-    /// Until when its calls to the other site fail, those to the witness fail, and it follows nothing.
+    /// The ticks until which the site's calls to the other site fail, its calls to the witness
+    /// fail, and it follows nothing.
     cut_until: u64,
     blind_until: u64,
     stalled_until: u64,
-    /// Until when it can't read its metadata, can't change them, can't append, and can't log in.
+    /// The ticks until which the site can't read its metadata, can't change them, can't append, and
+    /// can't log in.
     unread_until: u64,
     frozen_until: u64,
     crippled_until: u64,
     refused_until: u64,
-    /// The highest term and primary of which one of its processes has heard.
+    /// The highest term and primary that any process of the site has heard of.
     told: (u64, SiteId),
 }
 
 struct Process {
     site: usize,
     offset_ms: u64,
-    /// The rate of its clock, in percent.
+    /// The rate of the process's clock, in percent.
     rate: u64,
     paused_until: u64,
-    /// Until when it does not reach its own metadata.
+    /// The tick until which the process can't reach its site's metadata.
     stale_until: u64,
     view: Group,
     leases: Leases,
@@ -118,7 +120,7 @@ struct World {
     sites: [Site; 2],
     processes: Vec<Process>,
     witness: Reading,
-    /// When each arrives, and the process that has made the call.
+    /// Messages in flight, each with its arrival tick and the calling process.
     messages: Vec<(u64, usize, Message)>,
     acknowledged: Vec<u64>,
     /// The highest term in which something was acknowledged, and when that last happened.
@@ -179,7 +181,7 @@ impl World {
         world
     }
 
-    /// SplitMix64.
+    /// Returns a pseudo-random number below `bound`, using SplitMix64.
     fn below(&mut self, bound: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -192,7 +194,7 @@ impl World {
         Duration::from_millis(process.offset_ms + self.tick * TICK_MS * process.rate / 100)
     }
 
-    /// Returns the number of takeovers.
+    /// Runs the simulation, and returns the number of takeovers.
     fn run(mut self) -> Result<usize, String> {
         while self.tick < FAULTY_TICKS + QUIET_TICKS {
             if self.tick < FAULTY_TICKS && self.below(50) == 0 {
@@ -303,7 +305,8 @@ impl World {
         self.messages.push((self.tick + delay, process, message));
     }
 
-    /// False if something had to be stored, and could not be.
+    /// Lets `site` learn the other site's group state. Returns false if a change had to be stored
+    /// and could not be.
     fn hear(&mut self, site: usize, theirs: &Group) -> bool {
         self.tell(site, theirs.rank());
         match heard(id(site), &self.sites[site].group, theirs, self.policy) {
@@ -547,7 +550,7 @@ impl World {
         ))
     }
 
-    /// Following, salvage and seeding.
+    /// Simulates one step of following, salvage or seeding at `site`.
     fn follow(&mut self, site: usize) -> Result<(), String> {
         let [ours, theirs] = self.sites.get_disjoint_mut([site, 1 - site]).unwrap();
         let is_frozen = self.tick < ours.frozen_until && ours.group.phase != Phase::Active;

@@ -1,6 +1,7 @@
 //! The changes of a group's term, primary and phase, as one site stores them. No I/O.
 //!
-//! Each raises the generation, and is stored only over the generation that it was made from.
+//! Each transition raises the generation, and is stored only over the generation that it was made
+//! from.
 
 use holdfast_meta::topology::{
     Failover, Fork, Freshness, Group, Pairing, Phase, SiteId, UNKNOWN_REVISION,

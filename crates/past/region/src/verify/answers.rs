@@ -21,11 +21,12 @@ use super::{
 };
 use crate::{Region, terms::within};
 
-/// Rows that are read at a time, unless they are large.
+/// Number of rows that are read at a time, unless they are large.
 const PAGE_ROWS: usize = 50_000;
 const PAGE_BYTES: u64 = 8 << 20;
 const ACCESS: &str = "access/";
-/// Keys that are compared as they are stored. What follows the prefix names them.
+/// Prefixes of the metadata keys that are compared as stored. The rest of a key is its name in the
+/// report.
 const PREFIXES: [&str; 3] = [ACCESS, keys::SCHEDULES, keys::FILE_RESOURCES];
 
 pub(super) async fn answer(region: &Region, question: VerifyRequest) -> Result<Value, Failure> {
@@ -127,7 +128,7 @@ async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> 
             question.expiry_ms.saturating_sub(age_ms)
         }),
     };
-    // Not the threads that answer searches.
+    // Use a separate pool, so that searches are not slowed down.
     let pool = CpuPool::new(1).map_err(|error| Failure::internal(error.to_string()))?;
     let mut digest = Digest::default();
     for bytes in exported.into_iter().filter_map(|shard| shard.manifest) {

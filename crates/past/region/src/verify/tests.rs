@@ -16,7 +16,7 @@ type Row = (i64, Option<&'static str>, f32);
 struct Given {
     name: &'static str,
     rows: Vec<Row>,
-    /// Rows of a segment.
+    /// Number of rows per segment.
     segment_rows: usize,
     definitions: Vec<(&'static str, u64)>,
     /// The hash of a user whose password keeps changing.
@@ -50,7 +50,7 @@ impl Site for Given {
     }
 
     async fn answer(&self, question: VerifyRequest) -> Result<Value, Failure> {
-        // As it travels between sites.
+        // Round-trip through JSON, as between real sites.
         match serde_json::from_str(&to_json(&question)?.to_string()).unwrap() {
             VerifyRequest::Now | VerifyRequest::Revision => to_json(&1_u64),
             VerifyRequest::Definitions => {

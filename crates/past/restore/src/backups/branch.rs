@@ -71,7 +71,7 @@ impl RestoreService {
             .branch_of(state, parent, &to, &points, &mut report)
             .await?;
         self.check_shared_files(&meta, since).await?;
-        // They go on leading to the parent.
+        // Aliases keep pointing to the parent.
         meta.aliases.clear();
         report.notes.extend(settle_ttl(&mut meta, branch.drops_ttl));
         let noted = note_branch(parent.meta.id, meta.id, parent.rows());
@@ -122,12 +122,13 @@ impl RestoreService {
                 .flatten()
                 .flat_map(|it| it.objects()),
         );
-        // A read of the past verifies what it opens. Only a lost index has to be known before.
+        // A read of the past verifies the files that it opens. Only a lost index must be detected
+        // in advance.
         if parent.meta.moment.is_some() {
             files.retain(|file| is_index(&file.path));
             verifier = verifier.rereading(0);
         }
-        // Side by side, so that verifying adds no round trip.
+        // Run both concurrently, so that verifying adds no round trip.
         let (meta, lost) = tokio::join!(
             Box::pin(target.branch(state, parent, &placement)),
             Box::pin(verifier.verify_files(files))
@@ -144,9 +145,11 @@ impl RestoreService {
         Ok(meta)
     }
 
-    /// Refuses a branch that has lost files before its manifests kept them. They were pinned at the
-    /// monotonic time `pinned`. Only a coordinator that has replaced this one does not know the pins,
-    /// and it deletes nothing within the grace time, so a branch that was quick costs no request.
+    /// Fails if a branch's shared files were deleted before its manifests were committed. They were
+    /// pinned at the monotonic time `pinned`.
+    ///
+    /// Only a coordinator that replaced this one ignores the pins, and it deletes nothing within
+    /// the grace period. So a quickly made branch needs no request to the store.
     pub(super) async fn check_shared_files(
         &self,
         meta: &CollectionMeta,

@@ -34,7 +34,7 @@ impl RestoreService {
         meta: &CollectionMeta,
         at: Timestamp,
     ) -> Result<Compared, Failure> {
-        // Not the threads that answer searches.
+        // Use a separate pool, so that searches are not slowed down.
         let pool = CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?;
         let mut rows = 0;
         for manifest in self.coordinator()?.manifests_of(meta).await? {
@@ -80,7 +80,7 @@ impl RestoreService {
                 bytes_max: Some(PAGE_BYTES),
             });
             let served = served.await?;
-            // One row more than an empty answer has.
+            // Read at least one stored row, so that a wrongly empty answer is noticed.
             let limit = served.len().max(1);
             let stored = self.stored_rows(meta, page(meta, at, after, limit), &segments, pool);
             let stored = stored.await?;
@@ -115,7 +115,7 @@ impl RestoreService {
     }
 }
 
-/// All fields of the next rows.
+/// Builds the query for all fields of the next `rows` rows after the key `after`.
 fn page(meta: &CollectionMeta, at: Timestamp, after: Option<Pk>, rows: usize) -> QuerySpec {
     let fields: Vec<FieldId> = meta.schema.fields.iter().map(|field| field.id).collect();
     QuerySpec {

@@ -59,7 +59,8 @@ impl RestoreService {
         })
     }
 
-    /// Also returns a note about the lifecycle rules of its location.
+    /// Makes a backup that copies its objects to a location. Also returns a note about the
+    /// location's lifecycle rules, if any.
     async fn create_copied_backup(
         &self,
         new: &NewBackup,
@@ -74,8 +75,8 @@ impl RestoreService {
 
         let mut begun = location.begin(name).await?;
         let lifecycle = self.parts.locations.lifecycle(location.name()).await;
-        // Rules count from when an object was written, so older ones would expire before this
-        // backup.
+        // Lifecycle rules count from when an object was written, so reused objects would expire
+        // before this backup.
         if new.is_full || matches!(lifecycle, Lifecycle::Removes(_)) {
             begun = begun.in_full();
         }
@@ -102,7 +103,8 @@ impl RestoreService {
 
     /// Keeps a failed or cancelled backup from holding up deletions at its location.
     pub(super) async fn abandon_backup(&self, BackupName { location, name }: &BackupName) {
-        // Those are withdrawn before each garbage collection.
+        // Unfinished backups in the server's own store are withdrawn before each garbage
+        // collection.
         if location == OWN_STORE {
             return;
         }
@@ -198,7 +200,7 @@ impl RestoreService {
         })
     }
 
-    /// A place that has backups.
+    /// Opens an existing backup location.
     pub(crate) async fn open_location(&self, location: &str) -> Result<Location, Failure> {
         if location == OWN_STORE {
             return self.own_backups.place().await;

@@ -1,5 +1,5 @@
-//! The databases of a restore. An encrypted one is created before anything is copied, because the
-//! copies need its key. A plain one is created when its collections are ready.
+//! Creates the databases of a restore. An encrypted database is created before anything is copied,
+//! because the copies need its key. A plain one is created when its collections are ready.
 
 use std::sync::Arc;
 
@@ -116,7 +116,7 @@ impl RestoreService {
         Ok(())
     }
 
-    /// Creates the other databases of a restore.
+    /// Creates the unencrypted databases of a restore.
     pub(super) async fn restore_plain_databases(
         &self,
         backup: &Backup,

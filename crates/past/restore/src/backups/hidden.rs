@@ -1,8 +1,9 @@
 //! Hidden branches, which answer reads of moments that a collection can't answer itself.
 //!
-//! One loop makes and drops them, one at a time: readers of the same moment share the work, and it
-//! goes on when they give up. Which branches are in use is known only in memory. The loop drops all
-//! others, so those of an earlier coordinator go too, and the next read makes its branch again.
+//! One loop creates and drops the branches, one at a time. Readers of the same moment share the
+//! work, which continues if they give up. Only memory records which branches are in use. The loop
+//! drops all others, including those of an earlier coordinator, and the next read creates its
+//! branch again.
 //!
 //! | module | what it knows                                       |
 //! |--------|-----------------------------------------------------|
@@ -46,11 +47,11 @@ const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The branch that answers a moment, once that is known.
 type Outcome = Option<Result<CollectionId, Failure>>;
 
-/// The moments that clients read.
+/// The past moments that clients are reading, and their hidden branches.
 #[derive(Default)]
 pub(crate) struct Moments {
     state: Mutex<State>,
-    /// Wakes the loop.
+    /// Wakes the loop that creates and drops hidden branches.
     pub(crate) wanted: Notify,
     /// See [`RestoreService::pending_changes`].
     changing: Mutex<Vec<(CollectionId, Timestamp)>>,
@@ -59,12 +60,12 @@ pub(crate) struct Moments {
 #[derive(Default)]
 struct State {
     open: OpenBranches,
-    /// The moments that have no branch yet. The first one is getting it.
+    /// The moments that have no branch yet. The branch of the first is being created.
     waiting: VecDeque<(OpenMomentRequest, watch::Sender<Outcome>)>,
     is_stopped: bool,
 }
 
-/// Sends waiting readers away when the loop ends.
+/// A guard that fails the waiting readers when the branch loop ends.
 struct Serving<'m>(&'m Moments);
 
 impl Drop for Serving<'_> {
@@ -76,6 +77,9 @@ impl Drop for Serving<'_> {
 }
 
 impl RestoreService {
+    ///
+    /// Returns the id of the collection that serves reads of a past moment: the collection itself,
+    /// or a hidden branch, which is created if necessary.
     ///
     /// # Errors
     /// The moment can't be read, or a store is unreachable.
@@ -101,8 +105,8 @@ impl RestoreService {
         Ok(known.ok_or_else(stopping)??.0)
     }
 
-    /// The changes that have a timestamp and are not in the snapshot. They are under way, have failed,
-    /// or were committed although their calls failed.
+    /// Returns the definition changes that have a timestamp but are not in the catalog snapshot.
+    /// They are under way, have failed, or were committed although their calls failed.
     pub(crate) fn pending_changes(&self) -> MutexGuard<'_, Vec<(CollectionId, Timestamp)>> {
         let mut changing = self.moments.changing.lock();
         let snapshot = self.parts.catalog.snapshot();
@@ -135,7 +139,8 @@ impl RestoreService {
         Ok(())
     }
 
-    /// Whether a collection still has all that it had at `at`, and will for as long as a read takes.
+    /// Whether a collection can serve a read at `at` without a hidden branch: it still has all that
+    /// it had then, and will for as long as a read takes.
     fn answers_itself(&self, meta: &CollectionMeta, at: Timestamp) -> bool {
         let is_whole = |load: &LoadSpec| load.fields.is_empty() && load.partitions.is_empty();
         at >= self.start_of_window(self.options.dead_rows_retention / 2)
@@ -323,8 +328,9 @@ impl State {
     }
 }
 
-/// The definition of `then` for its hidden branch: loaded as a whole, where the collection is loaded.
-/// A field that had no index yet gets that of today, so that it can be searched.
+/// Builds the definition of a hidden branch from `then`. The branch is fully loaded, with one
+/// replica in the collection's first resource group. A field that had no index yet gets its current
+/// one, so that it can be searched.
 fn hidden_definition(
     then: &CollectionMeta,
     today: Option<&CollectionMeta>,
@@ -350,7 +356,7 @@ fn hidden_definition(
     meta
 }
 
-/// About the memory that query-nodes need for a collection, besides its mapped files.
+/// Estimates the bytes of memory that query-nodes need for a collection, besides its mapped files.
 fn memory_of(collection: &ExportedCollection) -> u64 {
     let manifests = collection.manifests.iter().flatten();
     let segments = manifests.flat_map(|manifest| &manifest.segments);

@@ -19,9 +19,9 @@ use crate::RestoreService;
 
 /// For how long a successful inspection counts, unless a fresh one is asked for.
 const VALID_FOR: Duration = Duration::from_secs(15 * 60);
-/// A location that takes longer counts as unreachable.
+/// Timeout of an inspection. A location that takes longer counts as unreachable.
 const INSPECTION_MAX: Duration = Duration::from_secs(20);
-/// The search for an intact backup ends after so many in one location.
+/// Maximum number of backups per location that are inspected in search of an intact one.
 const BACKUPS_MAX: usize = 3;
 
 /// A copy that is inspected.
@@ -59,7 +59,8 @@ impl Inspections {
 }
 
 impl RestoreService {
-    /// The newest backups of everything in each location, down to the first one without a problem.
+    /// Inspects the whole-server backups in each location, from the newest down to the first
+    /// without a problem.
     pub(crate) async fn inspect_backups(&self) -> Result<Vec<InspectedBackup>, Failure> {
         let mut records = self.parts.catalog.backup_records().await?;
         records.retain(|record| record.has_everything);

@@ -8,8 +8,8 @@ use super::state::PinnedState;
 use crate::RestoreService;
 
 impl RestoreService {
-    /// Makes a backup that names the objects of the store instead of copying them. Also returns a note
-    /// about those that were not read.
+    /// Makes a backup that refers to the store's objects instead of copying them. Also returns a
+    /// note if some objects were not verified.
     pub(super) async fn create_own_backup(
         &self,
         new: &NewBackup,

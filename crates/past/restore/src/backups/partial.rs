@@ -10,7 +10,8 @@ use holdfast_types::{Code, Failure, backup::BackupReport};
 use super::restore::Selected;
 use crate::{RestoreService, scrub::Pass};
 
-/// Says that a collection is left out, if it is damaged or locked. Any other failure is passed on.
+/// Turns the failure of a damaged or locked collection into a [`LeftOut`] entry. Any other failure
+/// is returned as an error.
 pub(super) fn leave_out(
     databases: &[Arc<DatabaseMeta>],
     meta: &CollectionMeta,
@@ -53,8 +54,9 @@ impl RestoreService {
         check_partial(state, left_out)
     }
 
-    /// Copies a state. Copying verifies, so damage is looked for only once it has shown: first where
-    /// it is likely, then in every byte.
+    /// Copies `state` to a backup location, and leaves out damaged collections. Copying verifies
+    /// the objects, so damage is searched for only after a copy fails: first where it is likely,
+    /// then in every byte.
     pub(super) async fn copy_intact(
         &self,
         location: &Location,

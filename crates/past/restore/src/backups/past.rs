@@ -41,7 +41,8 @@ impl RestoreService {
         )?;
         let before = self.published_before(claim).await?;
         progress.enter("reading the state");
-        // Of several collections the state is read in any case, to name those that are left out.
+        // For several collections, read the state even if all are published, to report those that
+        // were left out.
         let pinned = match scope {
             None => self.collections_at(None, *at).await?,
             Some(BackupScope::Database(name)) => self.collections_at(Some(name), *at).await?,

@@ -33,7 +33,7 @@ use crate::RestoreService;
 
 /// How long a restore waits until query-nodes serve the collection. After that they keep loading.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Time between two looks at whether they do.
+/// Polling interval while waiting for query-nodes to serve a restored collection.
 const LOAD_POLL: Duration = Duration::from_millis(20);
 
 /// A collection that is restored.
@@ -51,7 +51,8 @@ pub(super) struct Destination<'d> {
 }
 
 impl<'d> Destination<'d> {
-    /// Refuses one name for several databases or collections.
+    /// Builds the destination of a restore. Fails if one new name is given for several databases or
+    /// collections.
     pub(super) fn of(
         scope: Option<&BackupScope>,
         database: Option<&'d str>,
@@ -109,8 +110,8 @@ impl RestoreService {
         restored
     }
 
-    /// Keeps all servers from deleting a backup. An isolated server only reads the
-    /// locations of its source, so it can't.
+    /// Places a hold that keeps all servers from deleting a backup. Returns `None` if it can't, as
+    /// on an isolated server, which only reads its source's locations.
     pub(super) async fn hold_backup(
         &self,
         location: &Location,
@@ -128,7 +129,8 @@ impl RestoreService {
             .await
     }
 
-    /// Sets disk space aside for so many bytes of a backup. One in the server's own store shares its files.
+    /// Reserves disk space for restoring `bytes` of a backup. A backup in the server's own store
+    /// needs none, because its files are shared.
     pub(super) async fn reserve_space_for(
         &self,
         location: &Location,
@@ -150,7 +152,7 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
-        // While this is held, anything unfinished is orphaned.
+        // While this lock is held, any unfinished restore is an orphan.
         let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
         let mut report = BackupReport {
@@ -174,7 +176,7 @@ impl RestoreService {
         report.damage = backup.lacks(restore.scope.as_ref());
         let (mut selected, objects) =
             check_selected(&location, &backup, selected, &mut report).await?;
-        // They are needed until the end, even if somebody deletes the backup meanwhile.
+        // Pin the objects until the restore ends, even if somebody deletes the backup meanwhile.
         let _pin = self.pins.objects(objects);
         let pinned = self.parts.clock.monotonic();
         let bytes = selected.iter().map(|it| it.collection.bytes).sum();
@@ -240,7 +242,7 @@ impl RestoreService {
         Ok(report)
     }
 
-    /// Refuses a name that no collection can get.
+    /// Fails if an alias already has this name.
     pub(super) fn check_no_alias(&self, name: &CollectionName) -> Result<(), Failure> {
         let CollectionName {
             database,
@@ -275,7 +277,8 @@ impl RestoreService {
         Ok(self.report_undone(name, kept.to_owned(), notes).await)
     }
 
-    /// This must not fail: an operator who tried again would undo the restore before this one.
+    /// Builds the report of an undone restore. It can't fail, because an operator who retried would
+    /// also undo the previous restore.
     pub(super) async fn report_undone(
         &self,
         name: CollectionName,
@@ -320,7 +323,8 @@ impl RestoreService {
         }
     }
 
-    /// Cleans up after a failed branch. While a restore runs, that is left to the next one.
+    /// Cleans up after a failed branch. If a restore is running, the clean-up is left to the next
+    /// restore.
     pub(super) async fn remove_remains_of_branch(&self) {
         if let Ok(_one_at_a_time) = self.restore_lock.try_lock()
             && let Err(error) = self.give_up_unfinished().await
@@ -351,8 +355,8 @@ impl RestoreService {
         }
     }
 
-    /// The last position of each channel, whose timestamps are above `ts` from now on. So a read of
-    /// the restored rows finds them all.
+    /// Returns the last position of each channel, and ensures that its later timestamps are above
+    /// `ts`, so that reads see all restored rows.
     pub(super) async fn points_after(
         &self,
         ts: Timestamp,
@@ -379,7 +383,7 @@ impl RestoreService {
         let target = self.restore_target();
         let verifier = self.verifier();
         let mut lost = Vec::new();
-        // Copying verifies the files of other backups.
+        // Only shared files need this check: copying verifies the files of other backups.
         if location.is_own() {
             let files = location.files(collection).await?;
             lost = Box::pin(verifier.verify_files(files.iter().collect())).await?;
@@ -416,8 +420,8 @@ impl RestoreService {
         })
     }
 
-    /// Makes the load of a new collection one that the query-nodes can serve. Returns a note if that
-    /// changes it.
+    /// Adjusts a new collection's load settings to what the query-nodes can serve. Returns a note
+    /// if they changed.
     pub(super) fn fit_load(&self, mut meta: CollectionMeta) -> (CollectionMeta, Option<String>) {
         let note = match &meta.load {
             Some(load) => match self.coordinator().and_then(|it| it.check_group_sizes(load)) {
@@ -499,8 +503,8 @@ impl RestoreService {
         Ok(())
     }
 
-    /// Loads a restored collection on the query-nodes. Returns whether they have it, or for a branch
-    /// whether they were told: nobody is waiting to read that, and early reads wait for the load.
+    /// Loads a restored collection on the query-nodes, and returns whether that succeeded. For a
+    /// branch it only starts the load: nobody is waiting for it, and early reads wait for the load.
     async fn serve(&self, id: CollectionId, naming: Naming) -> bool {
         let loading = async {
             match naming {
@@ -513,7 +517,7 @@ impl RestoreService {
             Ok(Err(failure)) => {
                 tracing::warn!(collection = %id, error = %failure, "a restored collection could not be loaded yet; it is tried again");
             }
-            // It may not have begun.
+            // After a timeout, the load may not have begun.
             Err(_) => {}
         }
         if let Ok(coordinator) = self.coordinator() {
@@ -535,13 +539,13 @@ impl RestoreService {
     }
 }
 
-/// The name under which a state of a collection is kept.
+/// Builds the name under which a replaced collection is kept: its name, `what`, and the time.
 pub(super) fn name_of_state(collection: &str, what: &str, now: Timestamp) -> String {
     let time = now.to_utc();
     let digits: String = time.chars().filter(char::is_ascii_digit).collect();
     let suffix = match now.0 - Timestamp::from_unix_ms(now.unix_ms()).0 {
         0 => format!("_{what}_{digits}"),
-        // Not the first one of this millisecond.
+        // Add the counter if this is not the first timestamp of its millisecond.
         more => format!("_{what}_{digits}_{more}"),
     };
     let kept = collection.floor_char_boundary(MAX_NAME_LENGTH - suffix.len());

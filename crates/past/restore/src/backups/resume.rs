@@ -25,7 +25,7 @@ use crate::RestoreService;
 /// What earlier attempts of a task that makes branches have published.
 #[derive(Debug, Default)]
 pub(super) struct Published {
-    /// The collections that they are branches of.
+    /// The parent collections of the published branches.
     pub(super) parents: Vec<CollectionId>,
     pub(super) report: BackupReport,
     /// Whether nothing is left to do.

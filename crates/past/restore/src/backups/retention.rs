@@ -12,10 +12,10 @@ use crate::RestoreService;
 /// What retention knows about a complete backup.
 #[derive(Debug, Default)]
 struct Candidate {
-    /// The database and the name of each collection that it has, and of each that it has left out.
+    /// The collections that the backup has, and those that it left out, by database and name.
     has: BTreeSet<(String, String)>,
     lacks: BTreeSet<(String, String)>,
-    /// Whether it is damaged, or has lost most rows of an earlier backup.
+    /// Whether the backup is damaged, or lacks most rows of an earlier one.
     is_suspect: bool,
     has_passed_test: bool,
 }
@@ -42,8 +42,9 @@ impl Candidate {
     }
 }
 
-/// The times of the backups that have expired. Only a good backup displaces a good one. The newest one
-/// that has passed a test stays, and so does the last one with a collection that the newest has left out.
+/// Returns the times of the expired backups. Only a good backup displaces another good one. The
+/// newest backup that passed a test is kept, and so is the last one with a collection that the
+/// newest backup left out.
 fn expired(retention: &Retention, backups: &BTreeMap<u64, Candidate>) -> Vec<u64> {
     let good = backups
         .iter()
@@ -68,8 +69,9 @@ fn expired(retention: &Retention, backups: &BTreeMap<u64, Candidate>) -> Vec<u64
 }
 
 impl RestoreService {
-    /// A backup of a schedule that is to be deleted. Only partial ones and those before its newest good one are, and
-    /// none that any server is using or that another server has completed.
+    /// Returns the next backup of a schedule to delete. Only partial backups and those older than
+    /// the newest good one qualify, and never one that any server is using or that another server
+    /// completed.
     pub(super) async fn next_expired(
         &self,
         schedule: &Schedule,
@@ -86,7 +88,8 @@ impl RestoreService {
             times.filter(|ms| *ms <= status.backup.good_ms).collect()
         };
 
-        // Without rules nothing expires, and there may be thousands.
+        // Without retention rules nothing expires, so avoid reading what may be thousands of
+        // backups.
         complete.retain(|_| schedule.retention != Retention::default());
         let backups = self
             .candidates(&location, complete, schedule, status)
@@ -98,12 +101,12 @@ impl RestoreService {
             .map(|ms| schedule.backup_at(ms))
             .collect();
         for job in self.parts.catalog.jobs().await? {
-            // By name alone, because one location can be spelled in several ways.
+            // Match by name alone, because one location can be spelled in several ways.
             let subject = job.work.describe().1;
             expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
             stalled.retain(|name| job.has_ended() || !subject.ends_with(name));
         }
-        // Its job may have completed it since the listing.
+        // The backup's job may have completed it since the listing.
         if let (None, Some(name)) = (expired.first(), stalled.first())
             && location.names().await?.1.contains(name)
         {
@@ -137,7 +140,7 @@ impl RestoreService {
             let Some(ms) = schedule.time_of(&name) else {
                 continue;
             };
-            // Names have whole seconds.
+            // Backup names have a resolution of one second.
             let is_since = |since_ms: u64| ms / 1_000 >= since_ms / 1_000;
             let (backup, is_damaged) = match location.read(&name).await {
                 Err(damaged) if damaged.code == Code::Corrupt => (None, true),

@@ -56,7 +56,7 @@ struct Throttle<'c> {
 }
 
 impl Throttle<'_> {
-    /// Waits until the rate has paid for a write.
+    /// Pauses after a write of `bytes`, to keep to the rate limit.
     async fn after(self, bytes: usize) {
         if let Some(rate) = self.bytes_per_second {
             let pause = Duration::from_secs_f64(bytes as f64 / rate as f64);
@@ -65,18 +65,18 @@ impl Throttle<'_> {
     }
 }
 
-/// What is restored, and how far that is.
+/// The inputs and the progress of a row restore.
 struct RowRestore<'r> {
     then: &'r ExportedCollection,
     now: &'r ExportedCollection,
     fields: FieldMap,
-    /// Reads the rows that matched then.
+    /// The query for the rows that matched the filter at the restored moment.
     old_spec: QuerySpec,
-    /// Reads today's rows, once it has their keys.
+    /// The query for the current rows. The keys of each page are filled in later.
     new_spec: QuerySpec,
     is_dry_run: bool,
     throttle: Throttle<'r>,
-    /// Not the threads that answer searches.
+    /// A separate pool, so that searches are not slowed down.
     pool: Arc<CpuPool>,
     counts: RestoredRows,
 }
@@ -318,7 +318,7 @@ impl RestoreService {
             name: None,
             collection: meta.id,
             unchanged_since,
-            // With an id, it is sent again if its answer is lost.
+            // A request id lets the write be retried if its answer is lost.
             request: Some(uuid::Uuid::new_v4().as_u64_pair()),
             parts: parts.collect(),
         };
@@ -342,7 +342,7 @@ impl RestoreService {
 }
 
 impl RowRestore<'_> {
-    /// Says what was done before a failure.
+    /// Adds to `failure` what was already restored before it occurred.
     fn after_writes(&self, failure: Failure) -> Failure {
         match self.counts.deleted + self.counts.changed {
             written if written == 0 || self.is_dry_run => failure,
@@ -371,7 +371,7 @@ fn parse(filter: &str, schema: &CollectionSchema, zone: &Zone) -> Result<Arc<Pre
     ))
 }
 
-/// What a page of old rows needs.
+/// The result of comparing a page of old rows with the current rows.
 struct Compared {
     counts: RestoredRows,
     to_write: Vec<(PartitionId, EncodedRows)>,

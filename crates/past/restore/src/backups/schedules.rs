@@ -1,8 +1,9 @@
 //! The loop that starts the jobs of schedules: backups, trials, deletions of what has expired, and
 //! transitions to a cheaper storage class.
 //!
-//! They are ordinary jobs. A schedule's status names each one until its outcome is noted, and is
-//! saved in the transaction that adds it. So the next coordinator resumes where this one stopped.
+//! Schedules run ordinary jobs. A schedule's status names each job until its outcome is recorded,
+//! and is saved in the transaction that adds the job. So the next coordinator resumes where this
+//! one stopped.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -22,7 +23,7 @@ use crate::{RestoreService, metrics};
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// Pause after the metadata store has failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
-/// How long other schedules wait for a place that does not answer.
+/// Timeout for listing a backup location, which delays the other schedules.
 const LIST_MAX: Duration = Duration::from_secs(60);
 
 impl RestoreService {

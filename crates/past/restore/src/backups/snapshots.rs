@@ -76,7 +76,7 @@ impl RestoreService {
         let _not_removed = self.snapshot_lock.read().await;
         let location = self.own_backups.place().await?;
         let backup = backup_of(id);
-        // An earlier run of this task may have made it.
+        // An earlier run of this task may have made the backup.
         let backup = match location.read(&backup).await {
             Err(none) if none.code == Code::InvalidArgument => {
                 let database = definitions.database_by_id(meta.database);
@@ -173,7 +173,7 @@ impl RestoreService {
                 format!("backup {} is not that of snapshot {name}", backup.name),
             ));
         };
-        // They are needed until the end, even if somebody drops the snapshot meanwhile.
+        // Pin the files until the restore ends, even if somebody drops the snapshot meanwhile.
         let files = location.files(collection).await?.into_iter();
         let _pin = self.pins.objects(files.map(|file| file.path).collect());
         let pinned = self.parts.clock.monotonic();
@@ -183,7 +183,7 @@ impl RestoreService {
             .copy_collection(&location, &backup, &selected, &points, progress)
             .await?;
         self.check_shared_files(&meta, pinned).await?;
-        // As in Milvus, it has no aliases and is not loaded.
+        // As in Milvus, the restored collection has no aliases and is not loaded.
         (meta.aliases, meta.load) = (Vec::new(), None);
         let noted = note_branch(collection.meta.id, meta.id, collection.rows);
         claim.add_to_checkpoint(&noted).await?;

@@ -15,7 +15,7 @@ impl RestoreService {
     /// See [`holdfast_node_api::Coordinator::sources_of_task`].
     ///
     /// # Errors
-    /// Those that the task would meet when it looks for its rows.
+    /// The errors that the task itself would get when it looks for its rows.
     pub fn sources_of<'s>(
         &'s self,
         task: &'s BackupTask,
@@ -40,7 +40,8 @@ impl RestoreService {
         .boxed()
     }
 
-    /// `None` for a task that is not confined to databases of this server.
+    /// Returns the ids of the databases that a task reads from, or `None` if it is not confined to
+    /// databases of this server.
     async fn source_ids(&self, task: &BackupTask) -> Result<Option<Vec<DatabaseId>>, Failure> {
         let ((database, collection), at) = match task {
             BackupTask::Branch(Branch {
@@ -77,7 +78,8 @@ impl RestoreService {
                     .await?
                     .map(|id| vec![id]));
             }
-            // The first stays within a database, and the reports of the others name the databases.
+            // An undo stays within one database, and the reports of the other two name their
+            // databases.
             BackupTask::Undo { .. }
             | BackupTask::History { .. }
             | BackupTask::ListDropped { .. } => return Ok(Some(Vec::new())),
@@ -89,7 +91,8 @@ impl RestoreService {
         }))
     }
 
-    /// Today's database of this name, unless a backup has another one under it.
+    /// Returns the id of the current database `name`, or `None` if the backup has a different
+    /// database of that name.
     async fn backed_up_database(
         &self,
         backup: &BackupName,
@@ -108,7 +111,8 @@ impl RestoreService {
             .then_some(today.id))
     }
 
-    /// By name, because snapshots come back with a dropped database, which then has a new id.
+    /// Returns the databases in a snapshot's backup. They are given by name, because a dropped
+    /// database comes back with its snapshots but a new id.
     async fn sources_of_snapshot(&self, restore: &RestoreSnapshot) -> Result<Vec<String>, Failure> {
         let found = self
             .parts

@@ -22,7 +22,7 @@ use holdfast_types::{
 use super::{partial::leave_out, trial::is_trial};
 use crate::{RestoreService, STORE_WAIT};
 
-/// Collections that are exported at the same time.
+/// Number of collections that are exported concurrently.
 const EXPORTS: usize = 4;
 /// How many times a new timestamp is chosen because a collection was dropped or truncated
 /// meanwhile.
@@ -30,11 +30,11 @@ const TRIES_MAX: usize = 10;
 /// Interval between reminders that merges must keep the rows of the chosen timestamp.
 const RENEWAL: Duration = Duration::from_secs(30);
 
-/// A state, whose objects are not deleted while this exists.
+/// An exported state whose objects are protected from garbage collection while this value lives.
 pub(crate) struct PinnedState {
     pub(crate) state: BackedUpState,
     pub(crate) pins: Vec<Pin>,
-    /// A line for each collection that it should have, and lacks.
+    /// A line for each collection that the state should have, but lacks.
     pub(crate) left_out: Vec<String>,
 }
 
@@ -58,8 +58,8 @@ pub(crate) struct Selection {
 }
 
 impl RestoreService {
-    /// What tells the backups of this server from those of others. A server that was bootstrapped
-    /// counts as another one, because it may lack rows that the backups of its predecessor have.
+    /// Returns the id that distinguishes this server's backups from those of others. A bootstrapped
+    /// server gets a new id, because it may lack rows that its predecessor's backups have.
     pub(super) async fn server_id(&self) -> Result<String, Failure> {
         let stored = self.parts.manifests.meta().get(keys::CLUSTER_ID).await?;
         let cluster = stored.and_then(|it| cluster_id_in(&it.value));
@@ -196,7 +196,7 @@ impl RestoreService {
             .collect();
         let (collections, pins): (Vec<_>, Vec<_>) = exported.into_iter().flatten().unzip();
         if collections.is_empty() {
-            // A lock must not be reported as damage.
+            // A missing encryption key must not be reported as damage.
             ids.iter()
                 .try_for_each(|id| self.parts.store.keys().check(*id))?;
         }

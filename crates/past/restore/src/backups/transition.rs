@@ -11,7 +11,8 @@ use super::create::may_block;
 use crate::{RestoreService, jobs::save_progress};
 
 impl RestoreService {
-    /// A later attempt starts over, and finds some objects moved already.
+    /// Moves the objects of old backups to a cheaper storage class. A retry starts over, and skips
+    /// the objects that were already moved.
     pub(crate) async fn run_transition(
         &self,
         transition: &Transition,

@@ -25,17 +25,18 @@ use super::{
 };
 use crate::RestoreService;
 
-/// The database of all trials.
+/// The database in which test restores run.
 const DATABASE: &str = "holdfast_trial_restore";
 /// How many times a comparison restarts because nodes have replaced what they serve.
 const TRIES_MAX: u32 = 10;
 
-/// A property that only this database has, in case somebody else uses its name.
+/// Returns the property that marks the test restore database, in case a user's database has the
+/// same name.
 fn mark() -> (String, String) {
     ("holdfast.trial_restore".to_owned(), "true".to_owned())
 }
 
-/// Whether a database is that of the trials.
+/// Whether this is the database of test restores.
 pub(super) fn is_trial(database: &DatabaseMeta) -> bool {
     database.name == DATABASE && database.properties.contains(&mark())
 }
@@ -86,7 +87,7 @@ impl RestoreService {
         Ok(report)
     }
 
-    /// Drops the collections that a trial has left.
+    /// Drops the collections that a test restore has left behind.
     pub(super) async fn drop_trials(&self) -> Result<(), Failure> {
         let snapshot = self.parts.catalog.snapshot();
         if !snapshot
@@ -110,7 +111,7 @@ impl RestoreService {
         Ok(())
     }
 
-    /// Returns what differs.
+    /// Test-restores each collection of a backup. Returns the differences that were found.
     async fn try_collections(
         &self,
         location: &Location,
@@ -179,10 +180,11 @@ impl RestoreService {
             };
             let restored = self.copy_collection(location, backup, &selected, &points, progress);
             let (mut meta, _) = restored.await?;
-            // Without a time to live, its rows are those of the backup.
+            // Remove the TTL, so that the collection has exactly the backup's rows.
             meta.properties.remove(TTL);
             meta.properties.remove(TTL_FIELD);
-            // Otherwise each trial would keep its copy in the store for the whole window.
+            // Turn the recovery window off, or each test restore would keep its copy in the store
+            // for that long.
             let window = (
                 crate::window::WINDOW.to_owned(),
                 crate::window::NO_WINDOW.to_owned(),

@@ -7,7 +7,7 @@ use holdfast_types::{Code, Failure, backup::Logins};
 use crate::RestoreService;
 
 impl RestoreService {
-    /// Whether clients log in, and if `with_users`, who they are.
+    /// Returns whether logins are required and, if `with_users` is set, the exported users.
     pub(super) async fn users_now(
         &self,
         with_users: bool,
@@ -52,7 +52,7 @@ pub fn users_of(backup: &Backup) -> Result<Option<Export>, Failure> {
 /// the requester.
 ///
 /// # Errors
-/// Any error of the metadata store. Part of them may have been restored.
+/// Any error of the metadata store. Some users may have been restored.
 pub async fn restore_users(
     access: &Access,
     users: Option<&Export>,

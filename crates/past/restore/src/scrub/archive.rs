@@ -21,7 +21,8 @@ use super::{
 };
 
 impl Pass<'_> {
-    /// Adds the files that its records name to `imported`.
+    /// Scrubs the archive of a channel, and adds the imported files that its records name to
+    /// `imported`.
     pub(super) async fn scrub_archive(
         &self,
         target: &Target,
@@ -42,7 +43,7 @@ impl Pass<'_> {
             self.report.lock().objects += 1;
             let known = damaged.len() + imported.len();
             match read {
-                // It was combined with others, or leaves a gap.
+                // A missing file was either combined with others, or shows up as a gap.
                 Err(StorageError::NotFound { .. }) => {}
                 Err(error @ StorageError::Damaged { .. }) => {
                     damaged.push((file, error.to_string()));

@@ -1,5 +1,5 @@
-//! When passes run by themselves. The time of the last full one is stored, so that a restart does not
-//! read a whole bucket again.
+//! Schedules the background scrub passes. The time of the last full pass is stored, so that a
+//! restart does not read a whole bucket again.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -16,7 +16,8 @@ use tokio::time::sleep;
 use super::{Pass, ScrubComponents, ScrubOptions, checkpoint::Checkpoint};
 use crate::RestoreService;
 
-/// Time between two looks at whether a full pass is due. A start has this long to itself.
+/// Interval between checks of whether a full pass is due, and the delay before the first one after
+/// a start.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// First pause after a full pass that could not check everything.
 const RETRY_MIN: Duration = Duration::from_secs(600);

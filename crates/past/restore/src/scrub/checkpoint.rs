@@ -12,22 +12,24 @@ use holdfast_types::{ChannelId, Failure, Lsn};
 use super::{Pass, pass::Target};
 use crate::RestoreService;
 
-/// At most this much work is done twice after a restart.
+/// Interval between checkpoints. At most this much work is repeated after a restart.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
-/// With more positions to read again, a checkpoint might not fit the metadata store.
+/// Maximum number of positions to read again in a checkpoint. With more, it might not fit into the
+/// metadata store.
 const AGAIN_MAX: usize = 4_096;
 
-/// The positions of an object. A file of the archive has those of its records, as it may be combined.
+/// The range of scrub positions that an object covers. An archive file covers those of its records,
+/// because files may be combined.
 type Span = RangeInclusive<String>;
 
-/// The value of [`keys::SCRUBBING`].
+/// The progress of a full scrub pass, stored under [`keys::SCRUBBING`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Checkpoint {
     /// When the pass first began.
     pub(super) began_ms: u64,
     /// Everything up to here was read.
     reached: String,
-    /// Earlier positions that were damaged, or that name imported files.
+    /// Earlier positions to read again, because they were damaged or name imported files.
     again: BTreeSet<String>,
 }
 
@@ -98,7 +100,7 @@ impl RestoreService {
         Ok(found.filter(|it| it.began_ms <= self.parts.clock.unix_ms()))
     }
 
-    /// Stores the checkpoint, or that no pass is unfinished.
+    /// Stores the checkpoint of the running pass. `None` records that no pass is unfinished.
     pub(super) async fn store_checkpoint(&self, checkpoint: Option<&Checkpoint>) {
         let txn = match checkpoint {
             Some(it) => Txn::new().put(

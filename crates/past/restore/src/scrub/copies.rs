@@ -50,7 +50,8 @@ impl RestoreService {
         })
     }
 
-    /// An idle server writes nothing to its second bucket, and would not notice that somebody has emptied it.
+    /// Checks that the second bucket still has the catalog's mirror. An idle server writes nothing
+    /// there, and would not notice that somebody has emptied it.
     async fn inspect_second_bucket(&self, second: &Progress) -> Result<(), Failure> {
         if !second.is_open() {
             return Ok(());

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::RestoreService;
 
-/// How an object was repaired of which its store has two.
+/// The report's text for an object that was repaired from its second copy in the same store.
 const FROM_COPY: &str = "replaced by its second copy";
 
 impl RestoreService {
@@ -44,7 +44,8 @@ impl Pass<'_> {
         if mirror.verify(timeline, &present).await?.is_empty() {
             return Ok(());
         }
-        // Damaged definitions keep a second bucket from following, so they can't wait for it.
+        // Don't wait for a second bucket whose mirror is damaged: the damage keeps it from catching
+        // up.
         if !target.is_second || mirror.read().await.is_ok() {
             self.wait_for_changes(target).await?;
         }
@@ -79,13 +80,14 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// A salvage is the only copy of its writes, so its damage can only be reported.
+    /// Verifies the salvages. A salvage is the only copy of its writes, so damage is reported but
+    /// not repaired.
     pub(super) async fn scrub_salvages(&self) -> Result<(), Failure> {
         let salvages = Salvages(&self.first.store);
         for id in salvages.ids().await? {
             match salvages.verify(&id).await.map_err(Failure::from) {
                 Err(damage) if damage.code == holdfast_types::Code::Corrupt => {
-                    // It may have been discarded meanwhile.
+                    // The salvage may have been discarded meanwhile.
                     if salvages.ids().await?.contains(&id) {
                         let problem = format!(
                             "salvage {id} can't be applied: {damage}; put the object back from a copy, or run `holdfast region salvage discard {id}`"
@@ -100,7 +102,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Only for the store: the inventory would not show what else a second bucket has lost of that time.
+    /// Reports a missing oldest base, and restores it if this pass repairs. Skips the second
+    /// bucket, where the inventory would not show what else of that time was lost.
     async fn scrub_oldest_base(&self) -> Result<(), Failure> {
         let history = &self.first.history;
         if let Some(entry) = history.missing_base().await? {
@@ -188,7 +191,8 @@ impl Pass<'_> {
         ))
     }
 
-    /// Returns how it was repaired.
+    /// Repairs an object of the history. Returns how it was repaired, or `None` if that was
+    /// impossible.
     async fn repair_entry(&self, target: &Target, entry: Entry) -> Result<Option<String>, Failure> {
         let mut copy = None;
         // Each store has its own bases of all collections, and keeps only their manifests.

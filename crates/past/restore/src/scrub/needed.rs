@@ -20,9 +20,9 @@ use crate::window::Retention;
 #[derive(Clone)]
 pub(super) struct Needed {
     pub(super) object: ObjectInfo,
-    /// The first that was found to need it, for messages.
+    /// The first user of the object that was found, for messages.
     pub(super) user: Arc<str>,
-    /// The shards that can't be read without it.
+    /// The shards that can't be read without the object.
     pub(super) live: Vec<ShardId>,
 }
 
@@ -30,7 +30,8 @@ pub(super) struct Needed {
 #[derive(Default)]
 pub(super) struct Needs {
     pub(super) objects: BTreeMap<ObjectPath, Needed>,
-    /// The own backups that don't say what they need, and why.
+    /// The backups in the server's own store whose list of objects can't be read, each with the
+    /// reason.
     pub(super) damaged_backups: BTreeMap<String, String>,
 }
 
@@ -50,7 +51,8 @@ impl Needs {
 }
 
 impl Pass<'_> {
-    /// `imported` has the files that records of the archive name.
+    /// Collects the objects that `target` must have. `imported` has the files that archived records
+    /// name.
     pub(super) async fn needs(
         &self,
         target: &Target,
@@ -170,7 +172,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// A second bucket keeps all that its bases name, unless it has recorded that it never got it.
+    /// Adds the objects that the bases of a second bucket name. It must have all of them, except
+    /// those that it recorded as never received.
     async fn add_retained(
         &self,
         target: &Target,
@@ -230,7 +233,8 @@ impl Pass<'_> {
                         .await?;
                 }
             }
-            // Not by `kept.replays`, which has every imported file if it is unknown where replays begin.
+            // Don't use `kept.replays`, which includes every imported file if it is unknown where
+            // replays begin.
             let base = [base];
             for object in imported {
                 if let Some(shard) = object.path.name().shard()
@@ -245,8 +249,9 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// What was deleted before this, while the collection had a shorter window, is not damage. Nor is
-    /// what a failover has left behind.
+    /// Returns the timestamp from which a collection's history must be complete. Earlier objects
+    /// may have expired under a shorter window, or been left behind by a failover, which is not
+    /// damage.
     async fn kept_since(
         &self,
         listing: &Listing,
@@ -292,7 +297,7 @@ impl Pass<'_> {
                 Ok::<_, Failure>(())
             };
             match reading.await {
-                // It was deleted meanwhile.
+                // The backup was deleted meanwhile.
                 Err(failure) if failure.code == Code::InvalidArgument => {}
                 Err(failure) if failure.code == Code::Corrupt => {
                     drop(needs.damaged_backups.insert(name, failure.message));

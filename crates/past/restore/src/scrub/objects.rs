@@ -24,7 +24,7 @@ use super::{
 /// What a request costs, in bytes that could be read in its time.
 const REQUEST_BYTES: u64 = 64 << 10;
 
-/// Objects that are looked up concurrently.
+/// Number of objects that are looked up concurrently.
 const LOOKS: usize = 64;
 
 type Listed = HashMap<ObjectPath, ListedObject>;
@@ -62,7 +62,8 @@ impl Pass<'_> {
             if suspects.is_empty() && needs.damaged_backups.is_empty() {
                 return Ok(());
             }
-            // They may have become garbage meanwhile, or have been on their way.
+            // Check the suspects again: they may have become garbage meanwhile, or still have been
+            // in transit.
             sleep(POLL).await;
             needs = Box::pin(self.needs(target, imported)).await?;
             let mut has_more = false;
@@ -75,7 +76,8 @@ impl Pass<'_> {
                     let is_repaired = self.handle(target, needed, &problem).await?;
                     has_more |= is_repaired && is_manifest;
                 } else {
-                    // It has arrived or was replaced. Only once, because a busy shard always has another.
+                    // The manifest has arrived or was replaced. Add only one round for that,
+                    // because a busy shard always has a newer one.
                     has_more |= is_first && is_manifest;
                 }
             }
@@ -200,7 +202,7 @@ impl Pass<'_> {
             return Ok(false);
         }
         if !is_back && is_index(&object.path) {
-            // Whatever is restored without it builds its own.
+            // A collection that is restored without this index builds its own.
             if live.is_empty()
                 && !(target.is_second
                     && self
@@ -235,7 +237,8 @@ impl Pass<'_> {
         Ok(is_back)
     }
 
-    /// Returns whether this site may do that for all of the shards. A standby site waits for its primary.
+    /// Has a lost index rebuilt, by removing it from the manifests of `shards`. Returns false if
+    /// this site may not change some of them: a standby site waits for its primary.
     async fn rebuild_index(&self, shards: &[ShardId], index: &ObjectPath) -> Result<bool, Failure> {
         let snapshot = self.service.parts.catalog.snapshot();
         let mut is_done = true;
@@ -272,7 +275,8 @@ impl Pass<'_> {
     }
 }
 
-/// What is wrong with an object. An outage is an error.
+/// Turns the result of a check into a description of the damage, or `None` if the object is intact.
+/// An outage is an error.
 fn problem(checked: Result<(), StorageError>) -> Result<Option<String>, Failure> {
     match checked {
         Ok(()) => Ok(None),

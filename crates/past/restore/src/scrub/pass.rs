@@ -25,17 +25,18 @@ use super::ScrubOptions;
 use super::{Findings, ScrubComponents, checkpoint::Checkpoint};
 use crate::{RestoreService, STORE_WAIT};
 
-/// Objects that are read concurrently.
+/// Number of objects that are read concurrently.
 pub(super) const READS: usize = 8;
 /// How long a pass waits for what may still be on its way to a store, and how often it looks.
 pub(super) const ARRIVAL_MAX: Duration = Duration::from_secs(10);
 pub(super) const POLL: Duration = Duration::from_millis(500);
 /// How long a repair waits for the nodes to serve its collections again.
 const REOPEN_MAX: Duration = Duration::from_secs(30);
-/// So many bytes are read even if they were verified before, because that takes next to no time.
+/// Number of already verified bytes that a pass reads again anyway, because that takes almost no
+/// time.
 const REREAD_BYTES: u64 = 8 << 20;
 
-/// The store, or the second bucket.
+/// The store that is being scrubbed: the main one, or the second bucket.
 pub(super) struct Target {
     pub(super) is_second: bool,
     pub(super) store: Arc<Store>,
@@ -53,15 +54,15 @@ pub(crate) struct Pass<'s> {
     pub(super) locations: OnceCell<Vec<Location>>,
     /// Bytes that may still be spent on objects that were verified before.
     pub(super) rereads: AtomicU64,
-    /// Whether it reads the objects that no pass has verified yet.
+    /// Whether this pass reads the objects that no pass has verified yet.
     pub(super) reads_new: bool,
-    /// The objects that it has not read.
+    /// Number of objects that this pass has not read.
     pub(super) skipped: AtomicU64,
-    /// If it can be resumed: how far it has come, and when that was stored, in monotonic time.
+    /// For a resumable pass, its progress and the monotonic time at which that was stored.
     pub(super) checkpoint: Mutex<Option<(Checkpoint, Duration)>>,
     pub(super) reads: Semaphore,
     limit: Progress,
-    /// The settings that limit its rate, if the request does not.
+    /// The settings that limit the pass's read rate, if the request sets no limit.
     limited_by: Option<ScrubOptions>,
     pub(super) report: Mutex<ScrubReport>,
 }
@@ -152,19 +153,19 @@ impl<'s> Pass<'s> {
         }
     }
 
-    /// Sets how many bytes that were verified before a quick pass reads again.
+    /// Sets how many already verified bytes a quick pass reads again.
     pub(crate) fn rereading(self, bytes: u64) -> Self {
         self.rereads.store(bytes, Relaxed);
         self
     }
 
-    /// Makes it keep to a setting, which may change in the hours that it takes.
+    /// Limits the pass's read rate by `options`, which may be reloaded while the pass runs.
     pub(super) fn limited_by(mut self, options: ScrubOptions) -> Self {
         self.limited_by = Some(options);
         self
     }
 
-    /// Makes it continue from a checkpoint, and store later ones.
+    /// Makes the pass continue from a checkpoint, and store later ones.
     pub(super) fn resuming(self, from: Option<Checkpoint>) -> Self {
         *self.checkpoint.lock() = from.map(|it| (it, self.service.parts.clock.monotonic()));
         self
@@ -203,7 +204,8 @@ impl<'s> Pass<'s> {
         })
     }
 
-    /// A part that fails does not hold up the others. Each finds what the next one needs.
+    /// Runs all parts of the scrub on one store. Each part finds what the next one needs, but a
+    /// part that fails does not stop the others.
     async fn scrub(&self, target: &Target) {
         let ScrubRequest {
             only_live,
@@ -286,7 +288,7 @@ impl<'s> Pass<'s> {
             found.problem.insert_str(0, "in the second bucket: ");
         }
         if found.repair.is_none() && self.known.is_empty() {
-            // So that the next coordinator finds it again at once.
+            // Record the damage, so that the next coordinator scrubs again at once.
             self.service.note_clean(0).await;
         }
         self.known.note(&found);
@@ -363,7 +365,7 @@ impl<'s> Pass<'s> {
         }))
     }
 
-    /// The other one of the two stores, with its name.
+    /// Returns the second bucket if `target` is the main store, and vice versa, with its name.
     pub(super) async fn other(&self, target: &Target) -> Option<(&Target, &'static str)> {
         if target.is_second {
             Some((&self.first, "the store"))
@@ -372,7 +374,8 @@ impl<'s> Pass<'s> {
         }
     }
 
-    /// Like [`Self::other`], for what has no hash: the two must have the same history.
+    /// Like [`Self::other`], but only if both stores have the same history. Used for objects
+    /// without a hash to verify.
     pub(super) async fn other_in_step(&self, target: &Target) -> Option<(&Target, &'static str)> {
         self.other(target).await.filter(|_| {
             self.parts

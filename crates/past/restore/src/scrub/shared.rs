@@ -1,5 +1,5 @@
-//! Verifies the files that a backup or a branch will rely on without copying them. What can be repaired
-//! is, and a lost index is left for the new collection to build.
+//! Verifies the files that a backup or a branch will share instead of copying. Damage is repaired
+//! where possible, and a lost index is left for the new collection to build.
 
 use std::{collections::HashMap, sync::atomic::Ordering::Relaxed};
 
@@ -13,7 +13,7 @@ use super::{Pass, needed::Needed, objects::is_index};
 use crate::RestoreService;
 
 impl RestoreService {
-    /// A quick pass over the files that it is given.
+    /// Creates a quick scrub pass for verifying specific files.
     pub(crate) fn verifier(&self) -> Pass<'_> {
         let mut pass = Pass::new(
             self,
@@ -51,7 +51,7 @@ impl Pass<'_> {
     /// Verifies an exported collection, and removes lost indexes from it.
     ///
     /// # Errors
-    /// `Corrupt` if it has lost another file.
+    /// `Corrupt` if a file other than an index is lost.
     pub(crate) async fn verify_export(
         &self,
         collection: &mut ExportedCollection,
@@ -90,10 +90,10 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Returns the indexes that are lost.
+    /// Verifies files, and returns the paths of the lost index files among them.
     ///
     /// # Errors
-    /// `Corrupt` if another file is.
+    /// `Corrupt` if a file other than an index is lost.
     pub(crate) async fn verify_files(
         &self,
         objects: Vec<&ObjectInfo>,

@@ -1,4 +1,4 @@
-//! Where a good copy of an object may be, the nearest first.
+//! Finds a good copy of a damaged object, trying the nearest source first.
 
 use std::collections::BTreeSet;
 

@@ -17,10 +17,10 @@ use crate::{
     window::{Retention, last_write},
 };
 
-/// How soon unneeded records go.
+/// How soon unneeded records are removed from the archive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// They stay for one pass, for whoever copies the archive.
+    /// Unneeded records stay for one more pass, for whoever is copying the archive.
     Routine,
     Prompt,
 }
@@ -32,9 +32,11 @@ pub(super) struct Swept {
     /// The checkpoint at the last pass.
     checkpoint: Lsn,
     deleted: Cursor,
-    /// For the part that only these dropped collections need.
+    /// The dropped collections that alone need the oldest part of the archive, and how far that
+    /// part was swept.
     dropped: (BTreeSet<CollectionId>, Cursor),
-    /// By collection, and the timestamp up to which its records go.
+    /// The progress of each purge, by collection and the timestamp up to which its records are
+    /// removed.
     purges: HashMap<(CollectionId, Timestamp), Cursor>,
 }
 
@@ -43,9 +45,9 @@ struct Sweep<'a> {
     archive: Archive,
     channel: ChannelId,
     kept: &'a Retention,
-    /// A restart needs the records after this.
+    /// The sweep stops at this position, because a restart needs the records after it.
     upto: Lsn,
-    /// Each collection with a window needs its records after this.
+    /// For each collection with a recovery window, the position after which it needs records.
     needed_after: HashMap<CollectionId, Lsn>,
 }
 
@@ -82,7 +84,8 @@ impl RestoreService {
     ) -> Result<u64, Failure> {
         let snapshot = self.parts.catalog.snapshot();
         let may_filter = kept.listing.oldest_base().is_some();
-        // A standby site that has to catch up would be seeded again because of a scratch collection.
+        // With other sites, don't routinely purge drops: a lagging standby site would have to be
+        // reseeded because of a scratch collection.
         let purges_drops = pace == Pace::Prompt || snapshot.topology().is_none();
         let mut freed = 0;
         let mut outcome = Ok(());
@@ -155,7 +158,8 @@ impl Sweep<'_> {
             .await?)
     }
 
-    /// Before the windows of all existing collections, keeps only the lifetimes of dropped ones.
+    /// In the part of the archive that no existing collection's window needs, keeps only the
+    /// records from the lifetimes of dropped collections. Returns the bytes freed.
     async fn keep_only_dropped(&self, swept: &mut Swept) -> Result<u64, Failure> {
         let all = &self.kept.collections;
         let existing = all.values().filter(|it| it.dropped.is_none());
@@ -200,7 +204,8 @@ impl Sweep<'_> {
             .await?)
     }
 
-    /// Removes the records of purged collections, and perhaps of those dropped without a window.
+    /// Removes the records of purged collections and, if `with_drops` is set, of those dropped
+    /// without a window. Returns the bytes freed.
     async fn purge(&self, swept: &mut Swept, with_drops: bool) -> Result<u64, Failure> {
         let mut purges = HashMap::new();
         for (id, it) in self

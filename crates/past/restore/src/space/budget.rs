@@ -13,11 +13,11 @@ use super::{
 };
 use crate::{RestoreService, metrics};
 
-/// Interval between looks at the free space, and the least between two rounds.
+/// Interval between checks of the free space, and the minimum pause between two rounds of trimming.
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between measurements of a local store.
 const LOCAL_PERIOD: Duration = Duration::from_secs(3);
-/// That of a bucket whose history has a limit, or was trimmed recently.
+/// Interval between measurements of a bucket whose history has a limit, or was trimmed recently.
 const LIMITED_PERIOD: Duration = Duration::from_secs(30);
 /// Measuring a large store takes at most one part in this many of the time.
 const IDLE_SHARE: u32 = 100;
@@ -39,17 +39,17 @@ pub(super) struct Survey {
     after_last_base: u64,
 }
 
-/// What the loop remembers. Times are monotonic.
+/// The state that the trimming loop keeps between rounds. Times are monotonic.
 #[derive(Default)]
 struct Rounds {
     /// When history was last given up, and why.
     trimmed: Option<(Duration, Reason)>,
-    /// Until then, more space may come free.
+    /// The time until which more space may still be freed.
     hopeful_until: Duration,
     is_failing: bool,
 }
 
-/// Withdraws what the loop has published when it ends.
+/// A guard that withdraws what the trimming loop has published on the store, when the loop ends.
 struct Running<'s>(&'s Store);
 
 impl Drop for Running<'_> {
@@ -122,7 +122,8 @@ impl RestoreService {
             .is_some_and(|at| self.parts.clock.monotonic() < at + AFTERMATH)
     }
 
-    /// See [`limits::disk_shortage`]. A disk that can't be asked fails the next survey.
+    /// Returns the bytes to free on a local disk, as in [`limits::disk_shortage`]. If the disk
+    /// can't be queried, returns `None`; the next survey reports the error.
     async fn disk_shortage(&self, is_refusing: bool) -> Option<u64> {
         let store = Some(&self.parts.store).filter(|store| store.is_local())?;
         limits::disk_shortage(
@@ -242,7 +243,7 @@ impl RestoreService {
         let mut kept = self.retention_since(passes.surveyed.take()).await?;
         passes.surveyed = Some(kept.clone());
         self.space.trimmed.lock().learn_purges(&kept);
-        // Garbage collection reports it. The backups that were known before still count.
+        // Garbage collection reports this error. The backups that were known before still count.
         if let Err(error) = self.own_backups.keep().await {
             tracing::debug!(%error, "the backups in the server's own store can't be measured");
         }

@@ -33,8 +33,8 @@ fn headroom(disk: DiskSpace) -> u64 {
     (disk.total / 4).min(HEADROOM_MAX)
 }
 
-/// The bytes to free on a local disk, if any. They are a little more than it lacks, so that the next
-/// write does not begin another round.
+/// Returns how many bytes to free on a local disk, if any. That is a little more than the disk
+/// lacks, so that the next write does not start another round.
 pub(super) fn disk_shortage(disk: DiskSpace, reserve: u64, is_refusing: bool) -> Option<u64> {
     let lacking = reserve
         .saturating_add(headroom(disk))

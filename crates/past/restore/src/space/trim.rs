@@ -17,11 +17,11 @@ use crate::RestoreService;
 
 /// How long a command waits for each of: the end of write retries, merges, and exports.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// Interval between looks at those.
+/// Polling interval while a command waits for write retries, merges or exports.
 const POLL: Duration = Duration::from_millis(500);
 /// Rows that died more recently stay for the reads that are running.
 pub const DEAD_ROWS_MARGIN: Duration = Duration::from_secs(1);
-/// With less free space, not even a base and a flush mark may fit.
+/// The free space that a trim needs to work. With less, not even a base and a flush mark may fit.
 const WORKING_BYTES: u64 = 64 << 10;
 
 impl RestoreService {
@@ -174,7 +174,8 @@ impl RestoreService {
         if patience.is_zero() {
             return Ok(());
         }
-        // Any read of the past leaves such a note, which would outlast the operator's command.
+        // Remove the protections that reads of the past leave, which would outlast the operator's
+        // command.
         for note in self.parts.catalog.protected().await? {
             if note.ts < now && only.is_none_or(|id| id == note.collection) {
                 self.parts.catalog.unprotect(&note).await?;
@@ -217,7 +218,7 @@ impl RestoreService {
         };
         *known = before.max(*known);
         drop(trimmed);
-        // Their hidden branches have to go.
+        // The hidden branches of the trimmed moments must be dropped.
         self.moments.wanted.notify_one();
         let coordinator = self.coordinator()?;
         let snapshot = self.parts.catalog.snapshot();
@@ -290,7 +291,8 @@ impl RestoreService {
         }
     }
 
-    /// The budget's loop does a part of a command's work, so both add to one count.
+    /// Returns the total bytes freed so far. The background loop does part of a command's work, so
+    /// both add to this count.
     async fn freed(&self) -> u64 {
         self.space.passes.lock().await.freed
     }

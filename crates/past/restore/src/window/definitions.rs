@@ -16,7 +16,7 @@ use super::{
 };
 use crate::RestoreService;
 
-/// Changes in one answer. A definition has up to a megabyte.
+/// Maximum number of changes in one response. A definition has up to a megabyte.
 const CHANGES_MAX: usize = 16;
 /// How often the history is listed while the collection keeps changing.
 const LISTINGS_MAX: usize = 8;
@@ -115,7 +115,8 @@ impl RestoreService {
         Err(Failure::new(Code::Unavailable, problem))
     }
 
-    /// The checkpoints of the newest base that has no record after `at` behind it.
+    /// Returns where to start reading a collection's channels: the checkpoints of the newest base
+    /// that covers no record after `at`.
     async fn starts(
         &self,
         past: &Past,

@@ -37,7 +37,7 @@ pub(crate) struct DeletedKeys {
 }
 
 struct Deleted {
-    /// When the row was as the delete found it.
+    /// A timestamp at which the row was as the delete found it.
     moment: Timestamp,
     /// Whether a later request has written or deleted the key.
     is_superseded: bool,
@@ -101,7 +101,7 @@ impl DeletedKeys {
             is_superseded: false,
         };
         match self.keys.entry(key) {
-            // It names the key twice, and found no row the second time.
+            // The delete names this key twice, and found no row the second time.
             Entry::Occupied(known) if !known.get().is_superseded => {}
             Entry::Occupied(known) => *known.into_mut() = deleted,
             Entry::Vacant(new) => {

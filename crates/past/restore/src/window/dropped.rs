@@ -26,7 +26,8 @@ pub(super) struct Dropped {
 }
 
 impl RestoreService {
-    /// The last dropped collection of a name, or those of a database whose names are free.
+    /// Returns the final state of the last dropped collection of a name or, for a database, of its
+    /// dropped collections whose names are free.
     ///
     /// # Errors
     /// `CollectionNotFound` or `DatabaseNotFound` if there is none in the window. Otherwise as
@@ -72,7 +73,7 @@ impl RestoreService {
         }
         let mut collections = Vec::new();
         let mut pins = Vec::new();
-        // One by one: the archive is not kept between two drops.
+        // Replay the collections one by one, because the archive is not kept between two drops.
         for Dropped { mut meta, ts } in dropped {
             meta.database = database.id;
             let target = Target {
@@ -119,7 +120,8 @@ impl RestoreService {
                 }
                 Ok(Some(Definition::Collection(meta))) => drops.push(Dropped { meta: *meta, ts }),
                 Ok(None) => {}
-                // Without a name, because the caller may not see that database.
+                // Report the damage without a name, because the caller may not be allowed to see
+                // that database.
                 Err(error) if error.code() == Code::Corrupt => report.damage.push(format!(
                     "what was dropped at {} is unknown: {error}",
                     ts.to_utc()
@@ -166,7 +168,7 @@ impl RestoreService {
         Ok(dropped.iter().map(|it| it.meta.database).collect())
     }
 
-    /// The drops of collections from a database that are in holes of the history.
+    /// Returns the drops from a database whose history objects are missing or damaged.
     async fn unreadable_drops(
         &self,
         past: &Past,
@@ -229,8 +231,9 @@ impl RestoreService {
         self.check_in_window(past, &dropped.meta, &[], dropped.ts)
     }
 
-    /// The last database of this name, and for each name, or `only` for one, the last collection that
-    /// was dropped from a database of this name up to `until`.
+    /// Returns the last database of this name and, for each collection name, the last collection
+    /// dropped from a database of this name up to `until`. `only` limits the result to one
+    /// collection name.
     pub(super) async fn dropped_from(
         &self,
         past: &Past,
@@ -251,7 +254,7 @@ impl RestoreService {
             let definition = match self.window.history.definition_before(subject, ts).await {
                 Err(error) if error.code() == Code::Corrupt => {
                     let found = past.unreadable(subject, ts, error);
-                    // An earlier one of the same name must not be taken for the last.
+                    // An earlier drop of the same name must not be mistaken for the last one.
                     let is_wanted = match subject {
                         Subject::Database(_) => found.may_be_called(database),
                         Subject::Collection(_) => {
@@ -302,7 +305,8 @@ fn exists(past: &Past, subject: Subject) -> bool {
     }
 }
 
-/// No write to a collection that was dropped at this timestamp is later.
+/// Returns an upper bound for the timestamps of writes to a collection that was dropped at
+/// `dropped`.
 pub(crate) fn last_write(dropped: Timestamp) -> Timestamp {
     Timestamp::from_unix_ms(dropped.unix_ms() + LATE_WRITES_MS)
 }

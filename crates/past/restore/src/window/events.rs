@@ -69,10 +69,10 @@ impl Incarnation {
     }
 }
 
-/// What the archive says about a collection.
+/// The deletes and truncates of a collection that were found in the archive.
 #[derive(Default)]
 struct Removals {
-    /// By whether the requests are large, and by second.
+    /// The deletes, keyed by whether their requests are large, and by second.
     deletes: BTreeMap<(bool, u64), Run>,
     first_truncate: Option<Timestamp>,
 }
@@ -186,7 +186,8 @@ impl RestoreService {
         let mut events = Vec::new();
         for (i, (ts, before)) in changes.iter().enumerate().filter(|(_, c)| c.0 >= from) {
             let next = changes.get(i + 1);
-            // What a change has led to is unknown if the next one is in a hole.
+            // The result of a change is unknown if the history object of the next change can't be
+            // read.
             let listed = past
                 .listing
                 .changes(Subject::Collection(meta.id), *ts)
@@ -195,7 +196,7 @@ impl RestoreService {
                 continue;
             }
             let after = next.map_or(present.map(|meta| &**meta), |(_, next)| next.as_ref());
-            // From its replacement on, it has another name.
+            // Stop at the collection's replacement, after which it has another name.
             if ts > until || (ts == until && after.is_some()) {
                 break;
             }
@@ -204,7 +205,8 @@ impl RestoreService {
             if let (Some(before), Some(after)) = (before, after)
                 && after.truncated > before.truncated
             {
-                // The catalog has the timestamp of the last channel, and a restore must be before all.
+                // The catalog has the truncate's timestamp on the last channel, but a restore must
+                // precede it on all channels.
                 let since = earlier(after.truncated, TRUNCATE_SPREAD).max(before.truncated.next());
                 let found = self.removals(past, meta, since.max(from), after.truncated);
                 let first = or_damage(found.await, "a truncate may have begun earlier", damage)?;
@@ -350,7 +352,7 @@ impl Removals {
     }
 }
 
-/// A gap in the archive does not hide the other events: it is reported beside them.
+/// Turns a gap in the archive into an entry in `damage`, so that it does not hide the other events.
 fn or_damage(
     found: Result<Removals, Failure>,
     consequence: &str,

@@ -1,4 +1,4 @@
-//! Makes the history usable that this site wrote while it followed another.
+//! Completes the history that this site wrote as a standby, so that it can be restored from.
 //!
 //! A standby site is behind its primary. So a base that it writes may be later than a restore, and
 //! still lack the manifests of the restored collection. A replay from it would find no rows.
@@ -58,7 +58,8 @@ impl RestoreService {
         Ok(())
     }
 
-    /// Returns whether no later base can lack the collection.
+    /// Gives the restored collection `id` its own base beside each later base that lacks it.
+    /// Returns whether no future base can lack it.
     async fn complete_bases(
         &self,
         snapshot: &CatalogSnapshot,
@@ -72,7 +73,7 @@ impl RestoreService {
             .last();
         let dropped = last.filter(|_| snapshot.collection(id).is_none());
         let mut later = listing.bases_of(id, dropped.unwrap_or(Timestamp::MAX));
-        // Of two with the same timestamp, that of the collection comes first.
+        // Of two bases with the same timestamp, the collection's own comes first.
         later.dedup_by_key(|base| base.ts);
         later.retain(|base| base.ts > first.ts && base.kind == Kind::Base(None));
         // A collection that was opened after a failover has no more manifests to wait for.
@@ -169,7 +170,7 @@ impl RestoreService {
     }
 }
 
-/// `None` for an object that is missing or damaged.
+/// Maps the error for a missing or damaged object to `None`.
 fn if_intact<T>(read: Result<T, LoadError>) -> Result<Option<T>, LoadError> {
     match read {
         Err(error) if error.code() == Code::Corrupt => Ok(None),

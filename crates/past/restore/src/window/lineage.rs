@@ -8,20 +8,20 @@ use holdfast_types::{CollectionId, Failure, Timestamp};
 use super::moments::{Before, Past};
 use crate::RestoreService;
 
-/// A collection under one id.
+/// The life of a collection under one id. A restore starts a new incarnation.
 pub(super) struct Incarnation {
-    /// Its last definition.
+    /// The collection's last definition.
     pub(super) meta: CollectionMeta,
-    /// Those that can be read.
+    /// The definition changes that can be read from the history.
     pub(super) changes: Vec<Before>,
-    /// The last change that can't.
+    /// The timestamp of the last change whose history object can't be read.
     pub(super) last_hole: Option<Timestamp>,
-    /// When it was replaced or dropped, or else the present.
+    /// When the collection was replaced or dropped, or else the current time.
     pub(super) until: Timestamp,
 }
 
 impl Incarnation {
-    /// When it was created or restored, if the history goes back that far.
+    /// Returns when the collection was created or restored, if the history goes back that far.
     pub(super) fn published(&self) -> Option<Timestamp> {
         let absent = self
             .changes
@@ -69,7 +69,7 @@ impl RestoreService {
         }))
     }
 
-    /// The collection that a restore in place has replaced with this one.
+    /// Returns the collection that `new` replaced in a restore in place, if any.
     pub(super) async fn replaced(
         &self,
         past: &Past,
@@ -83,8 +83,8 @@ impl RestoreService {
         Ok(old.map(|old| Incarnation { until, ..old }))
     }
 
-    /// The collection of which this one is a restore: the one that it replaced, or the dropped one
-    /// whose name it got.
+    /// Returns the collection that `new` is a restore of: the one that it replaced, or the dropped
+    /// one whose name it took.
     pub(super) async fn predecessor(
         &self,
         past: &Past,

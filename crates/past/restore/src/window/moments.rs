@@ -17,12 +17,13 @@ use crate::{RestoreService, backups::PinnedState};
 /// The catalog, and the history that leads to it.
 pub(super) struct Past {
     pub(super) snapshot: Arc<CatalogSnapshot>,
-    /// Includes the objects that are missing, so that no reader takes a hole for "no change".
+    /// The history's objects, including missing ones, so that no reader takes a gap for "no
+    /// change".
     pub(super) listing: Listing,
     pub(super) inventory: Inventory,
     /// The history has nothing before this.
     pub(super) begin: Timestamp,
-    /// Before this, it may lack changes that other sites have made.
+    /// Before this timestamp, the history may lack changes that other sites made.
     pub(super) complete_since: Timestamp,
     /// Every later change has a higher timestamp.
     pub(super) now: Timestamp,
@@ -48,7 +49,7 @@ impl RestoreService {
         now: Timestamp,
     ) -> Result<Past, Failure> {
         let complete_since = Box::pin(self.complete_followed(&snapshot)).await?;
-        // After the snapshot, so that it has every change of that.
+        // List after taking the snapshot, so that the listing has all of the snapshot's changes.
         let (listing, inventory) = self.window.history.list_expected().await?;
         let oldest = listing.oldest_base().ok_or_else(|| {
             let problem = if self.parts.recovery.window.is_zero() {
@@ -68,8 +69,9 @@ impl RestoreService {
         })
     }
 
-    /// A collection before each of its changes after `after`, in order, without those in holes. Enough
-    /// to tell where its window begins, because a replay checks that the objects are still there.
+    /// Returns a collection's definition before each of its changes after `after`, in order,
+    /// skipping unreadable ones. That is enough to tell where its window begins, because a replay
+    /// checks that the objects still exist.
     pub(super) async fn readable_changes_of(
         &self,
         past: &Past,
@@ -157,7 +159,8 @@ impl RestoreService {
         Err(outside(at, &window, begin))
     }
 
-    /// A state without users: a restore never brings back old privileges.
+    /// Builds a pinned state without users, because a restore to a moment never brings back old
+    /// privileges.
     pub(super) async fn pinned_state(
         &self,
         ts: Timestamp,

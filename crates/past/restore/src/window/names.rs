@@ -16,14 +16,15 @@ use crate::RestoreService;
 
 /// The databases and collections at a moment.
 pub(super) struct CatalogAt {
-    /// Lacks the unreadable collections. An unreadable database is as it is today.
+    /// The catalog at that moment, without the unreadable collections. An unreadable database has
+    /// its current definition.
     pub(super) known: CatalogSnapshot,
     pub(super) unreadable: BTreeMap<Subject, Unreadable>,
 }
 
 /// A definition whose object in the history is missing or damaged.
 pub(super) struct Unreadable {
-    /// Its database and its name, unless nothing but that object has them.
+    /// The database and name of the definition, or `None` if only the unreadable object had them.
     pub(super) name: Option<(DatabaseId, String)>,
     pub(super) failure: Failure,
 }
@@ -31,7 +32,7 @@ pub(super) struct Unreadable {
 /// The collection that a name means at a moment.
 pub(super) struct Meant {
     pub(super) then: Arc<CollectionMeta>,
-    /// The name that a restore in place gives it, in the database that was asked for.
+    /// The name that the collection gets in a restore in place, in the requested database.
     pub(super) name: String,
 }
 
@@ -43,7 +44,8 @@ impl CatalogAt {
     /// 3. if neither existed, the collection that had the name then.
     ///
     /// # Errors
-    /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` if the answer is in a hole of the history.
+    /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` if the answer is in a gap of the
+    /// history.
     pub(super) fn resolve(&self, past: &Past, name: &CollectionName) -> Result<Meant, Failure> {
         let database = &name.database;
         let name = &name.collection;
@@ -63,7 +65,7 @@ impl CatalogAt {
         let then = self.known.resolve(database, name).map_err(|not_found| {
             let all = self.unreadable.iter();
             let all = all.filter(|(subject, _)| matches!(subject, Subject::Collection(_)));
-            // Any of its database may have had the name as an alias.
+            // Any unreadable collection of the database may have had the name as an alias.
             let candidates = all.map(|(_, it)| it).filter(|it| it.may_be_in(id));
             let likeliest = candidates.max_by_key(|it| it.is_called(name));
             likeliest.map_or(not_found, |it| it.failure.clone())

@@ -106,7 +106,7 @@ impl RestoreService {
                 let found = before.as_ref()?.partition(partition)?;
                 (*ts <= it.until).then(|| (*ts, found.clone()))
             });
-            // A later partition of this name may have been dropped there.
+            // A later partition of this name may have been dropped in an unreadable change.
             if let Some(hole) = it
                 .last_hole
                 .filter(|hole| dropped.as_ref().is_none_or(|(ts, _)| ts < hole))

@@ -1,7 +1,8 @@
 //! Writes the history: a base when shards have changed, and each definition before it changes.
 //!
-//! One clock dates both. A change that destroys rows is later than every acknowledged write, and
-//! stream-nodes give rows timestamps above the last change that they know.
+//! One clock issues the timestamps of bases and changes. A change that destroys rows is later than
+//! every acknowledged write, and stream-nodes give rows timestamps above the last change that they
+//! know.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -92,8 +93,9 @@ impl RestoreService {
         }
     }
 
-    /// Writes what shows a loss of the history that this coordinator has found. An earlier release may
-    /// have run before any start, after a rollback.
+    /// Writes what is needed to detect a loss of the existing history: a copy of its oldest base,
+    /// its beginning, and its inventory. Runs at every start, because an earlier release may have
+    /// run in between, after a rollback.
     async fn protect_history(&self) -> Result<(), Failure> {
         let history = &self.window.history;
         history.copy_oldest_base().await;
@@ -171,14 +173,14 @@ impl RestoreService {
             };
             puts.push(history.write_change(ts, subject, &change.stored));
         }
-        // In any order: unless all of them are there, the change is not made.
+        // The order of these writes does not matter: the change is made only if all succeed.
         try_join(try_join_all(bases), try_join_all(puts)).await?;
         Ok(Some(ts))
     }
 
-    /// The base that goes with a change: of a restored collection, whose rows no log has, and of
-    /// one that loses rows, so that they come back with all their indexes. Advances the clock past
-    /// the timestamps of these rows.
+    /// Returns the base to store with a change, if it needs one. A restored collection does,
+    /// because no log has its rows. So does a collection that loses rows, so that they come back
+    /// with their indexes. Advances the clock past the timestamps of those rows.
     async fn base_for(
         &self,
         change: &DefinitionChange,
@@ -250,10 +252,10 @@ impl RestoreService {
         if written.last.as_ref() == Some(&base) {
             return Ok(());
         }
-        // It must be later than a drop that another site has made, and that it reflects.
+        // The base must be later than any drop by another site that it reflects.
         self.hlc
             .observe(self.parts.catalog.snapshot().last_change());
-        // Before the put, which may take effect although it fails.
+        // Set this before the put, which may take effect even if it fails.
         written.has_base = Some(true);
         history.write_base(self.hlc.next(), None, &base).await?;
         written.last = Some(base);

@@ -29,7 +29,7 @@ impl RestoreService {
     }
 }
 
-/// The window keeps the records after its bases, so one that is gone is damage.
+/// Reports a missing record as damage, because the window keeps all records after its bases.
 pub(super) fn gap_as_damage(failure: Failure) -> Failure {
     if failure.code != Code::SnapshotTooOld {
         return failure;

@@ -35,11 +35,13 @@ const BUDGET_DIVISOR: u64 = 24;
 
 /// A collection that is replayed.
 pub(super) struct Target {
-    /// Its definition. Rows of other partitions only replace older rows.
+    /// The definition to replay with. Rows of partitions that it lacks only delete older rows with
+    /// their keys.
     pub(super) meta: Arc<CollectionMeta>,
     /// The last timestamp that is applied.
     pub(super) at: Timestamp,
-    /// A later base may lack rows or fields that the definition has.
+    /// The latest timestamp of a usable base. A later base may lack rows or fields that the
+    /// definition has.
     pub(super) base_until: Timestamp,
     /// For each shard, the result of an earlier replay, which replaces the rows of the base.
     pub(super) first_rows: Option<Vec<Option<Manifest>>>,
@@ -49,7 +51,8 @@ pub(super) struct Target {
 type Shards = BTreeMap<CollectionId, Vec<ShardReplay>>;
 
 impl RestoreService {
-    /// The rows of these collections, in the same order, and what keeps their objects.
+    /// Replays the `targets`. Returns their exported states in the same order, and the pins on
+    /// their objects.
     ///
     /// # Errors
     /// `SnapshotTooOld` if a base is no longer kept; `Corrupt` for damage, and for a gap in the
@@ -74,7 +77,7 @@ impl RestoreService {
                 on_channel.entry(target.meta.id).or_default().push(shard);
             }
         }
-        // Not the threads that answer searches.
+        // Use a separate pool, so that searches are not slowed down.
         let pool = CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?;
         let mut output = Output {
             parts: &self.parts,
@@ -193,7 +196,8 @@ impl RestoreService {
         output: &mut Output<'_>,
     ) -> Result<ShardReplay, Failure> {
         let parked = std::mem::take(&mut shard.parked);
-        // Alone, because another shard would see only those of its records that it shares.
+        // Replay this shard alone: another shard would get only the records that it shares with
+        // this one.
         let mut alone = Shards::from([(shard.id.collection, vec![shard])]);
         let mut memory = self.parts.budget.charge(MemoryKind::Build, 0);
         for entry in &parked {
@@ -216,7 +220,7 @@ impl RestoreService {
     ) -> Result<bool, Failure> {
         let until = latest(shards);
         let wanted = Vec::from_iter(shards.keys().copied());
-        // The rows of an import are not in its record, so they are limited by taking one at a time.
+        // An import's rows are not in its record, so limit memory by taking one import at a time.
         let runs: Vec<Vec<WalEntry>> = batch
             .chunk_by(|a, b| !is_import(&a.payload) && !is_import(&b.payload))
             .map(<[_]>::to_vec)

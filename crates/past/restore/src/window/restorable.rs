@@ -1,5 +1,6 @@
-//! The first moment of a collection from which on all can be restored. The window says which moments
-//! are allowed; this also looks for the files and records that their replays need.
+//! Finds the earliest moment from which every later moment of a collection can be restored. The
+//! window says which moments are allowed; this module also checks the files and records that their
+//! replays need.
 
 use std::collections::{BTreeMap, HashSet, btree_map};
 use std::sync::Arc;
@@ -27,10 +28,11 @@ struct Found {
 }
 
 impl RestoreService {
-    /// The report says why, if that is later than the beginning of its window.
+    /// Returns the earliest moment from which a collection can be restored without gaps. If that is
+    /// after the start of its window, adds the reason to `report`.
     ///
     /// # Errors
-    /// Not even its last moment can be restored; or a node or a store is unreachable.
+    /// Not even the collection's last moment can be restored; or a node or a store is unreachable.
     pub(super) async fn first_restorable(
         &self,
         past: &Past,
@@ -124,7 +126,7 @@ impl RestoreService {
             let last = match found.starts.insert(shard.index, after) {
                 Some(next) => next,
                 None if it.until == past.now => listing.last().max(after.next()),
-                // The archive is not kept for it after its end.
+                // The archive is not kept for a collection after it was dropped or replaced.
                 None => after.next(),
             };
             // The log may have what the archive lacks.

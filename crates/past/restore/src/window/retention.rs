@@ -21,13 +21,13 @@ use crate::RestoreService;
 /// A collection that exists, or whose drop is in the history.
 #[derive(Clone, Debug)]
 pub(crate) struct Retained {
-    /// Its database and its last name; `None` if its definition is damaged.
+    /// The collection's database and last name. `None` if its definition is damaged.
     pub(crate) name: Option<(DatabaseId, String)>,
     pub(crate) channels: Vec<ChannelId>,
     pub(crate) window: Duration,
     pub(crate) created: Timestamp,
     pub(crate) dropped: Option<Timestamp>,
-    /// Its first moment that must be kept; `None` if none must.
+    /// The collection's earliest moment that must be kept. `None` if it needs no history.
     pub(crate) horizon: Option<Timestamp>,
 }
 
@@ -42,7 +42,7 @@ impl Retained {
 pub(crate) struct Retention {
     pub(crate) listing: Listing,
     pub(crate) collections: HashMap<CollectionId, Retained>,
-    /// The horizon of the server's window.
+    /// The earliest moment that the server's default window keeps. `None` if it keeps nothing.
     pub(crate) default: Option<Timestamp>,
     /// The objects that bases need, with their bytes and the last such base.
     pub(crate) objects: HashMap<ObjectPath, (u64, Timestamp)>,
@@ -60,7 +60,8 @@ impl Retention {
         self.listing.bases_of(id, start).first().copied()
     }
 
-    /// The timestamp of that base for each collection with a horizon; zero if there is no history.
+    /// Returns the timestamp of [`Self::first_base`] for each collection that needs history, or
+    /// zero if there is no history.
     fn first_bases(&self) -> HashMap<CollectionId, Timestamp> {
         let first = |id| self.first_base(id).map_or(Timestamp::ZERO, |base| base.ts);
         self.collections
@@ -79,8 +80,8 @@ impl Retention {
         full.map(|base| base.ts)
     }
 
-    /// The position after which the moments from `at` on, of one collection or of all, need the
-    /// archive. Zero if that base is damaged.
+    /// Returns the position in `channel` after which the archive is needed to restore moments from
+    /// `at` on, for collection `of` or for all. Zero if the base for `at` is damaged.
     pub(crate) fn replayed_after(
         &self,
         of: Option<CollectionId>,
@@ -111,7 +112,8 @@ impl RestoreService {
     /// # Errors
     /// A store is unreachable. Then it is unknown what is needed, and nothing may be deleted.
     pub(crate) async fn keep_window(&self, cut: Timestamp) -> Result<Retention, Failure> {
-        // While the first bases are still there. A full disk must not stop garbage collection.
+        // Complete restored collections before their first bases are pruned. Only log a failure: a
+        // full disk must not stop garbage collection.
         let snapshot = self.parts.catalog.snapshot();
         if let Err(error) = Box::pin(self.complete_restored(&snapshot)).await {
             tracing::warn!(%error, "the bases of restored collections could not be completed");
@@ -152,8 +154,8 @@ impl RestoreService {
         for error in &kept.damage {
             tracing::error!(%error, "a base of the recovery window is damaged; moments that need it can't be restored");
         }
-        // A replay writes objects under the id of its collection. Without the proof, those of a
-        // dropped one would stay for ever.
+        // A replay writes objects under its collection's id. Without proof of the drop, those of a
+        // dropped collection would stay forever.
         let dropped = kept
             .collections
             .iter()
@@ -170,8 +172,9 @@ impl RestoreService {
         self.retention_since(None).await
     }
 
-    /// What the moments need that can be restored. Until the clock is proven, [`Self::retention`] also
-    /// has earlier ones, whose files may have been deleted before the start.
+    /// Like [`Self::retention`], but only for the moments that can be restored now. Until the clock
+    /// is verified, that method also covers earlier moments, whose files may have been deleted
+    /// before this process started.
     pub(crate) async fn restorable_retention(&self) -> Result<Retention, Failure> {
         let mut kept = self.horizons(Timestamp::ZERO).await?;
         for it in kept.collections.values_mut() {
@@ -201,7 +204,8 @@ impl RestoreService {
         Ok(kept)
     }
 
-    /// Ends the history of a collection here. One that exists gets a base at which it begins again.
+    /// Ends a collection's history at the current time. If the collection still exists, it gets a
+    /// new base at which its history starts again.
     pub(crate) async fn record_purge(&self, id: CollectionId) -> Result<Timestamp, Failure> {
         let history = &self.window.history;
         let _in_order = self.window.written.lock().await;
@@ -250,12 +254,15 @@ impl RestoreService {
         Ok(())
     }
 
-    /// The history and the horizons, none of them before `cut`.
+    /// Lists the history, and computes each collection's earliest moment to keep, which is never
+    /// before `cut`.
     async fn horizons(&self, cut: Timestamp) -> Result<Retention, Failure> {
         let earlier = self.parts.catalog.snapshot();
-        // A collection whose drop is in a hole keeps its files, because the object may come back.
+        // A collection whose drop can't be read from the history keeps its files, because that
+        // object may be repaired.
         let (listing, _) = self.window.history.list_expected().await?;
-        // After the listing and at rest, so that it has the outcome of every change in there.
+        // Take the snapshot after the listing and between changes, so that it has the outcome of
+        // every listed change.
         let (snapshot, ()) = self.parts.catalog.at_rest(|| ()).await;
         let mut collections = HashMap::new();
         for (subject, at) in listing.changed() {
@@ -356,7 +363,8 @@ impl RestoreService {
     async fn read_bases(&self, kept: &mut Retention) -> Result<(), Failure> {
         let history = &self.window.history;
         let firsts = kept.first_bases();
-        // What each manifest covers, and what those of the first bases do.
+        // The log position that each manifest covers, and those covered by each collection's first
+        // base.
         let mut covers: HashMap<ObjectPath, Lsn> = HashMap::new();
         let mut starts: HashMap<CollectionId, HashMap<u32, Lsn>> = HashMap::new();
         let mut bases: Vec<_> = kept.listing.bases().collect();
@@ -401,7 +409,7 @@ impl RestoreService {
     }
 }
 
-/// `None` for an object that no restore can use, so that nothing has to be kept for it.
+/// Maps the error for an object that no restore can use to `None`, so that nothing is kept for it.
 fn readable<T>(
     read: Result<T, LoadError>,
     damage: &mut Vec<Failure>,

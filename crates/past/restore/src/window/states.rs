@@ -48,8 +48,8 @@ impl RestoreService {
     ///
     /// # Errors
     /// `InvalidArgument` for a moment in the future, `SnapshotTooOld` for one outside the window;
-    /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` for damage, a hole in the history or a gap
-    /// in the archive; or a node or a store is unreachable.
+    /// `DatabaseNotFound`, `CollectionNotFound`; `Corrupt` for damage, or a gap in the history or
+    /// the archive; or a node or a store is unreachable.
     pub(crate) async fn collection_at(
         &self,
         name: &CollectionName,
@@ -88,8 +88,8 @@ impl RestoreService {
         self.parts.store.unless_down(STORE_WAIT, reading).await
     }
 
-    /// The collections that a database, or any, had at `at`, under their names then. Those whose
-    /// moment is gone or damaged are left out.
+    /// Returns the collections that `database`, or every database, had at `at`, under their names
+    /// at that time. Collections whose history is gone or damaged are left out.
     ///
     /// # Errors
     /// As [`Self::collection_at`], if no collection remains.
@@ -198,8 +198,8 @@ impl RestoreService {
         }
     }
 
-    /// The rows of collections at a moment. If `may_be_live`, those that the window lacks are taken
-    /// from what the collection consists of today.
+    /// Exports the rows of `collections` at a moment. With `may_be_live`, a collection whose window
+    /// lacks that moment is read from its current segments.
     async fn gather(
         &self,
         moment: &Moment,
@@ -248,8 +248,8 @@ impl RestoreService {
                 rows.refuse(meta, failure)?;
                 continue;
             }
-            // The owners of its shards have the newest segments and indexes, and need no replay. But
-            // they can't tell whether merges have dropped rows that expired since.
+            // The shards' owners have the newest segments and indexes, and need no replay. But they
+            // can't tell whether merges have dropped rows that expired since.
             if changes.is_empty() && !meta.has_ttl() {
                 match self.export(Arc::clone(&meta), at).await {
                     Ok((collection, pins)) => {
@@ -269,7 +269,8 @@ impl RestoreService {
                 first_rows: None,
             });
         }
-        // A replay reads the archive once for all its collections. Halving finds those that fail it.
+        // A replay reads the archive once for all its collections. If it fails, bisect to find the
+        // collections at fault.
         let mut groups = vec![&targets[..]];
         while let Some(group) = groups.pop() {
             match (self.replay(&past.listing, group).await, group) {
@@ -321,7 +322,8 @@ fn without_later_partitions(
     let segments = manifests.flat_map(|manifest| &manifest.segments);
     let with_rows: BTreeSet<_> = segments.map(|segment| segment.partition).collect();
     let meta = Arc::make_mut(&mut collection.meta);
-    // Another clock has dated them. If that was ahead, the first ones and those with rows still stay.
+    // The creation times come from another clock, which may have been ahead. So always keep the
+    // initial partitions and those with rows.
     let until = meta.partitions.first().map_or(at, |it| it.created.max(at));
     meta.partitions
         .retain(|it| it.created <= until || with_rows.contains(&it.id));
@@ -346,7 +348,8 @@ pub(crate) fn concerns_one(failure: &Failure) -> bool {
     )
 }
 
-/// What a database, or any, may have had that the history does not tell.
+/// Returns a failure for each unreadable definition that may have been in `database`, or in any
+/// database if that is `None`.
 fn unreadable_in(then: &CatalogAt, database: Option<&str>) -> Result<Vec<Failure>, Failure> {
     let only = database.map(|name| then.database(name)).transpose()?;
     let mut found = Vec::new();
@@ -375,7 +378,7 @@ fn leave_out(catalog: &CatalogSnapshot, database: DatabaseId, name: &str, why: F
     left_out_because(&database, name, why)
 }
 
-/// Says that a task has left a collection out.
+/// Adds to `why` that a task has left out the named collection.
 pub(crate) fn left_out_because(database: &str, name: &str, why: Failure) -> Failure {
     let left_out = LeftOut {
         database: database.to_owned(),

@@ -171,7 +171,7 @@ async fn only_a_new_primary_deletes_a_manifest_without_a_pointer() {
 
     assert!(install(&new, &fetched, pointer).await);
     assert!(survives(&new, true).await);
-    // It is not announced any more, so the loss of its pointer is noticed.
+    // The manifest is no longer announced, so the loss of its pointer is noticed.
     let defined = Txn::new().put(keys::collection(SHARD.collection), Bytes::new());
     let lost = defined.delete(keys::manifest(SHARD));
     new.meta.txn(lost).await.map(drop).unwrap();

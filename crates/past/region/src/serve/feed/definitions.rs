@@ -22,13 +22,13 @@ use crate::forwarding::BARRIER;
 
 /// How long records wait for the metadata store before the owner is asked.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// How long each of the two may take after that.
+/// Timeout for the metadata store and for the channel's owner, once [`PATIENCE`] has passed.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// The changes of the metadata after the base.
 pub(super) struct Watch {
     pub(super) changes: WatchStream,
-    /// All up to here were sent.
+    /// All changes up to this revision were sent.
     pub(super) revision: u64,
     /// The metadata store has failed to answer, and has sent no change since.
     is_store_down: bool,
@@ -76,7 +76,8 @@ impl Feed {
             }
         }
         if keys.iter().any(|it| it.key.starts_with(keys::IMPORTS)) {
-            // So that the standby site can tell when it has the rows that the import counts.
+            // Send the log ends first, so that the standby site can tell when it has the rows that
+            // the import counts.
             let revision = watch.revision;
             let points = self.points(&watch.group, POINT_MAX).await;
             self.send(Body::Progress(pb::ReplicationProgress { points, revision }))
@@ -161,8 +162,8 @@ impl Feed {
     }
 }
 
-/// Polls a watch in a task of its own. One that is left halfway through a change, because the reader
-/// is slow, may hold a lock of the mirror, for which changes of definitions wait.
+/// Polls a watch in a separate task. If a slow reader left the watch halfway through a change, it
+/// could hold a lock of the mirror, and block definition changes.
 fn read_ahead(mut changes: WatchStream) -> WatchStream {
     let (ahead, mut read) = mpsc::channel(1);
     drop(tokio::spawn(async move {

@@ -16,9 +16,9 @@ pub(super) enum Outage {
     Bucket,
     Witness,
     Login,
-    /// Its calls to the other site. It still answers.
+    /// The site's calls to the other site fail. It still answers incoming calls.
     Link,
-    /// Those and its calls to the witness.
+    /// The site's calls to the other site and to the witness fail.
     AllCalls,
 }
 
@@ -54,7 +54,7 @@ impl World {
         })
     }
 
-    /// A check that fails may do so only when its time is up.
+    /// Starts a health check, unless one is running. A failing check may take until its timeout.
     pub(super) fn check_health(&mut self, process: usize) {
         let is_running = |(_, by, message): &(u64, usize, Message)| {
             *by == process && matches!(message, Message::Checked(..))
@@ -84,7 +84,7 @@ impl World {
         Ok(world)
     }
 
-    /// The term in which writes are acknowledged in time, and from then on.
+    /// Runs the simulation, and checks that writes resume in time and continue. Returns their term.
     fn recover(&mut self) -> Result<u64, String> {
         for ticks in 0..RECOVERY_TICKS * 2 {
             self.advance()?;
@@ -104,7 +104,7 @@ fn term_after(seed: u64, mode: Mode, site: usize, outage: Outage) -> Result<u64,
 
 #[test]
 fn whatever_a_site_loses_one_takes_writes_within_15_s() {
-    // The terms after the primary has lost it, and after the standby site has.
+    // The expected term if the outage hits the primary, and if it hits the standby site.
     for (outage, terms) in [
         (Outage::Metadata, [2, 1]),
         (Outage::Log, [2, 1]),

@@ -1,4 +1,4 @@
-//! Random faults: two sites never acknowledge, and nothing is lost.
+//! Tests under random faults that two sites never acknowledge at once, and that nothing is lost.
 
 use super::{Mode, World};
 use crate::terms::rules::{BROKEN, Rule};
@@ -14,7 +14,7 @@ fn check(mode: Mode, seeds: u64) {
     assert!(takeovers as u64 >= seeds / 8, "only {takeovers} takeovers");
 }
 
-/// `HOLDFAST_SEEDS` makes the runs longer.
+/// Returns the number of seeds to run, which `HOLDFAST_SEEDS` overrides.
 #[expect(clippy::disallowed_methods, reason = "a test has no settings")]
 pub(super) fn seeds() -> u64 {
     std::env::var("HOLDFAST_SEEDS").map_or(40, |seeds| seeds.parse().unwrap())

@@ -1,25 +1,26 @@
-//! The hidden branches that are in use, and which of them have to yield. Reads no clock.
+//! Tracks the hidden branches that are in use, and decides which to evict. Reads no clock.
 
 use std::time::Duration;
 
 use holdfast_node_api::coordinator::OpenMomentRequest;
 use holdfast_types::{Code, CollectionId, Failure};
 
-/// A branch that was not read for this long yields to a new one.
+/// A branch that was not read for this long may be evicted for a new one.
 const IDLE_MIN: Duration = Duration::from_secs(3);
-/// After this time it is dropped in any case.
+/// A branch that was not read for this long is always dropped.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// A branch, and the moment for which it was made.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) request: OpenMomentRequest,
-    /// The collection that had the name when it was made. With another, the name may mean other rows.
+    /// The collection that had the name when the branch was made. If another has it now, the name
+    /// may mean other rows.
     pub(super) holder: Option<CollectionId>,
     pub(super) id: CollectionId,
-    /// Its memory on query-nodes.
+    /// The branch's memory on query-nodes.
     pub(super) bytes: u64,
-    /// By the monotonic clock.
+    /// When the branch was last read, by the monotonic clock.
     pub(super) last_read: Duration,
 }
 
@@ -29,7 +30,7 @@ impl Open {
     }
 }
 
-/// What all branches together may have.
+/// Limits for all hidden branches together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) branches: usize,
@@ -75,7 +76,7 @@ impl OpenBranches {
         self.0.retain(may_stay);
     }
 
-    /// The branch of a moment, which is read `now`.
+    /// Returns the open branch for a moment, if any, and marks it as read at `now`.
     pub(super) fn read(
         &mut self,
         request: &OpenMomentRequest,
@@ -91,7 +92,7 @@ impl OpenBranches {
     /// Forgets the least recently read branches until one of this size fits.
     ///
     /// # Errors
-    /// `QuotaExceeded` if one of them is still being read. Then all stay.
+    /// `QuotaExceeded` if a branch that would have to go is still being read. None is evicted then.
     pub(super) fn make_room(
         &mut self,
         bytes: u64,

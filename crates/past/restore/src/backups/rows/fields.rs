@@ -15,13 +15,16 @@ use crate::window::are_related;
 #[derive(Clone, Debug)]
 pub(super) struct FieldMap {
     today: Arc<CollectionSchema>,
-    /// Their ids then and today. What follows from other fields is computed again instead.
+    /// The earlier and the current id of each common field. Outputs of local functions are
+    /// excluded, and computed again.
     shared: Vec<(FieldId, FieldId)>,
-    /// The names of the fields that only the earlier one has.
+    /// The names of the fields that only the earlier definition has.
     dropped: Vec<String>,
 }
 
 impl FieldMap {
+    /// Matches the fields of an earlier definition with those of the current one.
+    ///
     /// # Errors
     /// `InvalidArgument` if the earlier rows may not fit.
     pub(super) fn new(then: &CollectionMeta, today: &CollectionMeta) -> Result<Self, Failure> {
@@ -66,7 +69,7 @@ impl FieldMap {
         })
     }
 
-    /// Says which values do not come back.
+    /// Returns notes about the fields whose values are not restored.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         let note =
             |field| format!("field {field} was dropped since then, and its values stay gone");
@@ -90,7 +93,7 @@ impl FieldMap {
         stored(&self.today).map(|field| field.id).collect()
     }
 
-    /// The id that a field of today had then.
+    /// Returns the id that the current field `id` had in the earlier definition.
     fn earlier(&self, id: FieldId) -> Option<FieldId> {
         let found = self.shared.iter().find(|(_, is)| *is == id);
         found.map(|(was, _)| *was)
@@ -107,8 +110,9 @@ impl FieldMap {
         pairs.collect()
     }
 
-    /// Builds rows of today's schema. Each is given by its position in `old`, and in `new` if it still
-    /// exists. Then it keeps its values of later fields; otherwise those get their default, or null.
+    /// Builds rows of the current schema. Each entry of `rows` is an index into `old`, and one into
+    /// `new` if the row still exists. An existing row keeps its values of fields that were added
+    /// later; other rows get the default or null.
     pub(super) fn convert(
         &self,
         old: &RecordBatch,
@@ -143,13 +147,13 @@ impl FieldMap {
     }
 }
 
-/// The fields that don't follow from others.
+/// Returns the fields that no local function computes from other fields.
 fn stored(schema: &CollectionSchema) -> impl Iterator<Item = &FieldSchema> {
     let fields = schema.fields.iter();
     fields.filter(|field| schema.local_functions().all(|it| it.output != field.id))
 }
 
-/// Whether every value of one field is a value of another.
+/// Whether every value of the field `was` is also valid for the field `is`.
 fn fits(was: &FieldSchema, is: &FieldSchema) -> bool {
     (&was.data_type, was.dim, was.is_primary) == (&is.data_type, is.dim, is.is_primary)
         && was.max_length <= is.max_length

@@ -1,8 +1,8 @@
-//! Undoing one delete: its rows come back as it found them, and nothing else changes.
+//! Undoes one delete: restores its rows as they were just before it, and changes nothing else.
 //!
-//! The log says which keys it named, and which of them were written or deleted since. Those are left
-//! alone, also if that happens during the undo: each write is on the condition that its keys are
-//! unchanged. So a second run writes nothing.
+//! The log shows which keys the delete named, and which of them were written or deleted since.
+//! Changed keys are skipped, even if they change during the undo, because each write is conditional
+//! on its keys being unchanged. A second run therefore writes nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +38,7 @@ struct Undo<'u> {
     deleted: BTreeMap<ChannelId, DeletedKeys>,
     is_dry_run: bool,
     throttle: Throttle<'u>,
-    /// Not the threads that answer searches.
+    /// A separate pool, so that searches are not slowed down.
     pool: Arc<CpuPool>,
     counts: RestoredRows,
     notes: BTreeSet<String>,
@@ -145,7 +145,7 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Restores those of `keys`, which ascend, that had a row in one shard and partition.
+    /// Restores the rows that `keys` had in one shard and partition. `keys` must be sorted.
     async fn restore_keys(
         &mut self,
         then: &ExportedCollection,

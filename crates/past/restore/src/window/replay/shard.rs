@@ -33,20 +33,20 @@ pub(super) struct Output<'s> {
     pub(super) parts: &'s Components,
     pub(super) pool: &'s CpuPool,
     pub(super) pins: &'s Pins,
-    /// Keeps what the replay has read and written.
+    /// Pins on the objects that the replay has read and written.
     pub(super) kept: Vec<Pin>,
 }
 
-/// A shard after some records.
+/// The state of one shard during a replay.
 pub(super) struct ShardReplay {
     pub(super) id: ShardId,
     pub(super) meta: Arc<CollectionMeta>,
     at: Timestamp,
     /// Records up to this one are applied.
     applied: Lsn,
-    /// The records that come before those of the log.
+    /// The parked records, which are applied before those of the log.
     pub(super) parked: Vec<ParkedEntry>,
-    /// Up to here its base needs nothing of the log.
+    /// The position up to which the shard's base needs no records from the log.
     checkpoint: Lsn,
     segments: Vec<SegmentEntry>,
     /// Deletes that the files of `segments` lack: as objects, and in memory.
@@ -61,7 +61,7 @@ pub(super) struct ShardReplay {
 }
 
 impl ShardReplay {
-    /// The shard as a base has it.
+    /// Starts the replay of a shard from its manifest and checkpoint in a base.
     pub(super) fn new(
         id: ShardId,
         target: &Target,
@@ -97,12 +97,12 @@ impl ShardReplay {
         self.applied = self.applied.max(self.checkpoint);
     }
 
-    /// The position after which it needs records.
+    /// Returns the position after which this shard needs records.
     pub(super) fn after(&self) -> Lsn {
         self.applied
     }
 
-    /// The last timestamp that it needs.
+    /// Returns the last timestamp that this shard replays.
     pub(super) fn at(&self) -> Timestamp {
         self.at
     }
@@ -113,12 +113,12 @@ impl ShardReplay {
         rows.sum::<u64>() + self.deletes_bytes
     }
 
-    /// Whether it still has to apply this record of its collection.
+    /// Whether this shard still has to apply the given record of its collection.
     pub(super) fn needs(&self, lsn: Lsn, change: &Change<'_>) -> bool {
         lsn > self.applied && change.ts <= self.at
     }
 
-    /// Whether the rows of a part are its own, and in a partition that is replayed.
+    /// Whether the rows of `part` belong to this shard, and to a partition that is replayed.
     pub(super) fn keeps_rows(&self, part: &ShardChange<'_>) -> bool {
         part.shard == self.id && self.meta.partition_by_id(part.partition).is_some()
     }
@@ -148,7 +148,7 @@ impl ShardReplay {
                 Some(Rows::Logged(rows)) => vec![rows.clone()],
                 Some(Rows::Imported(_)) => self.imported.remove(&partition).ok_or_else(unread)?,
             };
-            // It gets its id when it is written.
+            // The segment gets its real id when it is written.
             let begin =
                 || GrowingSegment::new(SegmentId(0), id.index, partition, Arc::clone(schema));
             let segment = self.growing.entry(partition).or_insert_with(begin);
@@ -180,7 +180,8 @@ impl ShardReplay {
             .map_err(Failure::internal)
     }
 
-    /// Writes what is in memory: deletes into the stored segments, and rows as further ones.
+    /// Writes out what is in memory: applies the deletes to the stored segments, and stores the
+    /// rows as new segments.
     pub(super) async fn write(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
         let mut deletes = std::mem::take(&mut self.deletes);
         self.deletes_bytes = 0;
