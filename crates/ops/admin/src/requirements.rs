@@ -33,11 +33,12 @@ pub struct Requirements {
     pub owners: Owners,
     /// The active coordinator.
     pub active: CoordinatorWatch,
-    /// `None` until the log-nodes have first been asked.
+    /// The state of the log-nodes' write quorum. `None` until they have first been asked.
     pub quorum: watch::Receiver<Option<WriteQuorum>>,
-    /// Its query-node, if it has that role.
+    /// The process's query-node, if it has that role.
     pub queries: Option<Arc<QueryNodeService>>,
-    /// Set once its registration has all its roles, so that its query-node counts for replicas.
+    /// Set once the process has registered all its roles, so that its query-node counts for
+    /// replicas.
     pub is_announced: Arc<AtomicBool>,
     /// Whether this process and the other members reach each other.
     pub findings: watch::Receiver<Findings>,

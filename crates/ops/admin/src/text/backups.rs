@@ -30,7 +30,7 @@ pub fn progress(progress: &BackupProgress) -> String {
     }
     let mut text = format!("{phase}: {} of {}", size(*bytes_done), size(*bytes));
     let seconds = elapsed.as_secs_f64();
-    // What was there already took no time.
+    // Objects that already existed took no time, so the rate is based on the copied bytes.
     let slow = match *bytes_copied {
         0 => *bytes_done,
         copied => copied,

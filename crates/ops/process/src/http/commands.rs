@@ -41,7 +41,7 @@ pub(super) async fn admit(
     }
 }
 
-/// What the public port asks of its clients.
+/// The access restrictions of the public port.
 #[derive(Clone, Copy)]
 pub(super) struct PublicPort {
     needs_login: bool,
